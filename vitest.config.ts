@@ -2,7 +2,7 @@ import { defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
 /**
- * The longest files start first, so that none of them runs alone at the end. Files that need much processor time alternate
+ * The longest files start first, so that none of them runs alone at the end. Files that need much CPU time alternate
  * with files that mostly wait: a test under load sends more requests the longer it takes.
  */
 const FIRST = [
@@ -24,7 +24,7 @@ const FIRST = [
   'test/e2e/status.test.ts',
   'src/balancer/acme/drivers/certificates.test.ts',
   'src/balancer/haproxy/apply/broken-apply.test.ts',
-  'test/interop/ring-interop.test.ts',
+  'test/interop/cluster-interop.test.ts',
   'test/interop/discovery.test.ts',
   'test/e2e/plan.test.ts',
   'test/interop/serf-interop.test.ts',

@@ -9,7 +9,7 @@ folder=$PWD
 version=$1
 shift
 
-# One installation runs at a time. A folder that nobody has locked is from a power cut.
+# One installation runs at a time. A folder that nobody has locked is from a power loss.
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
 find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' ! -samefile . -exec flock -n {} rm -rf {} \;
 
@@ -40,7 +40,7 @@ fi
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
 apt_get install "$@" || {
-  dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power cut
+  dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power loss
   apt_get install "$@" && exit
   for _ in 1 2 3 4 5 6; do ! apt_get update || break; sleep 5; done
   apt_get install "$@"

@@ -2,7 +2,7 @@
 # file without services and pools. All settings are in /usr/share/doc/muster/docs/reference/configuration.md.
 cluster:
   join: [10.0.0.2, 10.0.0.3] # other hosts; one that answers is enough
-  # encrypt: the ring key, the same on all hosts. To make one: muster keygen
+  # encrypt: the cluster key, the same on all hosts. To make one: muster keygen
   # balancer_key: another such key, only on balancers. It guards the certificates
 
 firewall:

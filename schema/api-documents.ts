@@ -1,6 +1,6 @@
 /** Makes schema/openapi.json and docs/reference/api.md from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
-import * as answers from '../src/cluster/api/answers/index.ts'
+import * as responses from '../src/cluster/api/responses/index.ts'
 import type { Caller, PromisedRoute } from '../src/cluster/api/route.ts'
 import { ROUTES } from '../src/cluster/api/routes.ts'
 
@@ -24,13 +24,15 @@ const CALLERS: Readonly<Record<Exclude<Caller, 'balancer'>, string>> = {
   operator:
     'A key for which a link from `muster dashboard` was exchanged. Its changes are in the history, with its user.',
   link: 'The code in a link from `muster dashboard`.',
-  ring: 'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the ring key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send a command.',
+  cluster:
+    'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the cluster key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send a command.',
 }
 const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
 const NODE: Parameter = {
   name: 'node',
   required: false,
-  description: 'The member that is to answer. The agent passes the request on, which needs a ring key.',
+  description:
+    'The member that is to answer. The agent passes the request on, which needs a cluster key.',
   schema: { type: 'string' },
 }
 
@@ -52,14 +54,14 @@ export function openApiDocument(): string {
   }
   const error = {
     description: 'An error. docs/reference/api.md explains each status.',
-    content: contentOf(MEDIA_TYPES.json, 'ErrorAnswer'),
+    content: contentOf(MEDIA_TYPES.json, 'ErrorResponse'),
   }
   const document = {
     openapi: '3.1.0',
     info: { title: "Muster's agent", version: 'v1', description },
     servers: [{ url: 'http://127.0.0.1:7374', description: 'The setting `api.listen`.' }],
     paths,
-    components: { schemas: answerSchemas(), responses: { Error: error }, securitySchemes: { key } },
+    components: { schemas: responseSchemas(), responses: { Error: error }, securitySchemes: { key } },
   }
   return `${JSON.stringify(document, undefined, 2)}\n`
 }
@@ -91,15 +93,15 @@ sudo curl --unix-socket /run/muster/agent.sock 'http://localhost/v1/why?what=web
 
 Parameters are in the URL, and unknown ones are ignored. A flag is \`1\` or \`0\`; \`true\` and \`false\` work, too. A list is separated by commas.
 A time is in milliseconds since 1970, or in ISO 8601 with a time zone.
-Answers are JSON. A later version can add fields to them. Passwords and keys in their texts are shown as \`***\`, unless the request says otherwise below.`
+Responses are JSON. A later version can add fields to them. Passwords and keys in their texts are shown as \`***\`, unless the request says otherwise below.`
 
 const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](../guides/dashboard.md)).
 With a key, the agent sets the parameter \`user\` itself.
-A request that \`ring\` may send also takes the parameter \`node\`. The agent then passes it on to that member, which needs a cluster key.
+A request that \`cluster\` may send also takes the parameter \`node\`. The agent then passes it on to that member, which needs a cluster key.
 
 ## Errors
 
-An answer whose status is not 200 has one field, \`error\`: a sentence for a person.
+A response whose status is not 200 has one field, \`error\`: a sentence for a person.
 
 | Status | Meaning |
 |---|---|
@@ -114,7 +116,7 @@ An answer whose status is not 200 has one field, \`error\`: a sentence for a per
 | 503 | The agent starts or ends. |`
 
 function operationOf(endpoint: string, route: PromisedRoute): object {
-  const { summary, rights, answer, format = 'json' } = route
+  const { summary, rights, response, format = 'json' } = route
   const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
   return {
     operationId: endpoint
@@ -130,7 +132,7 @@ function operationOf(endpoint: string, route: PromisedRoute): object {
       ...(parameter.schema.type === 'array' && { explode: false }),
     })),
     responses: {
-      200: { description: 'Success.', content: contentOf(MEDIA_TYPES[format], answer) },
+      200: { description: 'Success.', content: contentOf(MEDIA_TYPES[format], response) },
       '4XX': { $ref: '#/components/responses/Error' },
       '5XX': { $ref: '#/components/responses/Error' },
     },
@@ -142,7 +144,7 @@ function contentOf(mediaType: string, schemaName: string): object {
 }
 
 function parametersOf(route: PromisedRoute): Parameter[] {
-  return [...ownParametersOf(route), ...(route.rights.includes('ring') ? [NODE] : [])]
+  return [...ownParametersOf(route), ...(route.rights.includes('cluster') ? [NODE] : [])]
 }
 
 function ownParametersOf({ query }: PromisedRoute): Parameter[] {
@@ -154,10 +156,10 @@ function ownParametersOf({ query }: PromisedRoute): Parameter[] {
   })
 }
 
-/** In the mode `input`, an object allows more fields. So a client that checks answers survives a later version. */
-function answerSchemas(): Record<string, Schema> {
+/** In the mode `input`, an object allows more fields. So a client that checks responses survives a later version. */
+function responseSchemas(): Record<string, Schema> {
   const names = z.registry<{ id: string }>()
-  for (const [id, schema] of Object.entries(answers).sort(([a], [b]) => (a < b ? -1 : 1)))
+  for (const [id, schema] of Object.entries(responses).sort(([a], [b]) => (a < b ? -1 : 1)))
     names.add(schema, { id })
   const { schemas } = z.toJSONSchema(names, {
     io: 'input',
@@ -177,13 +179,15 @@ function dropNoise({ jsonSchema: made }: { jsonSchema: Schema }): void {
 }
 
 function requestSection(endpoint: string, route: PromisedRoute): string[] {
-  const { summary, rights, isCommand, answer, format, isForBalancers, showsSecrets } = route
+  const { summary, rights, isCommand, response, format, isForBalancers, showsSecrets } = route
   const sentences = [
     summary,
     isForBalancers && 'Only balancers answer it.',
     showsSecrets && 'No secret is hidden in the response.',
   ]
-  const callers = rights.map(name => `\`${name}\`${name === 'ring' && isCommand ? ' (command)' : ''}`)
+  const callers = rights.map(
+    name => `\`${name}\`${name === 'cluster' && isCommand ? ' (command)' : ''}`,
+  )
   const parameters = ownParametersOf(route).map(({ name, schema, required, description = '' }) => [
     `\`${name}\``,
     typeText(schema),
@@ -192,7 +196,7 @@ function requestSection(endpoint: string, route: PromisedRoute): string[] {
   return [
     `### ${endpoint}`,
     sentences.filter(Boolean).join(' '),
-    `Callers: ${callers.join(', ')}. ${format === 'events' ? 'Each event' : 'Response'}: \`${answer}\`.`,
+    `Callers: ${callers.join(', ')}. ${format === 'events' ? 'Each event' : 'Response'}: \`${response}\`.`,
     ...(parameters.length === 0 ? [] : [table(['Parameter', 'Takes', 'Meaning'], parameters)]),
   ]
 }

@@ -4,7 +4,7 @@
 # Builds the files of a release from this folder, in dist-packages/TAG. It makes no tag, and publishes nothing.
 #   all files of scripts/package.mjs     the npm tarball, and both Debian packages with their lists of parts
 #   muster-VERSION.cdx.json              the list of the tarball's parts
-#   IMAGE_VERSION_ARCH.image.tar.gz      each image of the Dockerfile, for the engine's processor: docker load -i FILE
+#   IMAGE_VERSION_ARCH.image.tar.gz      each image of the Dockerfile, for the engine's CPU: docker load -i FILE
 #   NOTES.md                             this version's section of CHANGELOG.md
 #   SHA256SUMS                           is written last, so a folder without it is incomplete
 set -eu

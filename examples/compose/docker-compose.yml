@@ -1,5 +1,5 @@
 # A balancer and two web servers:
-#   (umask 077; echo "RING_KEY=$(head -c 32 /dev/urandom | base64)" >.env)
+#   (umask 077; echo "CLUSTER_KEY=$(head -c 32 /dev/urandom | base64)" >.env)
 #   docker-compose build
 #   docker-compose up --scale web=2
 # Then http://localhost:8080 is the site.
@@ -16,7 +16,7 @@ services:
       - "8080:80"
       - "127.0.0.1:7375:7375"
     environment:
-      MUSTER_CLUSTER_ENCRYPT: &key ${RING_KEY:?make a ring key first, as line 2 of docker-compose.yml shows}
+      MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make a cluster key first, as line 2 of docker-compose.yml shows}
       MUSTER_DASHBOARD_LISTEN: ":7375" # a rootless engine cannot publish the default port, 737
     volumes:
       - balancer:/var/lib/muster # drains and history survive a new container

@@ -1,5 +1,5 @@
 # At least two web containers, and up to six under load. scale/README.md explains it.
-#   export RING_KEY=$(head -c 32 /dev/urandom | base64)
+#   export CLUSTER_KEY=$(head -c 32 /dev/urandom | base64)
 #   docker-compose -f docker-compose.scale.yml up -d
 services:
   # These two only build the images on which scale/Dockerfile is based.
@@ -12,7 +12,7 @@ services:
     depends_on: [muster, muster-haproxy]
     scale: 2
     environment:
-      MUSTER_CLUSTER_ENCRYPT: &key ${RING_KEY:?make a ring key first, as line 2 of docker-compose.scale.yml shows}
+      MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make a cluster key first, as line 2 of docker-compose.scale.yml shows}
 
   # Only this container has Docker's socket. It has no network, and takes nothing but a number.
   scaler:
@@ -23,7 +23,7 @@ services:
     read_only: true
     environment:
       REPLICAS_MAX: 6
-      RING_KEY: *key
+      CLUSTER_KEY: *key
       COMPOSE_PROJECT_NAME: ${COMPOSE_PROJECT_NAME:-lab}
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock

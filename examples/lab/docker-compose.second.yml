@@ -1,10 +1,10 @@
 # Adds a second balancer to docker-compose.yml. Both share one address. README.md explains it.
-#   export RING_KEY=$(head -c 32 /dev/urandom | base64) BALANCER_KEY=$(head -c 32 /dev/urandom | base64)
+#   export CLUSTER_KEY=$(head -c 32 /dev/urandom | base64) BALANCER_KEY=$(head -c 32 /dev/urandom | base64)
 #   docker-compose -f docker-compose.yml -f docker-compose.second.yml up -d
 services:
   ha: &balancer
     environment:
-      MUSTER_CLUSTER_ENCRYPT: &key ${RING_KEY:?make the keys first, as line 2 of docker-compose.second.yml shows}
+      MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make the keys first, as line 2 of docker-compose.second.yml shows}
       MUSTER_CLUSTER_BALANCER_KEY: ${BALANCER_KEY:?make the keys first, as line 2 of docker-compose.second.yml shows}
       MUSTER_BALANCER_ADDRESS: ${SHARED_ADDRESS} # outside ip_range, so Docker gives it to no container
       MUSTER_STOP_TIMEOUT: 120s # at `docker stop`, open connections get half of this

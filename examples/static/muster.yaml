@@ -1,7 +1,7 @@
 # /etc/muster/muster.yaml of a host with static files in /srv/site.
 cluster:
   join: [10.0.0.1] # the balancer
-  encrypt: KEY # the ring key that muster init has printed there
+  encrypt: KEY # the cluster key that muster init has printed there
 services:
   web:
     command: python3 -m http.server $PORT --directory /srv/site

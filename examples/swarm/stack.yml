@@ -9,7 +9,7 @@ services:
     configs:
       - { source: balancer, target: /etc/muster/muster.yaml }
     environment:
-      MUSTER_CLUSTER_DISCOVER: "" # there is no ring
+      MUSTER_CLUSTER_DISCOVER: "" # there is no cluster
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
       - balancer:/var/lib/muster # the last list of tasks and the history survive a new container

@@ -69,8 +69,8 @@ test('POST /delay makes later requests wait, can be taken back, and refuses nons
 test('a WebSocket at /ws sends back what it is sent, and nowhere else is one', async () => {
   const opened = new WebSocket(`${url.replace('http', 'ws')}/ws`)
   let named: unknown
-  opened.on('upgrade', answer => {
-    named = answer.headers['x-backend-name']
+  opened.on('upgrade', response => {
+    named = response.headers['x-backend-name']
   })
   await once(opened, 'open')
   opened.send('m1')

@@ -114,7 +114,7 @@ function answer(config: WebappConfig, request: Request, response: Response): voi
   })
 }
 
-/** The request's id as its sender gave it; it comes back in the answer, so that a ledger can match the two. */
+/** The request's id as its sender gave it; it comes back in the response, so that a ledger can match the two. */
 function idFrom(request: Request): string | undefined {
   const body: unknown = request.body
   const inBody = typeof body === 'object' && body !== null && 'id' in body ? body.id : undefined

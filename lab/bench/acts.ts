@@ -23,7 +23,7 @@ const FIRST_CRASHING = 31
 /** Milliseconds of each repetition. */
 interface Times {
   readonly join: number[]
-  /** The same joins, timed from the first connection that the agent made to the ring. */
+  /** The same joins, timed from the first connection that the agent made to the cluster. */
   readonly joinFromPushPull: number[]
   readonly leave: number[]
   /** Leaves of the servers that crashed before; Muster supervises their web processes. */

@@ -105,8 +105,8 @@ export class StaticMake implements Make {
     for (const host of hosts) await this.#untilReady(host)
     let allActive: number[] = []
     await until(async () => {
-      const answers = await Promise.all(hosts.map(host => this.tier.hasAddress(host)))
-      allActive = hosts.filter((_, index) => answers[index])
+      const responses = await Promise.all(hosts.map(host => this.tier.hasAddress(host)))
+      allActive = hosts.filter((_, index) => responses[index])
       return allActive.length === 1
     }, 'one active balancer')
     return allActive[0] as number

@@ -29,7 +29,7 @@ const QUICK_PORT = 8081
 const WRK_S = 2
 
 interface Figures {
-  readonly powerCutMs: number[]
+  readonly powerLossMs: number[]
   readonly deathMs: number[]
   /** HAProxy's death, if it is started again soon. */
   readonly restartMs: number[]
@@ -42,7 +42,7 @@ export async function addressTable(bench: Bench): Promise<void> {
   const theirs = await measure(bench, 'static', await StaticMake.start())
   const ours = await measure(bench, 'muster', await MusterMake.start())
   console.log(head('gap for new connections, ms', 'static'))
-  console.log(row(`power cut (n=${FAULT_ROUNDS})`, ours.powerCutMs, theirs.powerCutMs))
+  console.log(row(`power loss (n=${FAULT_ROUNDS})`, ours.powerLossMs, theirs.powerLossMs))
   console.log(row(`HAProxy killed (n=${FAULT_ROUNDS})`, ours.deathMs, theirs.deathMs))
   console.log(row('… static: started again after 100 ms', ours.deathMs, theirs.restartMs))
   console.log(row(`planned move (n=${MOVE_ROUNDS})`, ours.moveMs, theirs.moveMs))
@@ -58,7 +58,7 @@ async function measure(bench: Bench, name: 'muster' | 'static', started: Make): 
   await using make = started
   const { tier } = make
   const figures: Figures = {
-    powerCutMs: [],
+    powerLossMs: [],
     deathMs: [],
     restartMs: [],
     moveMs: [],
@@ -68,7 +68,7 @@ async function measure(bench: Bench, name: 'muster' | 'static', started: Make): 
   const kill = (host: number) => tier.kill({ name: `host ${host}`, host }, 'haproxy')
   for (let round = 1; round <= FAULT_ROUNDS; round++) {
     bench.note(`${name}, faults, round ${round}`)
-    figures.powerCutMs.push(
+    figures.powerLossMs.push(
       await gapOf(
         make,
         host => tier.machines.cutPower(host),

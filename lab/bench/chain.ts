@@ -91,7 +91,7 @@ export class Chain implements AsyncDisposable {
     const web = this.webStarting([host])
     await eventually(
       () => fetch(`http://${this.ip(host)}:3000/`),
-      answer => answer.ok,
+      response => response.ok,
     )
     return web
   }

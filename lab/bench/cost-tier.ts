@@ -1,8 +1,8 @@
-/** The parts that the tables about processor time and memory share. */
+/** The parts that the tables about CPU time and memory share. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { bareLoopback } from '../harness/namespaces.ts'
-import { PORTS, RING_KEY, Tier, type TierAgent } from '../harness/tier.ts'
+import { PORTS, CLUSTER_KEY, Tier, type TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { packagedNode } from './idle.ts'
@@ -16,7 +16,7 @@ export class CostTier extends Tier {
   constructor({ directory }: Bench) {
     super(bareLoopback(), PORTS, directory)
     this.node = packagedNode()
-    this.defaultKey = RING_KEY
+    this.defaultKey = CLUSTER_KEY
   }
 
   /** Starts one Node process that answers as three servers. `from` is the setting of a pool that lists them. */

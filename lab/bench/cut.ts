@@ -1,4 +1,4 @@
-/** A server host whose cables are cut: until HAProxy sends it no more requests, and until the ring marks it failed. */
+/** A server host whose cables are cut: until HAProxy sends it no more requests, and until the cluster marks it failed. */
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Scope } from '../../src/base/tools/index.ts'
@@ -10,7 +10,7 @@ import { serving } from './haproxy.ts'
 import { head, row } from './table.ts'
 import { untilServing } from './traffic.ts'
 
-/** Rigs side by side, one cut in each chain of each: a cut is 10 s of waiting, and the next one needs a whole ring. */
+/** Rigs side by side, one cut in each chain of each: a cut is 10 s of waiting, and the next one needs a whole cluster. */
 const RIGS = 4
 /** Hosts in each chain: the balancer is 1, the others serve. */
 const HOSTS = 4
@@ -48,7 +48,7 @@ export async function cutTable(bench: Bench): Promise<void> {
   )
   console.log(head('… beside Serf', 'serf'))
   console.log(row("out of the traffic, beside Serf's detection", out, serfs))
-  console.log(row("failed in the balancer's ring", failed, serfs))
+  console.log(row("failed in the balancer's cluster", failed, serfs))
 }
 
 interface Rig {
@@ -57,7 +57,7 @@ interface Rig {
   readonly handMade: Chain
 }
 
-/** Both chains on one pair of bridges, each with a ring of its own. */
+/** Both chains on one pair of bridges, each with a cluster of its own. */
 async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
   const hosts = scope.use(await Hosts.open(Array.from({ length: 2 * HOSTS }, (_, index) => index + 1)))
   const muster = scope.use(new Chain('muster', shareOf(hosts, 0), join(bench.directory, `m${n}`)))

@@ -7,9 +7,9 @@ sockets.on('headers', headers => headers.push(`x-backend-ip: ${process.env.HOST}
 sockets.on('connection', socket =>
   socket.on('message', (data, isBinary) => socket.send(data, { binary: isBinary })),
 )
-createServer((request, answer) => {
+createServer((request, response) => {
   request.resume()
-  answer
+  response
     .setHeader('x-backend-ip', process.env.HOST)
     .end(new URL(request.url, 'http://x').searchParams.get('id'))
 })

@@ -19,7 +19,7 @@ interface Round {
 
 export async function healTable(bench: Bench): Promise<void> {
   const processes = await musterRounds(bench, 'processes')
-  console.log(head(`power cut to N in traffic, ms (n=${ROUNDS})`, 'aim'))
+  console.log(head(`power loss to N in traffic, ms (n=${ROUNDS})`, 'aim'))
   printBesideAim('processes', processes)
   const obstacle = dockerObstacle()
   if (obstacle !== undefined) return console.log(`Containers and Swarm are left out: ${obstacle}.`)
@@ -37,7 +37,7 @@ function printBesideAim(name: string, rounds: readonly Round[]): void {
   console.log(row("… the application's own start", starts(rounds), []))
 }
 
-/** Each round has a new ring, because a host that boots again and again is last in line. */
+/** Each round has a new cluster, because a host that boots again and again is last in line. */
 async function musterRounds(bench: Bench, kind: 'processes' | 'containers'): Promise<Round[]> {
   const rounds: Round[] = []
   while (rounds.length < ROUNDS) {

@@ -1,17 +1,17 @@
-/** Measures an idle agent in rings of three sizes. */
+/** Measures an idle agent in clusters of three sizes. */
 import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
-import { processorMs, statusMib } from './processor.ts'
-import { MeasuredRing } from './ring.ts'
+import { cpuMs, statusMib } from './cpu.ts'
+import { MeasuredCluster } from './cluster.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]
-/** Measured agents of each make, as far as the ring has members; the rest is Serf's. */
+/** Measured agents of each make, as far as the cluster has members; the rest is Serf's. */
 const MEASURED = 2
-/** About 30 s after its start, Node shrinks its heap once. This takes 100 ms of processor time. */
+/** About 30 s after its start, Node shrinks its heap once. This takes 100 ms of CPU time. */
 const SETTLE_MS = 45_000
 const MEASURE_MS = 30_000
 
@@ -19,17 +19,17 @@ interface IdleCost {
   readonly rssMib: number
   /** The part of it that is shared with nobody and backed by no file. */
   readonly rssAnonMib: number
-  /** Milliseconds of processor time per second. */
+  /** Milliseconds of CPU time per second. */
   readonly cpuMsPerSecond: number
 }
 
 export async function idleTable(bench: Bench): Promise<void> {
   for (const size of SIZES) {
-    bench.note(`a ring of ${size}`)
-    print(`an idle agent in a ring of ${size}, ${MEASURE_MS / 1_000} s`, await costsIn(size, bench))
+    bench.note(`a cluster of ${size}`)
+    print(`an idle agent in a cluster of ${size}, ${MEASURE_MS / 1_000} s`, await costsIn(size, bench))
   }
   const [size = 3] = SIZES
-  bench.note(`a ring of ${size}, with the Node of the Debian package`)
+  bench.note(`a cluster of ${size}, with the Node of the Debian package`)
   const costs = await costsIn(size, bench, packagedNode())
   print(`… of ${size}, with the Debian package's Node`, costs)
 }
@@ -56,25 +56,25 @@ function print(title: string, { ours, theirs }: Costs): void {
   console.log(head(title, 'serf'))
   console.log(line('resident memory, MiB', 'rssMib'))
   console.log(line('… of it anonymous (RssAnon), MiB', 'rssAnonMib'))
-  console.log(line('processor, ms per s', 'cpuMsPerSecond'))
+  console.log(line('CPU, ms per s', 'cpuMsPerSecond'))
 }
 
 /** @param node the program that runs Muster's agents. Default: the Node of this process */
 async function costsIn(size: number, bench: Bench, node?: string): Promise<Costs> {
-  await using ring = new MeasuredRing()
-  if (node !== undefined) ring.node = node
+  await using cluster = new MeasuredCluster()
+  if (node !== undefined) cluster.node = node
   const hosts = Array.from({ length: size }, (_, index) => index + 1)
-  const serfs = await ring.startAll('serf', hosts.slice(0, -MEASURED))
-  const musters = await ring.startAll('muster', hosts.slice(-MEASURED))
-  for (const host of hosts.slice(-2 * MEASURED)) ring.hangUp(host) // an agent that is asked has something to do
-  await ring.untilWhole(size)
-  ring.hangUp()
-  bench.note(`a ring of ${size}: measuring`)
+  const serfs = await cluster.startAll('serf', hosts.slice(0, -MEASURED))
+  const musters = await cluster.startAll('muster', hosts.slice(-MEASURED))
+  for (const host of hosts.slice(-2 * MEASURED)) cluster.hangUp(host) // an agent that is asked has something to do
+  await cluster.untilWhole(size)
+  cluster.hangUp()
+  bench.note(`a cluster of ${size}: measuring`)
   const costs = await idleCosts([...musters, ...serfs.slice(-MEASURED)])
-  await ring.client(size)
-  const { alive } = await ring.countsOf(size) // of those who were not asked before, as that costs something
+  await cluster.client(size)
+  const { alive } = await cluster.countsOf(size) // of those who were not asked before, as that costs something
   if (alive !== size) throw new Error(`a measured agent knew ${alive} of ${size} members`)
-  bench.each(`ring of ${size}`, costs)
+  bench.each(`cluster of ${size}`, costs)
   return { ours: costs.slice(0, MEASURED), theirs: costs.slice(MEASURED) }
 }
 
@@ -83,12 +83,12 @@ async function idleCosts(agents: readonly TestProcess[]): Promise<IdleCost[]> {
   await pause(SETTLE_MS)
   const pids = agents.map(agent => agent.child.pid as number)
   const startedAtMs = performance.now()
-  const before = pids.map(processorMs)
+  const before = pids.map(cpuMs)
   await pause(MEASURE_MS)
   const seconds = (performance.now() - startedAtMs) / 1_000
   return pids.map((pid, index) => ({
     rssMib: statusMib(pid, 'VmRSS'),
     rssAnonMib: statusMib(pid, 'RssAnon'),
-    cpuMsPerSecond: (processorMs(pid) - (before[index] ?? 0)) / seconds,
+    cpuMsPerSecond: (cpuMs(pid) - (before[index] ?? 0)) / seconds,
   }))
 }

@@ -11,7 +11,7 @@ import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { command } from './haproxy.ts'
 import { CostTier } from './cost-tier.ts'
-import { processorMs, statusMib } from './processor.ts'
+import { cpuMs, statusMib } from './cpu.ts'
 import { head, row } from './table.ts'
 
 const SLICE_COUNT = 50
@@ -57,14 +57,14 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   const startMs = await untilActive(ENDPOINTS, 200)
   bench.note('nothing changes')
   await pause(IDLE_MS)
-  const idleBeganMs = processorMs(pid)
+  const idleBeganMs = cpuMs(pid)
   await pause(IDLE_MS)
-  const idleMsPerS = (processorMs(pid) - idleBeganMs) / (IDLE_MS / 1_000)
+  const idleMsPerS = (cpuMs(pid) - idleBeganMs) / (IDLE_MS / 1_000)
   const idleMib = statusMib(pid, 'VmRSS')
 
   bench.note('single changes')
   const times = { add: [] as number[], drain: [] as number[], remove: [] as number[] }
-  const changesBeganMs = processorMs(pid)
+  const changesBeganMs = cpuMs(pid)
   for (let slice = 0; slice < CHANGES; slice++)
     for (const kind of ['add', 'drain', 'remove'] as const) {
       // The new endpoint is drained, and then removed together with an old one.
@@ -73,7 +73,7 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
       times[kind].push(await untilActive(ENDPOINTS - slice + { add: 1, drain: 0, remove: -1 }[kind]))
       await pause(BETWEEN_MS)
     }
-  const perChangeMs = (processorMs(pid) - changesBeganMs) / (3 * CHANGES)
+  const perChangeMs = (cpuMs(pid) - changesBeganMs) / (3 * CHANGES)
   bench.each('changes', times)
 
   bench.note('all slices change')
@@ -97,7 +97,7 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   console.log(row('from the first start until all serve, ms', [startMs], []))
   console.log(row('haproxy -c reads the file, ms', checkMs, []))
   console.log(row('status, ms', [statusMs], []))
-  console.log(row("the agent's processor, ms per change", [perChangeMs], []))
+  console.log(row("the agent's CPU, ms per change", [perChangeMs], []))
   console.log(row('… per s without changes', [idleMsPerS], []))
   console.log(row("the agent's memory without changes, MiB", [idleMib], []))
   console.log(row('… at its peak', [statusMib(pid, 'VmHWM')], []))
@@ -142,10 +142,10 @@ function endpointsOf(slice: number, count: number, terminating: number) {
   })
 }
 
-/** Asks HAProxy how many servers take new requests. This answer has one line, so the question costs little. */
+/** Asks HAProxy how many servers take new requests. This response has one line, so the question costs little. */
 async function activeIn({ directory }: TierAgent): Promise<number> {
-  const answer = await command(join(directory, 'r/haproxy.sock'), 'show stat web 2 -1')
-  const [names = [], cells = []] = answer.split('\n').map(line => line.split(','))
+  const response = await command(join(directory, 'r/haproxy.sock'), 'show stat web 2 -1')
+  const [names = [], cells = []] = response.split('\n').map(line => line.split(','))
   return Number(cells[names.indexOf('act')])
 }
 

@@ -28,7 +28,7 @@ import { requestTable } from './request.ts'
 import { sitesTable } from './sites.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
-/** Some minutes more than it takes on two processors, without the table `memory`. */
+/** Some minutes more than it takes on two CPUs, without the table `memory`. */
 const DEADLINE_S = 4_000
 /** The tables that have recorded ratios. */
 const CHECKED = ['request', 'sites', 'memory', 'large-pool']
@@ -36,7 +36,10 @@ const CHECKED = ['request', 'sites', 'memory', 'large-pool']
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
   cut: { what: 'a host whose cables are cut', table: cutTable },
-  heal: { what: 'a power cut: until N replicas are in traffic, beside Docker Swarm', table: healTable },
+  heal: {
+    what: 'a power loss: until N replicas are in traffic, beside Docker Swarm',
+    table: healTable,
+  },
   overload: {
     what: 'a surge and a hung replica, beside HAProxy by hand, Traefik and Caddy',
     table: overloadTable,
@@ -50,16 +53,16 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     table: registriesTable,
   },
   deploy: { what: 'a changed line on two hosts, beside Capistrano', table: deployTable },
-  idle: { what: 'memory and processor of an idle agent in rings of 3, 50, 200', table: idleTable },
+  idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
     table: largePoolTable,
   },
   request: {
-    what: 'processor time for a request, beside plain HAProxy, Traefik and Caddy',
+    what: 'CPU time for a request, beside plain HAProxy, Traefik and Caddy',
     table: requestTable,
   },
-  sites: { what: "processor time of a balancer's agent with 30 sites", table: sitesTable },
+  sites: { what: "CPU time of a balancer's agent with 30 sites", table: sitesTable },
   memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
 }
@@ -126,7 +129,7 @@ async function measure(directory: string, { tables, each, minutes }: Options): P
   const ratios: Ratios = {}
   const gib = (totalmem() / 2 ** 30).toFixed(1)
   const load = loadavg()[0]?.toFixed(1)
-  console.log(`${new Date().toISOString()}; ${cpus().length} processors (load ${load}), ${gib} GiB`)
+  console.log(`${new Date().toISOString()}; ${cpus().length} CPUs (load ${load}), ${gib} GiB`)
   console.log(
     `node ${process.version}; ${version('haproxy', '-v')}; serf ${version('serf', 'version')}`,
   )

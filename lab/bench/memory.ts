@@ -5,7 +5,7 @@ import { makeCertificate } from '../harness/certificates.ts'
 import { untilReady } from '../harness/tier.ts'
 import type { Bench } from './bench.ts'
 import { CostTier, pidsOf } from './cost-tier.ts'
-import { statusMib } from './processor.ts'
+import { statusMib } from './cpu.ts'
 import { write } from './proxies.ts'
 import { wrk } from './wrk.ts'
 

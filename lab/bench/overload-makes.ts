@@ -8,7 +8,7 @@ export const HOSTS = [2, 3, 4]
 export const WORKERS = 2
 export const WORK_MS = 200
 
-/** `/work` keeps a worker, and `/` is for checks. Each answer has the pids of the master and of the worker. */
+/** `/work` keeps a worker, and `/` is for checks. Each response has the pids of the master and of the worker. */
 const APP = `import os, time
 
 def app(environ, start_response):

@@ -31,7 +31,7 @@ const HANG = {
 
 interface Visit {
   readonly sentMs: number
-  /** Infinity until a good answer has come. */
+  /** Infinity until a good response has come. */
   tookMs: number
   /** The pid of the gunicorn that has answered. */
   master?: number
@@ -130,7 +130,7 @@ async function hang(
   }
 }
 
-/** Sends GETs at even distances, each on a new connection, however slow the answers are. */
+/** Sends GETs at even distances, each on a new connection, however slow the responses are. */
 class Visitors {
   /** The pids of the workers that have answered, by the pid of their master. */
   readonly workers = new Map<number, Set<number>>()
@@ -150,7 +150,7 @@ class Visitors {
     await eventually(countWorkers, count => count >= HOSTS.length * WORKERS)
   }
 
-  /** @returns the visits. The last ones get their answers later */
+  /** @returns the visits. The last ones get their responses later */
   async send(
     perSecond: number,
     forMs: number,
@@ -165,7 +165,7 @@ class Visitors {
     return visits
   }
 
-  /** Resolves when each request has an answer, or has failed. */
+  /** Resolves when each request has a response, or has failed. */
   async settled(): Promise<void> {
     await Promise.all(this.#asked.splice(0))
   }

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { KINDS, lagWarning, startLoad } from '../load/index.ts'
-import { processorMs } from './processor.ts'
+import { cpuMs } from './cpu.ts'
 
 export interface ProverCost {
   /** The load's warning that it was late itself; none: it kept its schedule. */
@@ -10,7 +10,7 @@ export interface ProverCost {
   readonly sent: number
   readonly good: number
   readonly lagP99Ms: number
-  /** Microseconds of processor time for each request, the site's not included. */
+  /** Microseconds of CPU time for each request, the site's not included. */
   readonly requestUs: number
 }
 
@@ -23,11 +23,11 @@ async function costOf(url: string, rate: number): Promise<ProverCost> {
 }
 
 async function run(url: string, rates: Readonly<Record<string, number>>): Promise<ProverCost> {
-  const before = processorMs(process.pid)
+  const before = cpuMs(process.pid)
   const load = startLoad({ url, rates, echo: true }, { clock: systemClock, random: systemRandom })
   await pause(SECONDS * 1_000)
   const stats = await load.stop()
-  const used = processorMs(process.pid) - before
+  const used = cpuMs(process.pid) - before
   const objection = lagWarning(stats, load.processLag())
   const { sent, good } = stats
   const cost = { sent, good, lagP99Ms: load.processLag().p99Ms, requestUs: (used * 1_000) / sent }

@@ -18,7 +18,7 @@ export async function proverTable(bench: Bench): Promise<void> {
   const site = new TestProcess([process.execPath, ECHO], { HOST })
   const url = `http://${HOST}:3000/`
   try {
-    await eventually(() => fetch(url).then(answer => answer.ok), Boolean)
+    await eventually(() => fetch(url).then(response => response.ok), Boolean)
     const columns = ['sent per s', 'lag p99, ms', 'µs each', 'on time']
       .map(name => name.padStart(12))
       .join('')

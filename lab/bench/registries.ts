@@ -115,7 +115,7 @@ async function timesOfNewServers(rig: Rig, registry: Registry): Promise<Figures>
   const ips = NEW_HOSTS.map(host => tier.ip(host))
   const [listedAtMs, ...answered] = await Promise.all([
     listing,
-    ...MAKES.map(make => firstAnswers(siteOf(make), ips)),
+    ...MAKES.map(make => firstResponses(siteOf(make), ips)),
   ])
   return figuresOf(
     make => answered[MAKES.indexOf(make)]?.map((atMs, index) => atMs - (listedAtMs[index] ?? 0)) ?? [],
@@ -147,15 +147,15 @@ async function list({ tier, consul, nomad }: Rig, registry: Registry, host: numb
   ]
   const running = nomad.run({ name: `new-${host}`, group: { Services, Tasks } })
   for (let index = '1'; ; ) {
-    const answer = await fetch(`http://${nomad.address}/v1/service/new?index=${index}&wait=30s`)
+    const response = await fetch(`http://${nomad.address}/v1/service/new?index=${index}&wait=30s`)
     const atMs = performance.now()
-    if ((await answer.text()).includes(`"${service.Address}"`)) return running.then(() => atMs)
-    index = answer.headers.get('x-nomad-index') ?? index
+    if ((await response.text()).includes(`"${service.Address}"`)) return running.then(() => atMs)
+    index = response.headers.get('x-nomad-index') ?? index
   }
 }
 
-/** Asks a site until all these servers have answered. @returns the time of the first answer of each */
-async function firstAnswers(site: string, ips: readonly string[]): Promise<number[]> {
+/** Asks a site until all these servers have answered. @returns the time of the first response of each */
+async function firstResponses(site: string, ips: readonly string[]): Promise<number[]> {
   const times = new Map<string, number>()
   const askOnce = async () => {
     const ip = await ask(site)

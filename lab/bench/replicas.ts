@@ -12,7 +12,7 @@ const WORK_MS = 200
 const ASK_EVERY_MS = 20
 
 export interface SeenReplica extends AppStart {
-  /** The time of its first answer through the balancer. */
+  /** The time of its first response through the balancer. */
   readonly seenAtMs: number
 }
 
@@ -29,7 +29,7 @@ export function startTier(scale: object, containers = false): Promise<ScaleTier>
 
 /** Sends 50 requests a second, and notes each replica that answers. */
 export class ReplicaWatch implements Disposable {
-  /** In the order of their first answers. */
+  /** In the order of their first responses. */
   readonly seen: SeenReplica[] = []
   readonly #timer: NodeJS.Timeout
 

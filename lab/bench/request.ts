@@ -1,9 +1,9 @@
-/** Measures the processor time of a request: Muster beside plain HAProxy, Traefik and Caddy. */
+/** Measures the CPU time of a request: Muster beside plain HAProxy, Traefik and Caddy. */
 import { median } from '../harness/median.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { CostTier, pidsOf } from './cost-tier.ts'
-import { processorMs } from './processor.ts'
+import { cpuMs } from './cpu.ts'
 import { startCaddy, startHaproxy, startTraefik } from './proxies.ts'
 import { wrk, type WrkLoad } from './wrk.ts'
 
@@ -71,7 +71,7 @@ async function costOf(
   { url, pids }: Make,
   method: WrkLoad['method'],
 ): Promise<Cost> {
-  const usedMs = () => costWith(part => (pids[part] === undefined ? 0 : processorMs(pids[part])))
+  const usedMs = () => costWith(part => (pids[part] === undefined ? 0 : cpuMs(pids[part])))
   const before = usedMs()
   const requests = await wrk(directory, { url, method, seconds: SECONDS, perSecond: PER_SECOND })
   const after = usedMs()

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
 import { CostTier, pidsOf, SERVER_HOSTS } from './cost-tier.ts'
-import { processorMs } from './processor.ts'
+import { cpuMs } from './cpu.ts'
 import { head, row } from './table.ts'
 import { wrk } from './wrk.ts'
 
@@ -25,10 +25,10 @@ export async function sitesTable(bench: Bench): Promise<void> {
   await pause(SECONDS * 1_000)
   console.log(head(`the agent with ${SITES} sites, % of a core`, 'HAProxy'))
   for (const perSecond of RATES) {
-    const [agentMs, workerMs] = [processorMs(agent), processorMs(worker)]
+    const [agentMs, workerMs] = [cpuMs(agent), cpuMs(worker)]
     if (perSecond === 0) await pause(SECONDS * 1_000)
     else await wrk(tier.directory, { url: tier.site, method: 'GET', seconds: SECONDS, perSecond })
-    const percentOf = (pid: number, beforeMs: number) => (processorMs(pid) - beforeMs) / (SECONDS * 10)
+    const percentOf = (pid: number, beforeMs: number) => (cpuMs(pid) - beforeMs) / (SECONDS * 10)
     const [ours, theirs] = [percentOf(agent, agentMs), percentOf(worker, workerMs)]
     console.log(row(`${perSecond} requests a second`, [ours], [theirs], 1))
     bench.ratio(`${SITES} sites, ${perSecond} requests a second: agent / HAProxy`, ours / theirs)

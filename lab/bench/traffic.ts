@@ -6,18 +6,18 @@ import { serving } from './haproxy.ts'
 
 const POLL_MS = 2
 const TIMEOUT_MS = 30_000
-/** Without an answer for so long, while others answer hundreds of times a second in turn, a server is out. */
+/** Without a response for so long, while others answer hundreds of times a second in turn, a server is out. */
 const SILENCE_MS = 500
 const BETWEEN_KILLS_MS = 400
 
 /** One GET on a new connection. @returns the address of who answered; empty when nobody did */
 export function ask(site: string): Promise<string> {
   return new Promise(done => {
-    const asked = get(site, { agent: false, timeout: 1_000 }, answer => {
+    const asked = get(site, { agent: false, timeout: 1_000 }, response => {
       let text = ''
-      answer.on('data', (chunk: Buffer) => (text += chunk.toString()))
-      answer.once('end', () => done(answer.statusCode === 200 ? text : ''))
-      answer.once('error', () => done(''))
+      response.on('data', (chunk: Buffer) => (text += chunk.toString()))
+      response.once('end', () => done(response.statusCode === 200 ? text : ''))
+      response.once('error', () => done(''))
     })
     asked.once('timeout', () => asked.destroy())
     asked.once('error', () => done(''))

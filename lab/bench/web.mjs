@@ -2,4 +2,4 @@
 import { createServer } from 'node:http'
 
 for (const ip of process.env.HOST.split(','))
-  createServer((_, answer) => answer.end(ip)).listen(3000, ip)
+  createServer((_, response) => response.end(ip)).listen(3000, ip)

@@ -92,7 +92,7 @@ function actsOf(deps: { tier: DemoTier; load: Load; clock: Clock }, options: Dem
 }
 
 /**
- * Stops a server and measures the time until its last answer. It must have stopped answering
+ * Stops a server and measures the time until its last response. It must have stopped answering
  * when its agent ends.
  */
 async function followsStop(

@@ -20,7 +20,7 @@ import { freePort } from '../harness/ports.ts'
 import type { TierAgent } from '../harness/tier.ts'
 import { findObjections, type Load, type LoadStats, startLoad } from '../load/index.ts'
 import { Narrator } from './narrator.ts'
-import { HOSTS, type Replicas, SCALE, StoryRing } from './story-ring.ts'
+import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
 
 const CALM_PER_SECOND = 20
 const BUSY_PER_SECOND = 100
@@ -45,7 +45,7 @@ export async function tellStory(
   const say = () => {}
   const tier = await emptyTier({ servers: HOSTS }, { ...deps, say })
   const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [tier.ip(1)], [], say)
-  const story = new Story(tier, new StoryRing(tier, dashboardPort, deps.random), deps, signal)
+  const story = new Story(tier, new StoryCluster(tier, dashboardPort, deps.random), deps, signal)
   const objections = await story.tell()
   for (const objection of objections) printMessage(`failed: ${objection}`)
   return objections.length === 0 ? EXIT.ok : EXIT.failed
@@ -53,19 +53,19 @@ export async function tellStory(
 
 class Story {
   readonly #tier: DemoTier
-  readonly #ring: StoryRing
+  readonly #cluster: StoryCluster
   readonly #deps: { scope: Scope; clock: Clock; random: Random }
   readonly #signal: AbortSignal
   readonly #narrator = new Narrator(print)
 
   constructor(
     tier: DemoTier,
-    ring: StoryRing,
+    cluster: StoryCluster,
     deps: { scope: Scope; clock: Clock; random: Random },
     signal: AbortSignal,
   ) {
     this.#tier = tier
-    this.#ring = ring
+    this.#cluster = cluster
     this.#deps = deps
     this.#signal = signal
   }
@@ -82,7 +82,7 @@ class Story {
     } catch (failure) {
       this.#signal.throwIfAborted()
       objections.push(messageOf(failure))
-      for (const { name } of [this.#ring.balancer, ...this.#ring.hosts])
+      for (const { name } of [this.#cluster.balancer, ...this.#cluster.hosts])
         printMessage(`--- ${name}\n${this.#tier.lastLinesOf(name)}`)
     }
     if (load === undefined) return objections
@@ -96,7 +96,7 @@ class Story {
   async #begin(): Promise<Load> {
     const { site } = this.#tier
     const link = await this.#poll('the balancer did not start', () =>
-      this.#ring.dashboardLink().catch(() => undefined),
+      this.#cluster.dashboardLink().catch(() => undefined),
     )
     print(`Dashboard  ${link}`)
     print(`Site       ${site}`)
@@ -105,7 +105,7 @@ class Story {
       `A balancer and ${HOSTS} hosts run on this machine. web has scale: { ${settings.join(', ')} }\n`,
     )
     await this.#poll('the first replicas did not start', async () => {
-      const replicas = await this.#ring.replicas()
+      const replicas = await this.#cluster.replicas()
       return replicas?.report.hosts.length === HOSTS && isComplete(replicas) ? replicas : undefined
     })
     this.#narrator.begin()
@@ -134,12 +134,12 @@ class Story {
     const { clock } = this.#deps
     const before = await this.#until('the replicas did not settle', () => true)
     const fullest = before.report.hosts.reduce((a, b) => (b.serving > a.serving ? b : a))
-    const victim = this.#ring.hosts.find(({ name }) => name === fullest.name) as TierAgent
+    const victim = this.#cluster.hosts.find(({ name }) => name === fullest.name) as TierAgent
     const ip = victim.address.replace(/\d+$/, '')
     this.#say(`kill -9 of ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
     const killedAtMs = clock.nowMs()
     load.killBegins()
-    await this.#ring.kill(victim).finally(() => load.killEnds())
+    await this.#cluster.kill(victim).finally(() => load.killEnds())
     const { inTraffic } = await this.#until(
       `the replicas of ${victim.name} were not replaced`,
       ({ inTraffic }) => !inTraffic.some(address => address.startsWith(ip)),
@@ -168,7 +168,7 @@ class Story {
   /** Waits until `isSo` holds and the desired replicas are in traffic. Retells the histories meanwhile. */
   #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
     return this.#poll(failure, async () => {
-      const replicas = await this.#ring.replicas()
+      const replicas = await this.#cluster.replicas()
       await this.#retell()
       return replicas !== undefined && isComplete(replicas) && isSo(replicas) ? replicas : undefined
     })
@@ -184,16 +184,16 @@ class Story {
   }
 
   #retell(): Promise<void> {
-    return this.#narrator.retell(this.#ring.balancer, this.#ring.hosts)
+    return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts)
   }
 
-  /** Repeats `ask` until it has an answer. @throws an error that begins with `failure` */
+  /** Repeats `ask` until it has a response. @throws an error that begins with `failure` */
   async #poll<T>(failure: string, ask: () => Promise<T | undefined>): Promise<T> {
     const { clock } = this.#deps
     return await withDeadline(clock, STEP_MS_MAX, this.#signal, async signal => {
       for (;;) {
-        const answer = await ask()
-        if (answer !== undefined) return answer
+        const response = await ask()
+        if (response !== undefined) return response
         await sleep(clock, POLL_MS, signal)
       }
     }).catch((cause: unknown) => {
@@ -210,8 +210,5 @@ function resultOf({ sent, lost, doubled, unknown }: LoadStats): string[] {
   const counts = `${sent} requests: ${lost} lost, ${doubled} ran twice.`
   if (unknown === 0) return [counts]
   const posts = formatCount(unknown, 'POST')
-  return [
-    `${posts} got an error at the kill, because a POST that may have run is not repeated.`,
-    counts,
-  ]
+  return [`${posts} got an error at the kill, because a POST that may have run is not retried.`, counts]
 }

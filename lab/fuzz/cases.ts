@@ -31,7 +31,7 @@ export interface JobResult {
   readonly heapBytes: number
 }
 
-/** Something escaped that is neither an answer nor a refusal. */
+/** Something escaped that is neither a response nor a refusal. */
 export interface Escape {
   readonly nth: number
   readonly sample: string
@@ -74,7 +74,7 @@ export async function runCases(
   return { accepted, refused, slowest, heapBytes: heapBytes() }
 }
 
-/** From here on a case is taken twice: others may have had the processor. */
+/** From here on a case is taken twice: others may have had the CPU. */
 const SLOW_MS = 20
 
 async function timeOf(target: Target, seed: number, nth: number): Promise<number> {

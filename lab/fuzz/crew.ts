@@ -4,9 +4,9 @@ import { CASE, type Escape, type Job, type JobResult, OVER, READY } from './case
 
 /** A case that takes longer than this hangs, if it does so again and again. */
 export const CASE_MS_MAX = 1000
-/** Processor time of all threads meanwhile: less, and the case has only waited for a processor that others had. */
+/** CPU time of all threads meanwhile: less, and the case has only waited for a CPU that others had. */
 const CASE_CPU_MS_MIN = 2 * CASE_MS_MAX
-/** Whoever waits for what never comes needs no processor at all; and nobody has to wait so long for one. */
+/** Whoever waits for what never comes needs no CPU at all; and nobody has to wait so long for one. */
 const CASE_WAIT_MS_MAX = 10 * CASE_MS_MAX
 const HANGS_TRIES = 3
 const WATCH_MS = 100
@@ -103,7 +103,7 @@ const HANGS = `takes longer than ${CASE_MS_MAX} ms`
 
 /**
  * Whether a case hangs: it is busy, or it waits for a promise that nobody keeps.
- * @param cpuMs processor time of all threads since it began
+ * @param cpuMs CPU time of all threads since it began
  */
 export function isTooLong(wallMs: number, cpuMs: number): boolean {
   return wallMs > CASE_WAIT_MS_MAX || (wallMs > CASE_MS_MAX && cpuMs > CASE_CPU_MS_MIN)

@@ -40,7 +40,7 @@ const STRETCHES = 8
 
 /**
  * Runs a target's cases on all members of the crew.
- * @throws FuzzFailure when anything but an answer or a refusal comes out, when a case hangs, and when the heap does not stay flat
+ * @throws FuzzFailure when anything but a response or a refusal comes out, when a case hangs, and when the heap does not stay flat
  */
 export async function fuzz(
   target: Target,

@@ -55,7 +55,7 @@ export class AddressTier extends MachineTier {
   readonly servers: Machine[] = []
   /** The shared addresses. */
   readonly addresses: readonly string[]
-  readonly ringKey = randomBytes(32).toString('base64')
+  readonly clusterKey = randomBytes(32).toString('base64')
   readonly balancerKey = randomBytes(32).toString('base64')
   /** All moves so far, as the kernels have reported them. The first active balancer counts, too. */
   readonly moves: SeenMove[] = []
@@ -137,8 +137,8 @@ export class AddressTier extends MachineTier {
   /** The balancers with power that have the address on their interface. Asks the kernel, and no agent. */
   async activeBalancers(ip = this.address): Promise<Machine[]> {
     const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
-    const answers = await Promise.all(running.map(({ host }) => this.hasAddress(host, ip)))
-    return running.filter((_, index) => answers[index])
+    const responses = await Promise.all(running.map(({ host }) => this.hasAddress(host, ip)))
+    return running.filter((_, index) => responses[index])
   }
 
   async hasAddress(host: number, ip = this.address): Promise<boolean> {
@@ -313,7 +313,7 @@ export class AddressTier extends MachineTier {
 
   #cluster(): object {
     const { balancers, servers } = hostsOf(this.#config)
-    return { encrypt: this.ringKey, join: [...balancers, ...servers].map(host => this.gossip(host)) }
+    return { encrypt: this.clusterKey, join: [...balancers, ...servers].map(host => this.gossip(host)) }
   }
 }
 

@@ -33,8 +33,8 @@ export class TestAuthority implements AsyncDisposable {
   readonly paths: string[] = []
   /** Can answer a request instead of `pebble`. @returns true if it does */
   answer: ((request: IncomingMessage, response: ServerResponse) => boolean) | undefined
-  /** Is awaited when `pebble` has carried out a request, before the client gets the answer. */
-  beforeAnswer: ((path: string) => Promise<void>) | undefined
+  /** Is awaited when `pebble` has carried out a request, before the client gets the response. */
+  beforeResponse: ((path: string) => Promise<void>) | undefined
   readonly #tier: Tier
   readonly #ip: string
   #proxy: Server | undefined
@@ -174,7 +174,7 @@ export class TestAuthority implements AsyncDisposable {
     const pass = async (answer: IncomingMessage) => {
       const status = answer.statusCode ?? 502
       if (status < 400) this.paths.push(path)
-      if (status < 400) await this.beforeAnswer?.(path)
+      if (status < 400) await this.beforeResponse?.(path)
       answer.pipe(response.writeHead(status, answer.headers))
     }
     const outgoing = request(options, answer => void pass(answer))

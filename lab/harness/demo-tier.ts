@@ -70,7 +70,7 @@ export class DemoTier extends Tier {
   readonly servers: DemoServer[] = []
   readonly #config: DemoConfig
   readonly #clock: Clock
-  readonly #ringKey = randomBytes(32).toString('base64')
+  readonly #clusterKey = randomBytes(32).toString('base64')
   #balancer: TierAgent | undefined
   #nextHost = 2
   #template: TierTemplate = 'slots'
@@ -394,7 +394,7 @@ export class DemoTier extends Tier {
 
   /** The section `cluster` of an agent. */
   #clusterOf(host: number): object {
-    return { encrypt: this.#ringKey, rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
+    return { encrypt: this.#clusterKey, rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
   }
 
   /** Changes an agent's configuration file, and tells the agent. */

@@ -217,7 +217,7 @@ export class Hosts implements TierHosts {
   #insideLines(host: number): string[] {
     const neighbours = this.#hosts.filter(other => other !== host)
     return [
-      'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter', // gossip arrives on one interface, and answers leave on another
+      'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter', // gossip arrives on one interface, and responses leave on another
       ...CABLES.map(
         cable => `echo 0 > /proc/sys/net/ipv4/conf/${cable}/rp_filter && ip link set ${cable} up`,
       ),

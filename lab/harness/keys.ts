@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { apiRequest, type Role } from '../../src/cluster/api/index.ts'
-import type { SiteAnswer } from './get.ts'
+import type { SiteResponse } from './get.ts'
 import type { TierAgent } from './tier.ts'
 
 interface Sending {
@@ -12,7 +12,7 @@ interface Sending {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** Sends a request, and returns when the headers of its answer are there. */
+/** Sends a request, and returns when the headers of its response are there. */
 export async function open(
   url: string,
   { method, key, headers }: Sending = {},
@@ -22,10 +22,10 @@ export async function open(
   return (await once(outgoing, 'response'))[0] as IncomingMessage
 }
 
-/** Sends a request to the API, and reads the whole answer. */
-export async function send(url: string, sending: Sending = {}): Promise<SiteAnswer> {
-  const answer = await open(url, sending)
-  return { status: answer.statusCode, headers: answer.headers, body: await text(answer) }
+/** Sends a request to the API, and reads the whole response. */
+export async function send(url: string, sending: Sending = {}): Promise<SiteResponse> {
+  const response = await open(url, sending)
+  return { status: response.statusCode, headers: response.headers, body: await text(response) }
 }
 
 /** Gets a key as the page does. @param origin such as `http://127.0.0.1:737` */

@@ -81,11 +81,11 @@ export class Kubernetes {
       headers,
       ca: readFileSync(this.files.ca_file),
     })
-    const [answer] = (await once(sent.end(body && JSON.stringify(body)), 'response')) as [
+    const [response] = (await once(sent.end(body && JSON.stringify(body)), 'response')) as [
       IncomingMessage,
     ]
-    const content = await text(answer)
-    if ((answer.statusCode ?? 500) >= 300) throw new Error(`${method} ${path}: ${content}`)
+    const content = await text(response)
+    if ((response.statusCode ?? 500) >= 300) throw new Error(`${method} ${path}: ${content}`)
     return (content.startsWith('{') ? JSON.parse(content) : content) as T
   }
 

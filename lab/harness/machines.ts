@@ -44,7 +44,7 @@ export class Machines implements TierHosts {
     return this.network.siteIp
   }
 
-  /** Linux shares the processors among sessions. In one session, all hosts would wait for each other. */
+  /** Linux shares the CPUs among sessions. In one session, all hosts would wait for each other. */
   enter(host: number): readonly string[] {
     return [...this.processes(host).enter, 'setsid']
   }

@@ -12,7 +12,7 @@ const run = promisify(execFile)
 export type AgentKind = 'serf' | 'muster'
 
 /** An agent of either kind that a tier has started. */
-export interface RingAgent {
+export interface ClusterAgent {
   readonly kind: AgentKind
   readonly name: string
   readonly address: string
@@ -33,16 +33,16 @@ export interface MemberRow {
 /**
  * The members that an agent knows, sorted by name.
  * @param by the command that asks the agent. Without it, this process asks over RPC, which takes
- * much less processor time
+ * much less CPU time
  */
-export async function members(agent: RingAgent, by?: AgentKind): Promise<MemberRow[]> {
+export async function members(agent: ClusterAgent, by?: AgentKind): Promise<MemberRow[]> {
   const rows = by === undefined ? await askForMembers(agent) : await runMembers(agent, by)
   return rows
     .map(({ name, addr, status, tags }) => ({ name, addr, status, tags }))
     .sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-async function askForMembers({ rpc, socket }: RingAgent): Promise<MemberRow[]> {
+async function askForMembers({ rpc, socket }: ClusterAgent): Promise<MemberRow[]> {
   const [ip, port] = rpc.split(':') as [string, string]
   const target = socket === undefined ? { ip, port: Number(port) } : rpcSocketOf(socket)
   const client = await connectRpc(target, { timeoutMs: 10_000 })
@@ -53,7 +53,7 @@ async function askForMembers({ rpc, socket }: RingAgent): Promise<MemberRow[]> {
   }
 }
 
-async function runMembers({ rpc }: RingAgent, by: AgentKind): Promise<MemberRow[]> {
+async function runMembers({ rpc }: ClusterAgent, by: AgentKind): Promise<MemberRow[]> {
   const ask = ['members', '-format=json', `-rpc-addr=${rpc}`]
   const [command, ...argv] =
     by === 'serf' ? [programPath('serf'), ...ask] : [process.execPath, MUSTER, ...ask]
@@ -62,7 +62,7 @@ async function runMembers({ rpc }: RingAgent, by: AgentKind): Promise<MemberRow[
 }
 
 /** Runs a Serf command against an agent. @returns what it printed */
-export async function serf(agent: RingAgent, ...argv: string[]): Promise<string> {
+export async function serf(agent: ClusterAgent, ...argv: string[]): Promise<string> {
   if (agent.socket !== undefined) {
     const env = { ...process.env, MUSTER_API_SOCKET: agent.socket }
     return (await run(process.execPath, [MUSTER, 'serf', ...argv], { env, timeout: 60_000 })).stdout

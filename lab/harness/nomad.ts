@@ -106,13 +106,13 @@ export class Nomad {
 
   /** Calls the API with all rights. @param path follows `/v1/`. @throws if the status is not 200 */
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
-    const answer = await fetch(`http://${this.address}/v1/${path}`, {
+    const response = await fetch(`http://${this.address}/v1/${path}`, {
       method,
       headers: { connection: 'close', ...(this.#options.hasAcls && { 'x-nomad-token': ROOT_TOKEN }) },
       ...(body !== undefined && { body: JSON.stringify(body) }),
     })
-    const text = await answer.text()
-    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status} ${text}`)
+    const text = await response.text()
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`)
     return (text === '' ? undefined : JSON.parse(text)) as T
   }
 

@@ -82,7 +82,7 @@ async function allServe(tier: DemoTier, clock: Clock, signal: AbortSignal): Prom
   const missing = new Set(tier.servers.map(server => server.name))
   while (missing.size > 0) {
     const name = await get(tier.site, signal).then(
-      answer => answer.headers['x-backend-name'],
+      response => response.headers['x-backend-name'],
       () => undefined, // the site does not answer yet
     )
     if (typeof name !== 'string' || !missing.delete(name)) await sleep(clock, 30, signal)

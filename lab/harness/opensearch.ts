@@ -70,13 +70,13 @@ export class OpenSearch {
 
   /** @param path without the first slash. @throws if the status is not 2xx */
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
-    const answer = await fetch(`${this.url}/${path}`, {
+    const response = await fetch(`${this.url}/${path}`, {
       method,
       headers: { 'content-type': 'application/json', connection: 'close' },
       ...(body !== undefined && { body: JSON.stringify(body) }),
     })
-    const text = await answer.text()
-    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status} ${text}`)
+    const text = await response.text()
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`)
     return JSON.parse(text) as T
   }
 

@@ -1,5 +1,5 @@
 /**
- * The sample application without Express and without sessions, for tests. Express needs three times the processor time, for
+ * The sample application without Express and without sessions, for tests. Express needs three times the CPU time, for
  * the start and for each request. The environment is that of examples/webapp/main.ts.
  */
 import { openSync, writeSync } from 'node:fs'

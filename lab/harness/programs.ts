@@ -9,7 +9,7 @@ const ROOT = resolve(import.meta.dirname, '../..')
 export const MUSTER = join(ROOT, 'bin/muster')
 /** The sample application, which has sessions. */
 export const WEBAPP = join(ROOT, 'dist/webapp.js')
-/** An application with worker slots, which needs almost no processor. */
+/** An application with worker slots, which needs almost no CPU. */
 export const WORKERS_APP = join(ROOT, 'dist/workers-app.js')
 /** An application with worker slots and WebSockets, which hangs after a signal. */
 export const SCALE_APP = join(ROOT, 'dist/scale-app.js')

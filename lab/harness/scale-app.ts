@@ -13,7 +13,7 @@ import { HELD, HUNG_TITLE, WORKERS } from './scale-app-terms.ts'
 
 const { HOST, PORT, SERVER_NAME = '', SERVER_LEDGER = '' } = process.env
 const ledger = openSync(SERVER_LEDGER, 'a')
-/** The requests without an answer, and those of the open WebSockets. */
+/** The requests without a response, and those of the open WebSockets. */
 const open = new Set<IncomingMessage>()
 const waiting: (() => void)[] = []
 let idleWorkers = WORKERS

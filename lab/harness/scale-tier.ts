@@ -22,13 +22,13 @@ export interface ScaleTierConfig {
   readonly pool?: object
 }
 
-/** Real agents with a ring key, and real HAProxy. Needs root, as `Hosts` does. */
+/** Real agents with a cluster key, and real HAProxy. Needs root, as `Hosts` does. */
 export class ScaleTier extends MachineTier {
   /** The machines that have the service: `host-1`, `host-2` … */
   readonly hosts: Machine[] = []
   readonly #config: ScaleTierConfig
   readonly #engines: HostEngines | undefined
-  readonly #ringKey = randomBytes(32).toString('base64')
+  readonly #clusterKey = randomBytes(32).toString('base64')
 
   private constructor(machines: Machines, config: ScaleTierConfig) {
     super(machines)
@@ -103,7 +103,7 @@ export class ScaleTier extends MachineTier {
     const { hosts, hostsBalance = false } = this.#config
     const all = numbersOf(this.#config)
     await Promise.all(all.slice(-hosts).map(async host => await this.#engines?.start(host)))
-    const cluster = { encrypt: this.#ringKey, join: all.map(host => this.gossip(host)) }
+    const cluster = { encrypt: this.#clusterKey, join: all.map(host => this.gossip(host)) }
     for (const host of all) {
       const hasService = hostsBalance || host > 1
       const isBalancer = hostsBalance || host === 1

@@ -24,7 +24,7 @@ import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
 import { get } from './get.ts'
 import { MUSTER, PLAIN_WEBAPP, programPath, WEBAPP } from './programs.ts'
 import { TestProcess } from './test-process.ts'
-import { type AgentKind, members, type RingAgent } from './members.ts'
+import { type AgentKind, members, type ClusterAgent } from './members.ts'
 import { eventually } from './wait.ts'
 
 const run = promisify(execFile)
@@ -40,8 +40,8 @@ const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
  */
 export const LONG_TIMEOUT_CHECK = { http: '/', timeout: '10s' }
 
-/** The ring key of the agents of `Tier.open`. */
-export const RING_KEY = Buffer.alloc(32, 46).toString('base64')
+/** The cluster key of the agents of `Tier.open`. */
+export const CLUSTER_KEY = Buffer.alloc(32, 46).toString('base64')
 
 /** The ports of a tier. Each part listens on the address of its host. */
 export interface Ports {
@@ -55,7 +55,7 @@ export interface Ports {
 export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, rpc: 7373 }
 
 /** An agent whose configuration is a file, as `muster agent --config-file` reads it. */
-export interface TierAgent extends RingAgent {
+export interface TierAgent extends ClusterAgent {
   readonly directory: string
   /** The unix socket of the agent's API. */
   readonly socket: string
@@ -68,10 +68,10 @@ export class Tier implements AsyncDisposable {
   readonly directory: string
   readonly ports: Ports
   /** The newest agent of each name that `launch` has started. */
-  readonly agents = new Map<string, RingAgent>()
+  readonly agents = new Map<string, ClusterAgent>()
   /** Flags that `launch` gives to each agent. */
   flags: readonly string[] = []
-  /** The ring key of the next agents, unless they name their own. Undefined: they have none. */
+  /** The cluster key of the next agents, unless they name their own. Undefined: they have none. */
   defaultKey: string | undefined
   /** The Node that runs the next agents. */
   node = process.execPath
@@ -90,13 +90,13 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Opens a tier for a test. Its agents have a ring key. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
+   * Opens a tier for a test. Its agents have a cluster key. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
    * @param hosts end with the tier. Default: loopback addresses
    */
   static async open(hosts?: TierHosts): Promise<Tier> {
     const tier = new Tier(hosts ?? (await openLoopback()))
     tier.webapp = PLAIN_WEBAPP
-    tier.defaultKey = RING_KEY
+    tier.defaultKey = CLUSTER_KEY
     return tier
   }
 
@@ -190,7 +190,7 @@ export class Tier implements AsyncDisposable {
     host: number,
     given: readonly string[] = [],
     env: Record<string, string> = {},
-  ): RingAgent {
+  ): ClusterAgent {
     const [address, rpc] = [this.gossip(host), `${this.ip(host)}:${this.ports.rpc}`]
     const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
     const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
@@ -211,7 +211,7 @@ export class Tier implements AsyncDisposable {
     name: string,
     host: number,
     given: readonly string[] = [],
-  ): Promise<RingAgent> {
+  ): Promise<ClusterAgent> {
     const agent = this.launch(kind, name, host, given)
     await eventually(
       () => members(agent),
@@ -226,7 +226,7 @@ export class Tier implements AsyncDisposable {
     host: number,
     flags: readonly string[],
     env: Record<string, string> = {},
-  ): Promise<RingAgent> {
+  ): Promise<ClusterAgent> {
     const agent = this.launch('serf', name, host, flags, env)
     await eventually(
       () => agent.process.output,
@@ -237,7 +237,7 @@ export class Tier implements AsyncDisposable {
 
   /**
    * Flags that make a Serf agent join host 1. In the quick profile host 1 has one second to
-   * answer. With `-join`, a late answer would end the agent.
+   * answer. With `-join`, a late response would end the agent.
    */
   joinQuickly(): string[] {
     return ['-profile=local', `-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
@@ -352,7 +352,7 @@ export class Tier implements AsyncDisposable {
 }
 
 /**
- * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first answer is
+ * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first response is
  * late. In the quick profile the limit is one second, and a busy machine needs longer.
  */
 function withRetryJoin(flags: readonly string[]): string[] {

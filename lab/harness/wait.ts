@@ -5,26 +5,26 @@ import { setTimeout as pause } from 'node:timers/promises'
 export const BROKEN_MS = 120_000
 
 /**
- * Repeats `ask` until its answer is good.
- * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow answer. Give it
- * if the test checks every answer
- * @throws after `withinMs`, with the last answer
+ * Repeats `ask` until its response is good.
+ * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow response. Give it
+ * if the test checks every response
+ * @throws after `withinMs`, with the last response
  */
 export async function eventually<T>(
   ask: () => Promise<T> | T,
-  isGood: (answer: T) => boolean,
+  isGood: (response: T) => boolean,
   pauseMs?: number,
   withinMs = BROKEN_MS,
 ): Promise<T> {
   const deadlineMs = performance.now() + withinMs
   for (;;) {
     const askedAtMs = performance.now()
-    const answer = await Promise.resolve()
+    const response = await Promise.resolve()
       .then(ask)
       .catch((error: Error) => error)
-    if (!(answer instanceof Error) && isGood(answer)) return answer
+    if (!(response instanceof Error) && isGood(response)) return response
     if (performance.now() > deadlineMs)
-      throw new Error(`not within ${withinMs} ms; the last answer was ${inspect(answer)}`)
+      throw new Error(`not within ${withinMs} ms; the last response was ${inspect(response)}`)
     await pause(pauseMs ?? pauseAfter(performance.now() - askedAtMs))
   }
 }
@@ -40,13 +40,13 @@ export async function until(
 }
 
 /**
- * One status costs an agent 10 to 20 ms of processor time. On a busy machine, ten questions a
+ * One status costs an agent 10 to 20 ms of CPU time. On a busy machine, ten questions a
  * second would take that time from the work that the test waits for.
  */
-function pauseAfter(answerMs: number): number {
-  return Math.min(Math.max(100, 10 * answerMs), 500)
+function pauseAfter(responseMs: number): number {
+  return Math.min(Math.max(100, 10 * responseMs), 500)
 }
 
-function inspect(answer: unknown): string {
-  return answer instanceof Error ? answer.message : JSON.stringify(answer, null, 1)
+function inspect(response: unknown): string {
+  return response instanceof Error ? response.message : JSON.stringify(response, null, 1)
 }

@@ -1,7 +1,7 @@
 /**
  * An application with worker slots, like gunicorn or PHP-FPM. A request for `/work` holds a worker
  * for a fixed time, as if it waited for a database. So a replica can be full while it needs almost no
- * processor. Other paths need no worker, and answer with an `AppStart`.
+ * CPU. Other paths need no worker, and answer with an `AppStart`.
  *
  * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for examples/webapp/main.ts, and
  * `WORKERS` and `WORK_MS`.

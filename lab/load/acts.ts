@@ -5,7 +5,7 @@ import { type Kind, KINDS } from './kinds.ts'
 export interface KindStats {
   readonly sent: number
   readonly good: number
-  /** Requests without a good answer, except for the unknown ones. */
+  /** Requests without a good response, except for the unknown ones. */
   readonly lost: number
   /** Requests in flight at a kill that may or may not have run. Never more than `atKills`. */
   readonly unknown: number

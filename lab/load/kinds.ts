@@ -3,7 +3,7 @@
  * - `close`: a GET over a new connection.
  * - `keep-alive`: a GET over a kept connection.
  * - `post`: a POST with an id. Every second one uses a kept connection.
- * - `browser`: a POST over a kept connection. If that closes without an answer, the client sends
+ * - `browser`: a POST over a kept connection. If that closes without a response, the client sends
  *   the POST again, as browsers and curl do.
  * - `websocket`: a message whose echo must come back once and in order.
  */

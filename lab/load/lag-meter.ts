@@ -13,7 +13,7 @@ export interface ProcessLag {
 }
 
 /**
- * Measures stalls of this process. While it stalls, answers wait for it and look slow although
+ * Measures stalls of this process. While it stalls, responses wait for it and look slow although
  * they are not. A timer calls `tick` at a fixed interval, so the delay of a tick is the length
  * of the stall.
  */

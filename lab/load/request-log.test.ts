@@ -20,7 +20,7 @@ test('every request ends once, as good, lost or unknown', () => {
   })
 })
 
-test('a POST without an answer is unknown only if it was in flight at a kill', () => {
+test('a POST without a response is unknown only if it was in flight at a kill', () => {
   const log = new RequestLog('r')
   const before = log.start('post', 0)
   log.finish(before, reset, 1)
@@ -43,7 +43,7 @@ test('a GET in flight at a kill is lost if it fails, and so is a POST that certa
   expect(log.stats(1)).toMatchObject({ lost: 2, unknown: 0, postsAtKills: 1 })
 })
 
-test('a POST that ran twice counts as doubled, and one with an answer that did not run counts as lost', () => {
+test('a POST that ran twice counts as doubled, and one with a response that did not run counts as lost', () => {
   const log = new RequestLog('r')
   log.finish(log.start('post', 0), good, 1)
   log.beginAct('kill web-2')
@@ -65,7 +65,7 @@ test('latencies are correct within 4 %, and the longest is exact', () => {
   expect(maxMs).toBe(1000)
 })
 
-test('the answers per second are those of the last complete second', () => {
+test('the responses per second are those of the last complete second', () => {
   const log = new RequestLog('r')
   for (let ms = 0; ms < 1000; ms += 10) log.finish(log.start('close', ms), good, ms)
   expect(log.stats(1500).perSecond).toBe(100)
@@ -138,7 +138,7 @@ test('a WebSocket message with two echoes counts as doubled in the act that sent
   expect(log.stats(1)).toMatchObject({ doubled: 1, acts: [{ doubled: 1 }, { doubled: 0 }] })
 })
 
-test('a slow answer that was mostly delayed by the prover itself is counted separately', () => {
+test('a slow response that was mostly delayed by the prover itself is counted separately', () => {
   const log = new RequestLog('r')
   for (const stalledMs of [0, 20, 90, 150]) log.finish(log.start('close', 0), good, 150, { stalledMs })
   log.finish(log.start('close', 0), good, 50, { stalledMs: 50 })

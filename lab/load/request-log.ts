@@ -4,11 +4,11 @@ import { isPost, type Kind, KINDS } from './kinds.ts'
 
 /** The result of a request, as the client sees it. */
 export type Outcome =
-  /** The answer was correct. `server` is the name that the server gives itself. */
+  /** The response was correct. `server` is the name that the server gives itself. */
   | { readonly kind: 'good'; readonly server: string | undefined }
   /**
-   * There was no correct answer. `mayHaveRun` is true if a server may have executed the request:
-   * the connection broke after the request was sent, the status was 502 or 504, or no answer
+   * There was no correct response. `mayHaveRun` is true if a server may have executed the request:
+   * the connection broke after the request was sent, the status was 502 or 504, or no response
    * arrived in time.
    */
   | {
@@ -24,7 +24,7 @@ export type Outcome =
 
 export type BadOutcome = Extract<Outcome, { readonly kind: 'bad' }>
 
-/** A request without a good answer. The names are those of the JSON output. */
+/** A request without a good response. The names are those of the JSON output. */
 export interface Failure {
   readonly id: string
   readonly kind: Kind
@@ -50,9 +50,9 @@ export interface LoadStats extends ActStats {
   readonly unsent: number
   /** The part of `lost` that was on a hung server (known after `recordHeld`). */
   readonly held: number
-  /** Good answers in the last complete second. */
+  /** Good responses in the last complete second. */
   readonly perSecond: number
-  /** Good answers for each server, by the name that the server gives itself. */
+  /** Good responses for each server, by the name that the server gives itself. */
   readonly byServer: Readonly<Record<string, number>>
   readonly acts: readonly ActStats[]
   /**
@@ -60,12 +60,12 @@ export interface LoadStats extends ActStats {
    * unknown ones.
    */
   readonly failures: readonly Failure[]
-  /** The number of answers that took longer than `SLOW_MS`. */
+  /** The number of responses that took longer than `SLOW_MS`. */
   readonly slow: number
-  /** The slow answers that were mostly delayed by this process itself. */
+  /** The slow responses that were mostly delayed by this process itself. */
   readonly slowOwn: number
   /**
-   * POSTs with a good answer that are in no ledger (known after `reconcile`). They count as
+   * POSTs with a good response that are in no ledger (known after `reconcile`). They count as
    * lost.
    */
   readonly unexecuted: number
@@ -75,11 +75,11 @@ export interface LoadStats extends ActStats {
 export interface Reconciliation {
   /** Ids of requests that ran more than once. */
   readonly doubled: readonly string[]
-  /** Ids of POSTs with a good answer that are in no ledger. They count as lost. */
+  /** Ids of POSTs with a good response that are in no ledger. They count as lost. */
   readonly unexecuted: readonly string[]
 }
 
-/** An answer that takes longer is slow. */
+/** A response that takes longer is slow. */
 export const SLOW_MS = 100
 /** Enough failures to see a pattern. */
 const LOST_LISTED_MAX = 50
@@ -109,9 +109,9 @@ interface InFlight {
  * Records the requests of one run. It does no I/O: time is an argument. Every sent request ends
  * as good, lost or unknown, and belongs to the act in which it was sent.
  *
- * A kill explains only failures of requests that a proxy must not repeat. These are POSTs, since
+ * A kill explains only failures of requests that a proxy must not retry. These are POSTs, since
  * their server is not known, and WebSocket messages to the killed server or over a connection
- * that is just being opened. A failed GET is always lost, because the proxy could have repeated
+ * that is just being opened. A failed GET is always lost, because the proxy could have retried
  * it.
  */
 export class RequestLog {
@@ -121,14 +121,14 @@ export class RequestLog {
   readonly #byServer = new Map<string, { good: number; lastAtMs: number }>()
   readonly #failures: Record<Failure['countedAs'], Failure[]> = { lost: [], unknown: [] }
   /**
-   * For each request: the number of its kind, from 1, if it was a POST with a good answer, otherwise 0.
+   * For each request: the number of its kind, from 1, if it was a POST with a good response, otherwise 0.
    * A Map is too small for long runs.
    */
   #goodPosts = new Uint8Array(4096)
   /** The servers that are being killed now. Undefined: a kill without a server name. */
   readonly #killing: (string | undefined)[] = []
   #nextSequence = 0
-  /** The good answers in the current second, and in the second before it. */
+  /** The good responses in the current second, and in the second before it. */
   #thisSecond = { index: 0, good: 0, goodBefore: 0 }
   #slow = 0
   #slowOwn = 0
@@ -257,7 +257,7 @@ export class RequestLog {
     this.#actOf(sequence).counts.websocket.doubled++
   }
 
-  /** Returns the time of the last good answer by `server`. */
+  /** Returns the time of the last good response by `server`. */
   lastServedMs(server: string): number | undefined {
     return this.#byServer.get(server)?.lastAtMs
   }
@@ -334,10 +334,10 @@ export class RequestLog {
     this.#thisSecond.good++
     if (isPost(request.kind)) this.#markGoodPost(sequence, request.kind)
     if (server === undefined) return
-    const answers = this.#byServer.get(server)
-    if (answers !== undefined) {
-      answers.good++
-      answers.lastAtMs = nowMs
+    const responses = this.#byServer.get(server)
+    if (responses !== undefined) {
+      responses.good++
+      responses.lastAtMs = nowMs
     } else if (this.#byServer.size < SERVERS_MAX)
       this.#byServer.set(server, { good: 1, lastAtMs: nowMs })
   }
@@ -391,7 +391,7 @@ function markKilled(request: InFlight, killed: string | undefined): void {
 }
 
 /**
- * True if the request was in flight at a kill, but the answer came from a server that was not
+ * True if the request was in flight at a kill, but the response came from a server that was not
  * killed.
  */
 function wasAnsweredElsewhere({ killed }: InFlight, server: string | undefined): boolean {

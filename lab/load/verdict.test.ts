@@ -14,15 +14,15 @@ test('a stall of the prover is measured during and after it, and normal delays d
   expect(meter.lag().maxMs).toBe(200)
 })
 
-test('the result warns if the load was late, and says how many slow answers this explains', () => {
+test('the result warns if the load was late, and says how many slow responses this explains', () => {
   const log = new RequestLog('r')
   log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 500, { stalledMs: 400 })
   const said = lagWarning(log.stats(500), { p99Ms: 30, maxMs: 400 })
-  expect(said).toMatch('1 of the 1 answers')
+  expect(said).toMatch('1 of the 1 responses')
   expect(lagWarning(new RequestLog('r').stats(0), { p99Ms: 3, maxMs: 9 })).toBeUndefined()
 })
 
-test('a run with no answers or with a doubled request fails, but not one with unknown requests at a kill', () => {
+test('a run with no responses or with a doubled request fails, but not one with unknown requests at a kill', () => {
   const log = new RequestLog('r')
   expect(findObjections(log.stats(0))).toHaveLength(1)
   log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 1)
@@ -39,7 +39,7 @@ test('if all answered POSTs are missing in the ledger, the result asks whether i
   for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
   log.reconcile([])
   expect(findObjections(log.stats(2))).toEqual([
-    '2 requests were lost, 2 of them POSTs with a good answer that are in no ledger; does --ledger belong to these servers?',
+    '2 requests were lost, 2 of them POSTs with a good response that are in no ledger; does --ledger belong to these servers?',
   ])
 })
 

@@ -40,7 +40,7 @@ export function findObjections(stats: LoadStats): string[] {
 function unexecutedText({ unexecuted, kinds }: LoadStats): string {
   if (unexecuted === 0) return ''
   const hint = kinds.post?.good === 0 ? '; does --ledger belong to these servers?' : ''
-  return `, ${unexecuted} of them POSTs with a good answer that are in no ledger${hint}`
+  return `, ${unexecuted} of them POSTs with a good response that are in no ledger${hint}`
 }
 
 /**
@@ -54,7 +54,7 @@ export function lagWarning(
   if (p99Ms <= LAG_P99_MS_MAX && slowOwn === 0) return undefined
   return (
     `muster prove itself was late, by ${p99Ms.toFixed(0)} ms in one of a hundred ticks and by ` +
-    `${maxMs.toFixed(0)} ms at worst, and caused most of the delay of ${slowOwn} of the ${slow} answers that ` +
+    `${maxMs.toFixed(0)} ms at worst, and caused most of the delay of ${slowOwn} of the ${slow} responses that ` +
     `took over ${SLOW_MS} ms. Use a lower --rate to measure latencies`
   )
 }

@@ -1,4 +1,4 @@
-// The application of the pictures. Its answers take about $TAKES_MS. The file $FAULT can hold a path: requests for it
+// The application of the pictures. Its responses take about $TAKES_MS. The file $FAULT can hold a path: requests for it
 // then fail, as without a database. With the word `crash` there, the application ends at its start.
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'

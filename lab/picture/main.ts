@@ -40,7 +40,7 @@ const { values: options } = parseArgs({
 })
 const shrinker = programPath('pngquant')
 mkdirSync(options.into, { recursive: true })
-await using browser = await startBrowser() // first, or its start would show in the answer times
+await using browser = await startBrowser() // first, or its start would show in the response times
 
 for (const [name, start] of Object.entries(SCENES)) {
   if ((options.scene ?? name) !== name) continue

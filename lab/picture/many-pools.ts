@@ -118,7 +118,7 @@ async function startHost(tier: AddressTier, engines: HostEngines, host: number, 
     scale: { min: 2, max: 8 },
   }
   tier.muster(`host-${HOSTS.indexOf(host) + 1}`, host, {
-    cluster: { encrypt: tier.ringKey, join: [tier.gossip(1), tier.gossip(2)] },
+    cluster: { encrypt: tier.clusterKey, join: [tier.gossip(1), tier.gossip(2)] },
     docker: { socket: engines.socketOf(host), discover: true },
     services: { api },
   })

@@ -7,12 +7,12 @@ import { APP, type Scene, visit } from './scene.ts'
 
 const SERVERS = ['web-1', 'web-2', 'web-3']
 /** Logs of other hosts need a key. */
-const RING = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
+const CLUSTER = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
 
 export async function onePool(scope: Scope): Promise<Scene> {
   const tier = scope.use(await Tier.open())
   const dashboard = { listen: `${tier.ip(1)}:7375`, name: 'Shop', colour: '#6d4bb0' }
-  const balancer = tier.balancer(RING, { dashboard }, LONG_TIMEOUT_CHECK)
+  const balancer = tier.balancer(CLUSTER, { dashboard }, LONG_TIMEOUT_CHECK)
   const faultOf = (name: string) => join(tier.directory, `${name}.fault`)
   const servers = SERVERS.map((name, index) => {
     const web = {
@@ -22,7 +22,7 @@ export async function onePool(scope: Scope): Promise<Scene> {
       env: { HOST: tier.ip(index + 2), FAULT: faultOf(name) },
       ready: { http: '/' },
     }
-    const cluster = { ...RING, join: [tier.gossip(1)] }
+    const cluster = { ...CLUSTER, join: [tier.gossip(1)] }
     return tier.muster(name, index + 2, { cluster, services: { web } })
   })
   await untilReady(balancer, SERVERS)

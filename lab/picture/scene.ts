@@ -41,7 +41,7 @@ export function visit(all: readonly Visits[]): Disposable {
       const count = Math.floor((perSecond * TICK_MS) / 1000 + Math.random())
       for (let sent = 0; sent < count && open < OPEN_MAX; sent++, open++) {
         const [method, path] = String(REQUESTS[Math.floor(Math.random() * REQUESTS.length)]).split(' ')
-        request(url, { agent, method, path, headers: { host } }, answer => answer.resume())
+        request(url, { agent, method, path, headers: { host } }, response => response.resume())
           .on('error', () => undefined)
           .on('close', () => open--)
           .end()

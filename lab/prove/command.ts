@@ -27,7 +27,7 @@ import {
 
 export const command: CommandSpec = {
   options: [
-    option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good answer'),
+    option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good response'),
     option(
       '--rate <N>',
       `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 100, scale and address 20)`,
@@ -39,7 +39,7 @@ export const command: CommandSpec = {
     ),
     option(
       '--timeout <T>',
-      'a request without an answer in this time is lost (default: 15s, scale 30s)',
+      'a request without a response in this time is lost (default: 15s, scale 30s)',
     ),
     listOption(
       '--ledger <FILE|URL>',
@@ -48,7 +48,7 @@ export const command: CommandSpec = {
     option('--ws-path <PATH>', 'path for WebSockets (default: /ws)'),
     option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s, scale 2s, address 3s)'),
     option('--server-header <H>', "response header with the server's name (default: x-backend-name)"),
-    option('--echo', "a good answer must contain the request's id"),
+    option('--echo', "a good response must contain the request's id"),
     option('--insecure', 'accept any certificate'),
     option('--tail <T>', 'how long to send requests after COMMAND (default: 2s)'),
     option('--seed <N>', 'scenarios: repeat the acts of a run with this seed'),
@@ -64,7 +64,7 @@ export const command: CommandSpec = {
       '--acts <LIST>',
       `scale: some of ${DISRUPTIONS.join(', ')}; address --faults: some of ${[...FAULTS, ...SPLITS].join(', ')} (default: all)`,
     ),
-    option('--quick', 'scale: only one power cut and one drain'),
+    option('--quick', 'scale: only one power loss and one drain'),
     option(
       '--rounds <N>',
       `address: how often each balancer is maintained, 1 to ${ROUNDS_MAX} (default: 5)`,
@@ -90,11 +90,11 @@ muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER 
 
 Requests are sent at a fixed rate, whether earlier ones are answered or not. There are five kinds: close (a new connection
 for each request), keep-alive, post (with an id, as ?id= and x-ledger-id), browser (a POST that is sent again if its connection
-closes without an answer, as browsers do), and websocket (messages that are echoed).
+closes without a response, as browsers do), and websocket (messages that are echoed).
 
-  lost      a request without a good answer
+  lost      a request without a good response
   doubled   a POST that ran twice, according to the servers' ledgers, or a message with two echoes
-  unknown   a request in flight at a kill or freeze that must not be repeated: a POST, or a WebSocket message to that server
+  unknown   a request in flight at a kill or freeze that must not be retried: a POST, or a WebSocket message to that server
 
 A request that muster prove cannot send, because too many are in flight, is not lost. The run then ends with "not proved":
 use a lower --rate.

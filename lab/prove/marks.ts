@@ -7,7 +7,7 @@ import type { Load } from '../load/index.ts'
 
 /** Limit for a line from COMMAND. */
 const LINE_BYTES_MAX = 512
-const ANSWER_MS_MAX = 5000
+const RESPONSE_MS_MAX = 5000
 /** Unix socket paths have a limit of 108 bytes. */
 const DIRECTORY_BYTES_MAX = 60
 
@@ -37,14 +37,14 @@ export async function listenForMarks(
   }
 }
 
-function answerLines(socket: Socket, answerTo: (line: string) => string): void {
+function answerLines(socket: Socket, responseTo: (line: string) => string): void {
   let text = ''
   socket.setEncoding('utf8')
   socket.on('error', () => socket.destroy())
   socket.on('data', (chunk: string) => {
     const lines = (text + chunk).split('\n')
     text = lines.pop() ?? ''
-    for (const line of lines) socket.write(`${answerTo(line)}\n`)
+    for (const line of lines) socket.write(`${responseTo(line)}\n`)
     if (text.length > LINE_BYTES_MAX) socket.destroy()
   })
 }
@@ -65,21 +65,21 @@ function applyLine(line: string, load: MarkedLoad): string {
   }
 }
 
-/** Sends a line to `muster prove`. @throws if the line is refused, or there is no answer */
+/** Sends a line to `muster prove`. @throws if the line is refused, or there is no response */
 export function tellProver(path: string, words: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
     const socket = connect(path, () => socket.write(`${words.join(' ').replaceAll('\n', ' ')}\n`))
-    let answer = ''
-    socket.setTimeout(ANSWER_MS_MAX, () => socket.destroy(new Error('muster prove does not answer')))
+    let response = ''
+    socket.setTimeout(RESPONSE_MS_MAX, () => socket.destroy(new Error('muster prove does not answer')))
     socket.setEncoding('utf8')
     socket.on('error', reject)
     socket.on('close', () => reject(new Error('muster prove has ended')))
     socket.on('data', (chunk: string) => {
-      answer += chunk
-      if (!answer.includes('\n')) return
+      response += chunk
+      if (!response.includes('\n')) return
       socket.destroy()
-      if (answer.trim() === 'ok') resolve()
-      else reject(new Error(answer.trim()))
+      if (response.trim() === 'ok') resolve()
+      else reject(new Error(response.trim()))
     })
   })
 }

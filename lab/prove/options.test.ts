@@ -54,7 +54,7 @@ test('the scenario scale has one replica more than hosts, and all acts', () => {
     kind: 'scale',
     replicas: 3,
     containers: true,
-    disruptions: ['power-cut', 'freeze', 'split', 'drain', 'shutdown', 'hang', 'overload', 'agent'],
+    disruptions: ['power-loss', 'freeze', 'split', 'drain', 'shutdown', 'hang', 'overload', 'agent'],
   })
 })
 
@@ -83,14 +83,14 @@ test('wrong options are refused with an error that names them', async () => {
     [['churn', 'more'], /after --/],
     [['churn', '--hosts', '2'], /--hosts is only for the scenario scale/],
     [['scale', '--hosts', '1'], /whole number from 2/],
-    [['scale', '--acts', 'flood'], /"flood" is none of power-cut/],
+    [['scale', '--acts', 'flood'], /"flood" is none of power-loss/],
     [['scale', '--duration', '1m'], /--duration is not for the scenario scale/],
     [['scale', '--quick', '--hosts', '2'], /at least 3 hosts/],
     [['scale', '--faults'], /--faults is only for the scenario address/],
     [['address', '--hosts', '2'], /--hosts is only for the scenario scale/],
     [['address', '--seed', '2'], /--seed needs --faults/],
     [['address', '--faults', '--rounds', '2'], /--rounds does not go with --faults/],
-    [['address', '--faults', '--acts', 'drain'], /"drain" is none of power-cut/],
+    [['address', '--faults', '--acts', 'drain'], /"drain" is none of power-loss/],
     [['mark'], /needs a name/],
     [['--nope'], /nope/],
   ] as const)

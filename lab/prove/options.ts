@@ -10,7 +10,7 @@ export type ScenarioName = (typeof SCENARIOS)[number]
 
 /** The things that `muster prove scale` does to hosts, replicas and balancers. */
 export const DISRUPTIONS = [
-  'power-cut',
+  'power-loss',
   'freeze',
   'split',
   'drain',
@@ -23,7 +23,7 @@ export type Disruption = (typeof DISRUPTIONS)[number]
 
 /** The things that `muster prove address --faults` does to the active balancer of the address, several times each. */
 export const FAULTS = [
-  'power-cut',
+  'power-loss',
   'haproxy',
   'agent',
   'keepalived',
@@ -80,7 +80,7 @@ export interface ScaleOptions extends LoadOptions {
   /** Each host is a balancer, too. */
   readonly hostsBalance: boolean
   readonly disruptions: readonly Disruption[]
-  /** Only a power cut and a drain, instead of `disruptions`. */
+  /** Only a power loss and a drain, instead of `disruptions`. */
   readonly isQuick: boolean
 }
 

@@ -23,8 +23,8 @@ import { type Findings, present, showProgress } from './report.ts'
 
 /** How long requests are sent before COMMAND starts, for comparison. */
 const LEAD_MS = 1000
-/** Without a good answer in this time, the run fails. */
-const FIRST_ANSWER_MS_MAX = 5000
+/** Without a good response in this time, the run fails. */
+const FIRST_RESPONSE_MS_MAX = 5000
 const INTERRUPTED = 130
 /** Longer commands are shortened in the table. */
 const ACT_LENGTH_MAX = 40
@@ -78,19 +78,19 @@ async function untilAnswered(
   { url, command }: RunOptions,
   signal: AbortSignal,
 ): Promise<void> {
-  const untilMs = clock.nowMs() + FIRST_ANSWER_MS_MAX
+  const untilMs = clock.nowMs() + FIRST_RESPONSE_MS_MAX
   while (load.stats().good === 0 && !signal.aborted) {
     if (clock.nowMs() > untilMs) {
-      const why = load.stats().failures[0]?.what ?? 'no answer at all'
+      const why = load.stats().failures[0]?.what ?? 'no response at all'
       throw new Error(silenceText(url, why, command))
     }
     await sleep(clock, 20)
   }
 }
 
-/** The error for a site that gives no good answer. */
+/** The error for a site that gives no good response. */
 export function silenceText(url: string, why: string, command: RunOptions['command']): string {
-  return `${url} gives no good answer (${why}); ${command === undefined ? 'nothing is proved' : 'COMMAND was not started'}`
+  return `${url} gives no good response (${why}); ${command === undefined ? 'nothing is proved' : 'COMMAND was not started'}`
 }
 
 /** Runs COMMAND, or waits for the duration. Resolves also when interrupted. */

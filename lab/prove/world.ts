@@ -22,7 +22,7 @@ export interface World {
 
 /** The counts that explain HAProxy's reloads. */
 export interface Counts {
-  /** The number of the template or configuration in force. */
+  /** The number of the active template or configuration. */
   generation: number
   /** Changes of the template, or of settings that it contains. */
   templateChanges: number

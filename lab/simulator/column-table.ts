@@ -10,7 +10,7 @@ import {
 } from '../../src/gossip/memberlist/index.ts'
 
 /**
- * Gives each member name a number, the same in all views of a ring. It is the member's index in
+ * Gives each member name a number, the same in all views of a cluster. It is the member's index in
  * each column.
  */
 export class Roll {

@@ -1,36 +1,36 @@
 import { expect, test, vi } from 'vitest'
 import type { Timing } from '../../src/gossip/memberlist/index.ts'
-import { SimulatedRing } from './simulated-ring.ts'
+import { SimulatedCluster } from './simulated-cluster.ts'
 
 test.each([false, true])(
-  'a ring that starts formed agrees from the first moment on (Serf: %s)',
+  'a cluster that starts formed agrees from the first moment on (Serf: %s)',
   serf => {
-    const ring = new SimulatedRing({ members: 60, seed: 7, serf, formed: true })
-    expect(ring.discord()).toBeUndefined()
-    ring.clock.advance(20_000)
-    expect(ring.discord()).toBeUndefined()
-    ring.stop('m3')
-    ring.start('m61').join(ring.member('m1').address)
-    expect(ring.runUntil(ring.converged, 60_000), ring.discord()).toBeDefined()
+    const cluster = new SimulatedCluster({ members: 60, seed: 7, serf, formed: true })
+    expect(cluster.discord()).toBeUndefined()
+    cluster.clock.advance(20_000)
+    expect(cluster.discord()).toBeUndefined()
+    cluster.stop('m3')
+    cluster.start('m61').join(cluster.member('m1').address)
+    expect(cluster.runUntil(cluster.converged, 60_000), cluster.discord()).toBeDefined()
   },
 )
 
-test('a slow member suspects members whose answers it has not read yet, and corrects itself when it reads them', () => {
-  const ring = new SimulatedRing({ members: 10, seed: 7, formed: true })
+test('a slow member suspects members whose responses it has not read yet, and corrects itself when it reads them', () => {
+  const cluster = new SimulatedCluster({ members: 10, seed: 7, formed: true })
   const dead: string[] = []
-  ring.onChange = (observer, change, { name }) => {
+  cluster.onChange = (observer, change, { name }) => {
     if (change === 'leave') dead.push(`${observer.name} ${name}`)
   }
-  ring.clock.advance(5000)
-  ring.member('m2').slow(40_000)
-  ring.clock.advance(40_000)
+  cluster.clock.advance(5000)
+  cluster.member('m2').slow(40_000)
+  cluster.clock.advance(40_000)
   expect(dead.filter(line => line.endsWith(' m2')).length).toBe(9)
   expect(dead.filter(line => line.startsWith('m2 ')).length).toBeGreaterThan(0)
-  expect(ring.runUntil(ring.converged, 60_000), ring.discord()).toBeDefined()
+  expect(cluster.runUntil(cluster.converged, 60_000), cluster.discord()).toBeDefined()
 })
 
 test('a one-way cut loses packets in that direction only', () => {
-  const { network, clock } = new SimulatedRing({ members: 2, seed: 1 })
+  const { network, clock } = new SimulatedCluster({ members: 2, seed: 1 })
   const mend = network.sever(['m1'], true)
   const arrived: string[] = []
   const send = () => {
@@ -45,11 +45,11 @@ test('a one-way cut loses packets in that direction only', () => {
 })
 
 test('in an undisturbed cluster nobody is declared dead, and each member sends a ping and an ack per second', () => {
-  const ring = new SimulatedRing({ members: 40, seed: 1, formed: true })
+  const cluster = new SimulatedCluster({ members: 40, seed: 1, formed: true })
   const changes: string[] = []
-  ring.onChange = (_observer, change) => void changes.push(change)
-  const packets = vi.spyOn(ring.network, 'packet')
-  ring.clock.advance(60_000)
+  cluster.onChange = (_observer, change) => void changes.push(change)
+  const packets = vi.spyOn(cluster.network, 'packet')
+  cluster.clock.advance(60_000)
   expect(changes).toEqual([])
   const packetsPerMemberSecond = packets.mock.calls.length / 40 / 60
   expect(packetsPerMemberSecond).toBeGreaterThan(1.8)
@@ -59,35 +59,35 @@ test('in an undisturbed cluster nobody is declared dead, and each member sends a
 test('all members know of a join, a leave and a crash within twice the theoretical time', () => {
   // docs/internals/simulation.md has the formulas. These are their results for 60 members.
   const [gossipMs, crashMs] = [864, 10_560]
-  const ring = new SimulatedRing({ members: 60, seed: 2, formed: true })
-  ring.clock.advance(10_000)
-  ring.start('m61').join(ring.member('m1').address)
-  expect(ring.runUntil(ring.converged, 2 * gossipMs), ring.discord()).toBeDefined()
-  ring.leave('m2')
-  const hasLeft = () => ring.running.every(member => member.sees('m2') === 'left')
-  expect(ring.runUntil(hasLeft, 2 * gossipMs)).toBeDefined()
-  ring.stop('m2')
-  ring.stop('m3')
-  expect(ring.runUntil(ring.converged, 2 * crashMs), ring.discord()).toBeGreaterThan(4_000)
+  const cluster = new SimulatedCluster({ members: 60, seed: 2, formed: true })
+  cluster.clock.advance(10_000)
+  cluster.start('m61').join(cluster.member('m1').address)
+  expect(cluster.runUntil(cluster.converged, 2 * gossipMs), cluster.discord()).toBeDefined()
+  cluster.leave('m2')
+  const hasLeft = () => cluster.running.every(member => member.sees('m2') === 'left')
+  expect(cluster.runUntil(hasLeft, 2 * gossipMs)).toBeDefined()
+  cluster.stop('m2')
+  cluster.stop('m3')
+  expect(cluster.runUntil(cluster.converged, 2 * crashMs), cluster.discord()).toBeGreaterThan(4_000)
 })
 
 test('with Lifeguard, slow members declare far fewer healthy members dead than without (arXiv 1707.00788)', () => {
   const slow = ['m1', 'm2', 'm3']
   const falsePositives = (timing: Partial<Timing>) => {
-    const ring = new SimulatedRing({
+    const cluster = new SimulatedCluster({
       members: 32,
       seed: 1,
       formed: true,
       timing: { suspicionMult: 5, ...timing },
     })
     let count = 0
-    ring.onChange = (_observer, change, { name }) => {
+    cluster.onChange = (_observer, change, { name }) => {
       if (change === 'leave' && !slow.includes(name)) count++
     }
-    ring.clock.advance(15_000)
+    cluster.clock.advance(15_000)
     for (let round = 0; round < 4; round++) {
-      for (const name of slow) ring.member(name).slow(16_000)
-      ring.clock.advance(17_000)
+      for (const name of slow) cluster.member(name).slow(16_000)
+      cluster.clock.advance(17_000)
     }
     return count
   }

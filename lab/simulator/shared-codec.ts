@@ -15,7 +15,7 @@ import {
 import { ColumnTable, Roll } from './column-table.ts'
 import { partLength } from './part-length.ts'
 
-/** The codec and the records that all members of a simulated ring share. */
+/** The codec and the records that all members of a simulated cluster share. */
 export interface SharedCodec extends MessageCodec {
   /** Creates an empty member table. */
   table(random: Random): SwimTable
@@ -29,7 +29,7 @@ type Part = PacketMessage & { readonly length: number }
 
 /**
  * Creates a codec that encodes nothing. Cores only pass parts on and read their lengths, so a
- * part can be the message itself. All views share one record for each member, so that a ring of
+ * part can be the message itself. All views share one record for each member, so that a cluster of
  * ten thousand fits in memory. The real encoding has its own tests.
  */
 export function sharedCodec(): SharedCodec {

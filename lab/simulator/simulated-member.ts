@@ -14,7 +14,7 @@ import type { SharedCodec } from './shared-codec.ts'
 import { SimulatedSerf } from './simulated-serf.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The simulated ring, as its members use it. */
+/** The simulated cluster, as its members use it. */
 export interface World {
   readonly clock: VirtualClock
   readonly random: Random
@@ -74,7 +74,7 @@ export class SimulatedMember {
   }
 
   /**
-   * Adds members as alive, as if all had joined long ago. Used for a ring that starts formed.
+   * Adds members as alive, as if all had joined long ago. Used for a cluster that starts formed.
    */
   know(others: readonly Member[]): void {
     this.swim.addAlive(others, this.#nowMs)
@@ -96,9 +96,9 @@ export class SimulatedMember {
 
   leave(): void {
     if (this.serf === undefined) return this.#perform(this.swim.leave(this.#nowMs))
-    const leaveRing = () => void (this.#isStopped || this.#perform(this.swim.leave(this.#nowMs)))
-    this.serf.leave(leaveRing)
-    this.#world.clock.after(LEAVE_TIMEOUT_MS, leaveRing)
+    const leaveCluster = () => void (this.#isStopped || this.#perform(this.swim.leave(this.#nowMs)))
+    this.serf.leave(leaveCluster)
+    this.#world.clock.after(LEAVE_TIMEOUT_MS, leaveCluster)
   }
 
   updateMeta(meta: Uint8Array, tell: readonly string[] = []): void {
@@ -140,7 +140,7 @@ export class SimulatedMember {
   }
 
   /**
-   * Replaces Serf's reconnect in a ring without Serf. The more members have failed, the likelier
+   * Replaces Serf's reconnect in a cluster without Serf. The more members have failed, the likelier
    * it contacts one.
    */
   rejoin(): void {
@@ -209,9 +209,9 @@ export class SimulatedMember {
   #pushPull(to: Address, join: boolean, done?: () => void): void {
     const list = this.swim.createPushPull(join)
     this.#toPeer('stream', to, peer => {
-      const answer = peer.swim.createPushPull(join)
+      const response = peer.swim.createPushPull(join)
       peer.#toPeer('stream', this.address, asker => {
-        asker.#merge(answer)
+        asker.#merge(response)
         if (asker === this) done?.()
       })
       peer.#merge(list)

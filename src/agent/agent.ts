@@ -89,18 +89,18 @@ export class Agent {
   }
 
   /**
-   * Drains and stops the services, then leaves the ring. The agent and HAProxy keep running.
+   * Drains and stops the services, then leaves the cluster. The agent and HAProxy keep running.
    */
   async leave(): Promise<void> {
     this.#isLeaving = true
     await this.#parts.components.prepareToLeave(this.#forceStop.signal)
     await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
     await this.#parts.components.finishWork(this.#forceStop.signal)
-    await this.#leaveRing()
+    await this.#leaveCluster()
   }
 
   /**
-   * Drains and stops the services, leaves the ring and stops HAProxy. A second call kills the services.
+   * Drains and stops the services, leaves the cluster and stops HAProxy. A second call kills the services.
    * @param options.leave if false, the agent neither drains nor leaves, so other members see it as
    *   failed
    */
@@ -119,7 +119,7 @@ export class Agent {
   }
 
   /**
-   * Ends without leaving the ring. The next agent on this host adopts services and HAProxy.
+   * Ends without leaving the cluster. The next agent on this host adopts services and HAProxy.
    * @param options.restartServices the next agent also restarts the services, one by one
    */
   handover({ restartServices = false } = {}): Promise<void> {
@@ -176,8 +176,8 @@ export class Agent {
     const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
     await this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
     const logFailure = (failure: unknown) =>
-      log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
-    if (leave) await Promise.race([this.#leaveRing().catch(logFailure), aborted(signal)])
+      log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
+    if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
     await Promise.race([components.stop('stop'), aborted(signal)])
     // If the signal was aborted, HAProxy may still run.
     const kill = () => supervisor.stop({ timeoutMs: 0 })
@@ -199,10 +199,10 @@ export class Agent {
   }
 
   /**
-   * Leaves the ring. Also sends the leave message directly to the balancers, because gossip takes
+   * Leaves the cluster. Also sends the leave message directly to the balancers, because gossip takes
    * longer.
    */
-  async #leaveRing(): Promise<void> {
+  async #leaveCluster(): Promise<void> {
     const { serf } = this.#parts
     await serf.leave({ directTo: otherBalancers(serf) })
   }

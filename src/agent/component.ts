@@ -19,19 +19,19 @@ export interface Component {
   /** Returns the problems for `status`, `doctor` and the dashboard. */
   alerts?(): readonly RaisedAlert[]
   /**
-   * Runs before the services are drained and before this node leaves the ring. Can be called twice.
+   * Runs before the services are drained and before this node leaves the cluster. Can be called twice.
    * @param graceOver aborted when the grace period ends. Then the part must stop waiting. The signal
    *   may already be aborted at the call
    */
   prepareToLeave?(graceOver: AbortSignal): void | Promise<void>
   /**
-   * Waits for open work after the services have ended, while this node is still in the ring. Can be
+   * Waits for open work after the services have ended, while this node is still in the cluster. Can be
    * called twice.
    */
   finishWork?(graceOver: AbortSignal): Promise<void>
   /**
    * Stops the part's processes, or leaves them running for a `handover`. If `how` is `stop`, the
-   * services have already ended, and this node has left the ring.
+   * services have already ended, and this node has left the cluster.
    */
   stop?(how: Ending): void | Promise<void>
 }

@@ -1,6 +1,6 @@
 import { type Deps, type Scope, watchAddress } from '../base/tools/index.ts'
 import type { AgentConfig } from '../config/index.ts'
-import type { RingAlert } from '../cluster/node/sentences.ts'
+import type { ClusterAlert } from '../cluster/node/sentences.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
@@ -18,15 +18,15 @@ export function followAddress(
   ip: string,
   { clock, log, readConfig, restart }: FollowDeps,
   scope: Scope,
-): () => RingAlert[] {
-  let alerts: RingAlert[] = []
+): () => ClusterAlert[] {
+  let alerts: ClusterAlert[] = []
   const onLook = (ips: readonly string[]) => {
     alerts = []
     const present = ips.find(own => !isShared(own, readConfig))
     if (present === undefined) return
     const place = settingWith(ip, readConfig)
     if (place !== undefined) return void alerts.push({ code: 'address-gone', place, ip, present })
-    log.info({ from: ip, to: present }, 'this host has another address; the agent starts anew')
+    log.info({ from: ip, to: present }, 'this host has another address; the agent restarts')
     restart()
   }
   watchAddress(ip, onLook, clock, scope)

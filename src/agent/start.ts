@@ -21,7 +21,7 @@ import {
   announceServices,
   createTags,
   handleEvents,
-  joinRing,
+  joinCluster,
   listenForRpc,
   startGossip,
 } from './components/gossip.ts'
@@ -136,7 +136,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // Work in the background.
   await shipping.start(node, agent, balancing)
-  joinRing(node, agent, balancing)
+  joinCluster(node, agent, balancing)
   expelAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)

@@ -123,7 +123,7 @@ test('wrong usage gives exit status 2, a missing agent 3, and other errors 1', (
   ).toEqual([2, 3, 1])
 })
 
-/** Returns the agent of web-1. `routes` has its handlers, whose answers need not be complete. */
+/** Returns the agent of web-1. `routes` has its handlers, whose responses need not be complete. */
 function backendOf(routes: object): ApiBackend {
   return { node: 'web-1', ask: expect.unreachable, handlers: routes, ...routes }
 }
@@ -147,7 +147,7 @@ test('a request that the agent refuses as invalid, or a wrong configuration, cou
   ])
 })
 
-/** Runs a command against an agent with these answers. @returns its output and its exit code */
+/** Runs a command against an agent with these responses. @returns its output and its exit code */
 async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const socketPath = join(folder, 'a.sock')
@@ -236,16 +236,16 @@ test('an import that changes what happens writes nothing, unless the operator ac
   expect(stderr).toContain('Wrote')
 })
 
-test('an imported service joins a ring and a pool; without them, a command to correct it is printed', async () => {
+test('an imported service joins a cluster and a pool; without them, a command to correct it is printed', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const conf = join(dir, 'supervisord.conf')
   writeFileSync(conf, '[program:web]\ncommand=node app.js --port 3000\n')
   const { stderr } = await toldBy({}, () => runImport([conf], { dir }))
   expect(stderr).toContain(
-    `muster import ${conf} --force --join 10.0.0.1 --key-file ring.key --pool web`,
+    `muster import ${conf} --force --join 10.0.0.1 --key-file cluster.key --pool web`,
   )
   const key = newKey()
-  const keyFile = join(dir, 'ring.key')
+  const keyFile = join(dir, 'cluster.key')
   writeFileSync(keyFile, key)
   const more = { force: true, join: ['10.0.0.1'], keyFile, pool: 'shop' }
   const second = await toldBy({}, () => runImport([conf], { dir, ...more }))

@@ -73,7 +73,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'scale [service] [number]',
-      description: 'show how many replicas run and why, or set their number for the whole ring',
+      description: 'show how many replicas run and why, or set their number for the whole cluster',
       load: () => import('./commands/scale.ts'),
     },
     {
@@ -133,24 +133,24 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     {
       usage: 'handover',
       description:
-        'end the agent for an upgrade, without leaving the ring; services and HAProxy keep running',
+        'end the agent for an upgrade, without leaving the cluster; services and HAProxy keep running',
       load: () => import('./commands/handover.ts'),
     },
   ],
-  'The ring': [
+  'The cluster': [
     {
       usage: 'members',
-      description: 'list the members of the ring',
+      description: 'list the members of the cluster',
       load: () => import('./commands/members.ts'),
     },
     {
       usage: 'join <address...>',
-      description: 'make the agent join a ring, through any of its members',
+      description: 'make the agent join a cluster, through any of its members',
       load: () => import('./commands/join.ts'),
     },
     {
       usage: 'leave',
-      description: 'drain the services, leave the ring, and end the agent',
+      description: 'drain the services, leave the cluster, and end the agent',
       load: () => import('./commands/leave.ts'),
     },
     {
@@ -160,7 +160,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'keys',
-      description: 'list or change the encryption keys of the ring',
+      description: 'list or change the encryption keys of the cluster',
       load: () => import('./commands/keys.ts'),
     },
     {

@@ -32,7 +32,7 @@ export const head = z.object({
   name: text
     .regex(APPLICATION_NAME, 'takes up to 24 small letters, digits and -, such as shop')
     .refine(
-      name => name !== 'application',
+      name => name !== 'site',
       'takes another name, because the pools of container labels begin with site_',
     )
     .describe('The name of the application. On the hosts, its service `web` is called `NAME_web`.'),

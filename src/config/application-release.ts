@@ -17,7 +17,7 @@ import { substitute, type Variables } from './variables.ts'
 /** A host of the application, as its agent describes it. */
 export interface PlacedHost {
   readonly destination: string
-  /** Its address in the ring. Undefined for a skipped host whose address nobody knows. */
+  /** Its address in the cluster. Undefined for a skipped host whose address nobody knows. */
   readonly ip: string | undefined
   readonly stateDir: string
   readonly isBalancer: boolean

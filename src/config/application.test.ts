@@ -87,7 +87,7 @@ test.each([
 })
 
 test('an application cannot have the name with which the pools of labels begin', () => {
-  const text = 'name: application\nhosts: [a]\nservices: {}'
+  const text = 'name: site\nhosts: [a]\nservices: {}'
   expect(() => readApplication([{ path: 'muster.yaml', text }], {})).toThrow('takes another name')
 })
 

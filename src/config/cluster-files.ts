@@ -27,7 +27,7 @@ export function readKeys(
   if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, world, report) }
   const key = readKey('cluster.encrypt', encrypt, report)
   if (key === undefined) return { keyring, keys: undefined }
-  // The file belongs to this `encrypt`. So another `encrypt` starts anew, and no earlier key works.
+  // The file belongs to this `encrypt`. So another `encrypt` gets a new file, and no earlier key works.
   const id = createHash('sha256').update('muster keyring').update(key).digest('hex').slice(0, 16)
   const saved = `${state_dir}/keyring-${id}.json`
   return { keyring: saved, keys: world.exists(saved) ? readKeyring(saved, world, report) : [key] }
@@ -36,14 +36,14 @@ export function readKeys(
 /** Reads the balancer key. Returns undefined if it is not set, or is invalid. */
 export function readBalancerKey(
   { cluster, balancer }: Settings,
-  ringKeys: readonly Uint8Array[] | undefined,
+  clusterKeys: readonly Uint8Array[] | undefined,
   report: ProblemReporter,
 ): Uint8Array | undefined {
   const setting = 'cluster.balancer_key'
   const key = readKey(setting, cluster.balancer_key, report)
   if (key === undefined) return undefined
-  if (ringKeys?.some(ringKey => Buffer.from(ringKey).equals(key)))
-    report.problem(setting, 'is the ring key, which all hosts have; make another one: muster keygen')
+  if (clusterKeys?.some(clusterKey => Buffer.from(clusterKey).equals(key)))
+    report.problem(setting, 'is the cluster key, which all hosts have; make another one: muster keygen')
   if (balancer === undefined)
     report.warn(`${setting} gives all TLS keys, and this host is no balancer; remove it here`)
   return key

@@ -209,7 +209,7 @@ function checkSharedAddresses(
     problem('runs keepalived itself; give services.keepalived another name, or remove it')
   for (const ip of balancer.address) {
     if (ip === bind.ip || ip === advertise?.ip)
-      problem(`${ip} is this host's own address in the ring; a shared address must be a further one`)
+      problem(`${ip} is this host's own address in the cluster; a shared address must be a further one`)
     for (const [name, { bind, tls }] of Object.entries(balancer.frontends))
       for (const [key, binds] of [
         ['bind', bind],

@@ -5,7 +5,7 @@ import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const FILE = 'last-good-files.json'
 
-/** Copies the files of a configuration that is in force, for `loadLastGood`. Never throws. */
+/** Copies the files of a configuration that is active, for `loadLastGood`. Never throws. */
 export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log): Promise<void> {
   try {
     await writeFileAtomic(join(state_dir, FILE), JSON.stringify(texts))

@@ -444,7 +444,7 @@ test("a container's muster.yaml and its command make one service", () => {
   ])
 })
 
-test('the ring key can come from a file, such as a secret of Docker', () => {
+test('the cluster key can come from a file, such as a secret of Docker', () => {
   const key = Buffer.alloc(32, 7).toString('base64')
   const world = worldWith({ '/run/secrets/key': `${key}\n` })
   const env = { MUSTER_CLUSTER_ENCRYPT_FILE: '/run/secrets/key' }

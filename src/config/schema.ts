@@ -64,7 +64,7 @@ export const FileSchema = z.strictObject({
       .min(1, 'must not be empty')
       .max(128, 'takes at most 128 characters')
       .optional()
-      .describe("Unique in the ring. Default: the host's name."),
+      .describe("Unique in the cluster. Default: the host's name."),
     tags: z
       .record(text.min(1), text, 'takes a map of text to text')
       .default({})
@@ -128,13 +128,13 @@ export const FileSchema = z.strictObject({
       )
       .optional()
       .describe(
-        "Serve the ring's servers to Traefik's HTTP provider ([announcing.md](announcing.md#traefik)). Traefik asks at `listen`.",
+        "Serve the cluster's servers to Traefik's HTTP provider ([announcing.md](announcing.md#traefik)). Traefik asks at `listen`.",
       ),
     peer_port: z
       .union([z.literal(false), port], 'takes a port, or false')
       .optional()
       .describe(
-        'The port where agents ask each other for logs, restarts, drains and replicas, over TLS. Needs a ring key (`cluster.encrypt`). ' +
+        'The port where agents ask each other for logs, restarts, drains and replicas, over TLS. Needs a cluster key (`cluster.encrypt`). ' +
           'All hosts need the same. Default: the port of gossip plus 1, but none without a configuration file. `false`: none.',
       ),
   }).describe('The HTTP API of this agent.'),

@@ -29,7 +29,7 @@ type Row = [
  * have the defaults in parentheses.
  */
 const ROWS: readonly Row[] = [
-  ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the ring (the host's name)"],
+  ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the cluster (the host's name)"],
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
   ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (0.0.0.0:7946)'],
@@ -47,7 +47,7 @@ const ROWS: readonly Row[] = [
   ],
   ['cluster.retry_max', 'number', 'retry-max', 'retry_max_attempts', 'N', 'no effect: never gives up'],
   ['cluster.replay', 'boolean', 'replay', 'replay_on_join', '', 'replay old user events when joining'],
-  ['cluster.discover', 'text', 'discover', 'discover', 'NAME', 'find and join this ring by mDNS'],
+  ['cluster.discover', 'text', 'discover', 'discover', 'NAME', 'find and join this cluster by mDNS'],
   ['cluster.mdns', 'object', '', 'mdns'],
   ['cluster.mdns.interface', 'text', 'mdns-iface', '', 'NAME', 'network interface for mDNS (all)'],
   ['cluster.mdns.disable_ipv4', 'boolean', 'mdns-disable-ipv4', '', '', 'no mDNS over IPv4'],

@@ -1,5 +1,5 @@
 /**
- * The dashboard in Chromium, beside a real ring under load. `npm test` runs one fault;
+ * The dashboard in Chromium, beside a real cluster under load. `npm test` runs one fault;
  * `npm run test:slow` runs all. With `PICTURES=DIR`, it saves a picture of each state.
  */
 import { join } from 'node:path'

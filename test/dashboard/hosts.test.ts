@@ -62,13 +62,15 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
   expect(await pidOf(second)).not.toBe(before[1])
 })
 
-test('muster restart --on says that it needs a ring key', { tags: 'long' }, async () => {
+test('muster restart --on says that it needs a cluster key', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
-  await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('only with a ring key')
+  await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow(
+    'only with a cluster key',
+  )
 })
 
 test('a deploy that is stopped on the balancer goes back, and leaves the remaining hosts alone', {

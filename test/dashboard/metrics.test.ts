@@ -1,4 +1,4 @@
-/** The files of examples/prometheus in a real Prometheus, beside a ring under load. */
+/** The files of examples/prometheus in a real Prometheus, beside a cluster under load. */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

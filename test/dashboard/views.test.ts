@@ -62,7 +62,7 @@ for (const [state, report] of Object.entries(REPORTS))
       await page.goBack()
       await page.locator('.main a[href^="#pool"]').first().click()
       await page.locator('.server').first().click()
-      await page.getByText('Processor').waitFor()
+      await page.getByText('CPU').waitFor()
       expect(await flawsOf(page)).toEqual([])
       await page.evaluate(`location.hash = 'at=${NOW_MS - 10_000}'`)
       await page.getByText('this page said').waitFor()
@@ -78,7 +78,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
   ])
   expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
   expect(await page.locator('.card').innerText()).toContain(
-    'No log and no restart: the ring has no key.',
+    'No log and no restart: the cluster has no key.',
   )
   expect(await button(page, 'Restart').count()).toBe(0)
 

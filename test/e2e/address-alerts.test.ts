@@ -340,7 +340,7 @@ test('an active balancer that loses its own address gives the shared one up, and
   await until(async () => !(await tier.hasAddress(1)))
   await on(tier, 1, `ip address add ${tier.ip(1)}/24 dev data`)
   await tier.untilSteady()
-  expect(active.agent.process.output).not.toContain('starts anew')
+  expect(active.agent.process.output).not.toContain('the agent restarts')
 })
 
 test('an IPv6 address has a backup that hears VRRP, and keeps its connections in a planned move', async () => {

@@ -48,7 +48,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
     )
     const found = await eventually(
       async () => (await lb.status()).balancer?.haproxy,
-      now => now?.state === 'ready', // its sockets and its file may have to be made anew first
+      now => now?.state === 'ready', // its sockets and its file may have to be made again first
     )
     expect(found?.pid).toBe(haproxy?.pid)
   }

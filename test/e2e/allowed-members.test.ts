@@ -77,7 +77,7 @@ test(
     await using tier = await Tier.open()
     const file = join(tier.directory, 'servers.json')
     writeFileSync(file, JSON.stringify([{ targets: [`${tier.ip(5)}:3000`] }]))
-    let lb = startBalancer(tier, { sticky: 'source', from: { file, ring: true, loopback: true } })
+    let lb = startBalancer(tier, { sticky: 'source', from: { file, cluster: true, loopback: true } })
     tier.backend('blog', 3)
     await untilReady(lb, ['blog'])
     expect(await askMany(tier.site)).toEqual(['blog'])
@@ -179,7 +179,7 @@ test(
     const blog = tier.muster('blog', 3, { cluster })
     const ask = async ({ socket }: TierAgent, endpoint: string, request: object) =>
       JSON.stringify(await apiRequest(socket, endpoint as 'GET /internal/facts', request))
-    const hasLine = (answer: string) => answer.includes('hidden-line')
+    const hasLine = (response: string) => response.includes('hidden-line')
     await eventually(() => ask(lb, 'GET /v1/logs', { node: 'shop' }), hasLine)
     await eventually(() => ask(lb, 'GET /internal/facts', { node: 'shop' }), hasLine)
     await eventually(() => ask(lb, 'GET /internal/view', {}), hasLine)

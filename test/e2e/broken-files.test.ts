@@ -21,12 +21,12 @@ test.for([
 ] as const)(
   'an agent starts with a snapshot that is %s, and finds whom it names',
   async ([, contentFor, isNamed], { task }) => {
-    await using ring = Tier.ofAgents('-profile=local', '-log-level=debug')
-    const peer = await ring.start('muster', 'peer', 1)
-    const path = join(ring.directory, 'serf.snapshot')
+    await using cluster = Tier.ofAgents('-profile=local', '-log-level=debug')
+    const peer = await cluster.start('muster', 'peer', 1)
+    const path = join(cluster.directory, 'serf.snapshot')
     const content = contentFor(peer.address)
     writeFileSync(path, content, 'latin1')
-    const agent = await ring.start('muster', 'keeper', 2, [`-snapshot=${path}`])
+    const agent = await cluster.start('muster', 'keeper', 2, [`-snapshot=${path}`])
     const names = await eventually(
       async () => (await members(agent)).map(({ name }) => name).sort(),
       found => found.length === (isNamed ? 2 : 1),
@@ -48,13 +48,17 @@ test.for([
 ] as const)(
   'a key ring that is %s on the very first start is said and left as it is; without its keys nothing is gossiped',
   async ([, content]) => {
-    await using ring = Tier.ofAgents()
-    const path = join(ring.directory, 'keyring.json')
+    await using cluster = Tier.ofAgents()
+    const path = join(cluster.directory, 'keyring.json')
     writeFileSync(path, content)
-    const flags = [`-bind=${ring.gossip(3)}`, `-rpc-addr=${ring.ip(3)}:7373`, `-keyring-file=${path}`]
+    const flags = [
+      `-bind=${cluster.gossip(3)}`,
+      `-rpc-addr=${cluster.ip(3)}:7373`,
+      `-keyring-file=${path}`,
+    ]
     const own = {
-      MUSTER_STATE_DIR: join(ring.directory, 's'),
-      MUSTER_RUN_DIR: join(ring.directory, 'r'),
+      MUSTER_STATE_DIR: join(cluster.directory, 's'),
+      MUSTER_RUN_DIR: join(cluster.directory, 'r'),
     }
     const agent = new TestProcess([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
     expect(await agent.exited).toBe(2)
@@ -64,16 +68,16 @@ test.for([
 )
 
 test('an agent sets a damaged keyring file aside and uses the last good one', async () => {
-  await using ring = Tier.ofAgents()
-  const path = join(ring.directory, 'keyring.json')
+  await using cluster = Tier.ofAgents()
+  const path = join(cluster.directory, 'keyring.json')
   const key = Buffer.alloc(16, 9).toString('base64')
   writeFileSync(path, JSON.stringify([key]))
-  const peer = await ring.start('muster', 'peer', 4, [`-encrypt=${key}`])
+  const peer = await cluster.start('muster', 'peer', 4, [`-encrypt=${key}`])
   const flags = [`-keyring-file=${path}`, `-join=${peer.address}`]
-  const first = await ring.start('muster', 'k', 5, flags)
+  const first = await cluster.start('muster', 'k', 5, flags)
   expect(await first.process.end('SIGTERM')).toBe(0)
   writeFileSync(path, `["${key.slice(0, 9)}`)
-  const second = await ring.start('muster', 'k', 5, flags)
+  const second = await cluster.start('muster', 'k', 5, flags)
   const alive = () => members(second)
   await eventually(alive, rows => rows.filter(({ status }) => status === 'alive').length === 2)
   expect(second.process.output).toContain('the keyring file was damaged')

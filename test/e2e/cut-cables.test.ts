@@ -33,8 +33,8 @@ async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]
   return [...pools]
 }
 
-test.concurrent('a balancer cut off from its ring for 12 s sends traffic to all servers that it still reaches, though their members have failed', async () => {
-  const hosts = await Hosts.open([1, 2, 3]) // in larger rings of one balancer, suspicion lasts longer than the cut
+test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', async () => {
+  const hosts = await Hosts.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
   await using tier = await Tier.open(hosts)
   const names = ['plain-3', 'web-2']
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -53,7 +53,7 @@ test.concurrent('a balancer cut off from its ring for 12 s sends traffic to all 
     () => balancer.status(),
     ({ members }) => members.alive === 3,
   )
-  console.log(`the ring was whole ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
+  console.log(`the cluster was whole ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
   for (const name of names) await load.untilServed(name)
   expect(await readyIn(balancer)).toEqual(names)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })

@@ -54,13 +54,13 @@ async function pidsOn(fleet: DeployTier, host: number, prefix = 'shop_') {
     .map(({ pid }) => pid)
 }
 
-/** Waits until these hosts have no open trial, and only this version serves and works. */
+/** Waits until these hosts have no open lease, and only this version serves and works. */
 async function untilAllRun(fleet: DeployTier, hosts: number[], version: string) {
   for (const host of hosts) {
     await eventually(
       () => fleet.agent(host).status(),
       ({ applications, services }) =>
-        applications?.every(({ trial, isOutdated }) => !trial && !isOutdated) === true &&
+        applications?.every(({ lease, isOutdated }) => !lease && !isOutdated) === true &&
         services.every(({ state, why }) => state === 'ready' && why?.code !== 'service-changed'),
     )
     await until(() => workerOn(fleet, host) === version)

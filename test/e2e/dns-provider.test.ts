@@ -131,7 +131,7 @@ test('apply changes the name server, and says so if the new one does not answer'
       .then(() => tier.ask(balancer, 'apply'))
   await use(`${tier.ip(8)}:53`, dns.address)
   await untilServing(balancer, [`${tier.ip(2)}:${tier.ports.web}`])
-  await expect(use(dns.address, `${tier.ip(8)}:53`)).rejects.toThrow(/stays in force, with 1 server/)
+  await expect(use(dns.address, `${tier.ip(8)}:53`)).rejects.toThrow(/stays active, with 1 server/)
   expect(await askMany(tier.site)).toEqual(['web-2'])
 })
 

@@ -77,7 +77,9 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
     done: boolean
     balancers: { name: string; confirmed: boolean }[]
   }
-  const confirmed = report.balancers.filter(answer => answer.confirmed).map(answer => answer.name)
+  const confirmed = report.balancers
+    .filter(response => response.confirmed)
+    .map(response => response.name)
   expect(new Set(confirmed)).toEqual(new Set(['lb-1', 'lb-2']))
   for (const [at, lb] of [first, second].entries()) {
     expect(await stateOn(lb, 'web-11')).toMatchObject({ state: 'drain' })
@@ -206,7 +208,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
 
-test.concurrent('a waiting muster drain says that the drain stays in force while its agent restarts, and then waits on', async () => {
+test.concurrent('a waiting muster drain says that the drain stays active while its agent restarts, and then waits on', async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)
   await eventually(
@@ -225,7 +227,7 @@ test.concurrent('a waiting muster drain says that the drain stays in force while
     )
   await said('1 session left on lb-1')
   await tier.signal('lb-1', 'KILL')
-  await said('; the drain of web-11 stays in force on every balancer (lb-1); asking again')
+  await said('; the drain of web-11 stays active on every balancer (lb-1); asking again')
   const again = balancerOn(tier, 1)
   await eventually(
     () => stateOn(again, 'web-11'),
@@ -248,7 +250,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   const alone = await muster(balancer, 'leave')
   expect(alone.exit, alone.stderr).toBe(4)
   expect(alone.stderr).toMatch(
-    /lb-1 does not leave: no other balancer is alive in the ring, and pool web has 1 server;/,
+    /lb-1 does not leave: no other balancer is alive in the cluster, and pool web has 1 server;/,
   )
   const refused = await muster(only, 'leave')
   expect(refused.exit, refused.stderr).toBe(4)
@@ -324,8 +326,8 @@ function open(host: string): Promise<{ destroy(): void }> {
       path: '/ws',
       headers: { ...headers, 'sec-websocket-key': key },
     })
-    asked.once('upgrade', (_answer, socket) => done(socket))
-    asked.once('response', answer => fail(new Error(`status ${answer.statusCode}`)))
+    asked.once('upgrade', (_response, socket) => done(socket))
+    asked.once('response', response => fail(new Error(`status ${response.statusCode}`)))
     asked.once('error', fail)
     asked.end()
   })

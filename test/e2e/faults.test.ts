@@ -133,7 +133,7 @@ const FRAGILE = `require('http').createServer((q, a) => {
   a.end()
 }).listen(process.env.PORT, process.env.SERVER_IP)`
 
-test('a GET that crashes the application is repeated at most four times, and not at all if a line for the pool forbids it', async () => {
+test('a GET that crashes the application is retried at most four times, and not at all if a line for the pool forbids it', async () => {
   await using tier = await Tier.open()
   const once = 'http-request disable-l7-retry if { path /bad/once }'
   const balancer = tier.balancer({}, {}, { http: '/' }, { extra: { pools: { web: once } } })
@@ -153,7 +153,7 @@ test('a GET that crashes the application is repeated at most four times, and not
   expect([2, 3, 4, 5]).toContain(timesOf('/bad'))
   await eventually(
     () => ask(tier.site),
-    answer => answer === 'status 200', // without a name, which this application does not tell
+    response => response === 'status 200', // without a name, which this application does not tell
   )
 })
 
@@ -246,7 +246,7 @@ test('after a crash of HAProxy, its access log goes on at the end', async () => 
   await eventually(masterPid, pid => pid !== undefined && pid !== killed) // the old worker answers a moment longer
   await eventually(
     () => ask(tier.site).catch(() => ''),
-    answer => answer === 'web-2',
+    response => response === 'web-2',
   )
   await askAll('/after', 5)
   const paths = await eventually(

@@ -89,7 +89,7 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
   await tier.ask(balancer, 'drain', '--undo', tier.ip(4))
   await untilPool(tier, balancer, 3, 4)
 
-  // This balancer has never joined a ring, and has lost its saved list. It removes the server all the same.
+  // This balancer has never joined a cluster, and has lost its saved list. It removes the server all the same.
   await killAgent(tier, balancer)
   rmSync(join(balancer.directory, 's/lists.json'))
   writeList(tier, 'servers.json', [4])
@@ -98,7 +98,7 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test.concurrent('apply adds, changes and removes `from`, and members are in the pool only with the ring', {
+test.concurrent('apply adds, changes and removes `from`, and members are in the pool only with the cluster', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
@@ -122,10 +122,10 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   expect(await askMany(tier.site)).toEqual(['member'])
   writeList(tier, 'a.json', [3])
   await untilPool(tier, balancer, 3)
-  await untilAlert(balancer, /^member is not taken into pool web.* ring: true/)
+  await untilAlert(balancer, /^member is not taken into pool web.* cluster: true/)
 
   writeList(tier, 'b.json', [2, 4]) // host 2 is the member's
-  await apply({ file: '../b.json', ring: true })
+  await apply({ file: '../b.json', cluster: true })
   await untilPool(tier, balancer, 4, 'member')
   expect(await tier.ask(member, 'why', address(tier, 4))).toMatch(/listed in \S+b.json/)
   await tier.ask(member, 'restart', 'web')
@@ -133,7 +133,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
 
   await apply()
   await untilPool(tier, balancer, 'member')
-  await apply({ file: '../b.json', ring: true })
+  await apply({ file: '../b.json', cluster: true })
   await untilPool(tier, balancer, 4, 'member')
   expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
@@ -153,7 +153,7 @@ test.concurrent('while the list cannot be read, an untrusted peer at the address
   await tier.signal('web-2-web', 'KILL')
   await eventually(
     () => tier.ask(balancer, 'why', address(tier, 2)).catch(String),
-    answer => answer.includes('another program may have its address'),
+    response => response.includes('another program may have its address'),
   )
   tier.web('stranger', 2)
   await eventually(() => get(`http://${address(tier, 2)}/`), Boolean)

@@ -1,8 +1,8 @@
-/** A member with the ring key lies. `npm run fuzz -- --member all` is the long form. */
+/** A member with the cluster key lies. `npm run fuzz -- --member all` is the long form. */
 import { expect, test } from 'vitest'
 import { ATTACKS, asUser, HostileMember } from '../../lab/fuzz/member/hostile-member.ts'
 import { runHostileMember } from '../../lab/fuzz/member/run.ts'
-import { LONG_TIMEOUT_CHECK, readyIn, RING_KEY, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, readyIn, CLUSTER_KEY, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { seededRandom } from '../../src/base/tools/index.ts'
 
@@ -12,7 +12,7 @@ test('the highest numbers neither end queries nor take a host out, and a Serf ag
   const web = tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
   const addressOf = (host: number) => ({ ip: tier.ip(host), port: tier.ports.gossip })
-  const key = Buffer.from(RING_KEY, 'base64')
+  const key = Buffer.from(CLUSTER_KEY, 'base64')
   const config = { key, address: addressOf(9), victims: new Map(), random: seededRandom(1) }
   await using thief = await HostileMember.start(config)
   const ltime = Number.MAX_SAFE_INTEGER
@@ -40,7 +40,7 @@ test('the highest numbers neither end queries nor take a host out, and a Serf ag
   expect(await eventually(named, alerts => alerts.length > 0)).toMatchObject([{ subject: 'stock' }])
 })
 
-test('after 20 s of all attacks, no agent has crashed, and the guide for a theft repairs the ring', {
+test('after 20 s of all attacks, no agent has crashed, and the guide for a theft repairs the cluster', {
   tags: 'long',
 }, async () => {
   const { signal } = new AbortController()

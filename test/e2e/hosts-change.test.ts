@@ -1,4 +1,4 @@
-/** A balancer's disk fills up, and a server's host loses power: visitors get an answer. */
+/** A balancer's disk fills up, and a server's host loses power: visitors get a response. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -6,10 +6,10 @@ import { WEBAPP } from '../../lab/harness/programs.ts'
 import { ask, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-/** Whether host 1 has an answer of host 2 within half a second; port 7946 is what agents gossip on. */
+/** Whether host 1 has a response of host 2 within half a second; port 7946 is what agents gossip on. */
 async function reaches(hosts: Hosts, port: number): Promise<boolean> {
   const url = `http://${hosts.ip(2)}:${port}/`
-  // The first call loads `fetch`, which can take longer than the answer.
+  // The first call loads `fetch`, which can take longer than the response.
   const asked = `fetch('data:,').then(() => fetch('${url}', { signal: AbortSignal.timeout(500) }))`
   const script = `${asked}.then(() => 'yes', () => 'no').then(it => process.stdout.write(it, () => process.exit()))`
   return (await hosts.exec(1, process.execPath, '-e', script)) === 'yes'
@@ -22,12 +22,12 @@ test('a host has one cable for port 7946 and one for all other traffic, and each
   for (const port of ['3000', '7946'])
     tier.run(`p${port}`, [process.execPath, WEBAPP], { ...env, PORT: port }, 2)
   const both = async () => [await reaches(hosts, 3000), await reaches(hosts, 7946)]
-  /** An answer may come late. A cable that is cut must never give one. */
+  /** A response may come late. A cable that is cut must never give one. */
   const soon = (wanted: boolean[]) =>
     eventually(
       both,
       seen => {
-        expect(seen.filter((answers, at) => answers && wanted[at] === false)).toEqual([])
+        expect(seen.filter((responses, at) => responses && wanted[at] === false)).toEqual([])
         return seen.join() === wanted.join()
       },
       100,

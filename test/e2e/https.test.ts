@@ -188,7 +188,7 @@ test('muster apply replaces a certificate if acme.directory has changed', {
   const path = join(balancer.directory, 'muster.yaml')
   writeFileSync(path, readFileSync(path, 'utf8').replace('/dir"', '/dir#2"'))
   expect(await tier.ask(balancer, 'plan')).toContain(
-    'all certificates of tls.hosts will be ordered anew',
+    'all certificates of tls.hosts will be ordered again',
   )
   await tier.ask(balancer, 'apply')
   expect(await served(tier.ip(1), root)).not.toBe(old)
@@ -312,7 +312,7 @@ test('only an agent with the balancer key gets a private key, and the history na
     .split('\n')
     .filter(line => line.includes('read cert'))
   expect(reads).toEqual([expect.stringMatching(/balancer at \d+\.\d+/)])
-  await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another ring key')
+  await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another cluster key')
   await expect(
     tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/internal/certificates`),
   ).rejects.toThrow('exit code 35')
@@ -402,7 +402,7 @@ test('a certificate comes into force although the disk is full, and another file
   // With a second link, a file that the agent replaces just now gives no room back.
   const link = `for f in ${certificates}/*.*; do ln -f $f ${certificates}/.link-$(basename $f); done`
   const fill = `for f in ${fillers.join(' ')}; do cat /dev/zero >>$f; done || :`
-  authority.beforeAnswer = async path => {
+  authority.beforeResponse = async path => {
     if (path.startsWith('/certZ')) await tier.exec('sh', '-c', `: >${own}; ${link}; ${fill}`)
   }
   const balancer = startBalancer(tier, authority, 1, { tls: { certificates: own } })
@@ -436,9 +436,9 @@ describe('if the ordering balancer is killed', { tags: 'long' }, () => {
     await authority.point(NAME, [1, 2])
     const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
     let survivor = 0
-    authority.beforeAnswer = async path => {
+    authority.beforeResponse = async path => {
       if (!path.startsWith(step)) return
-      authority.beforeAnswer = undefined
+      authority.beforeResponse = undefined
       const isOrdering = (agent: TierAgent) => agent.process.output.includes('ordering a certificate')
       const index = await eventually(
         () => balancers.findIndex(isOrdering),
@@ -485,7 +485,7 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   )
 
   changeBalancer(balancer, balancerOf(tier, 1, { tls: { certificates: own } }))
-  const sentence = `${NAME} points to ${tier.ip(9)}, not to a balancer of this ring`
+  const sentence = `${NAME} points to ${tier.ip(9)}, not to a balancer of this cluster`
   await expect(tier.ask(balancer, 'apply')).rejects.toThrow(sentence)
   await expect(tier.ask(balancer, 'why', NAME)).rejects.toThrow(sentence)
   await served(tier.ip(1), readFileSync(own, 'utf8'))
@@ -570,7 +570,7 @@ test('without a balancer key, a balancer gets its own certificate, and says why 
     () => first.status(),
     status => sentencesIn(status).join().includes('same cluster.balancer_key'),
   )
-  expect((await untilProblem(second, 'acme-wrong-answer')).until).toBeUndefined()
+  expect((await untilProblem(second, 'acme-wrong-response')).until).toBeUndefined()
 })
 
 test('a balancer that cannot ask another one says so, and gets its own certificate', {

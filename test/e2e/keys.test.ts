@@ -1,4 +1,4 @@
-/** Tests the rights to read and act over the network. The tests share one ring, and run in this order. */
+/** Tests the rights to read and act over the network. The tests share one cluster, and run in this order. */
 import { once } from 'node:events'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
@@ -79,8 +79,8 @@ test('the page comes without a key, in the encoding of the browser, with a polic
   expect(headers['content-security-policy']).toMatch(/^default-src 'none'; script-src 'sha256-/)
   expect(await statusOf(page, { headers: { 'if-none-match': String(headers['etag']) } })).toBe(304)
   for (const [accepted, sent] of Object.entries({ 'gzip, deflate': 'gzip', 'gzip, br': 'br' })) {
-    const answer = await send(page, { headers: { 'accept-encoding': accepted } })
-    expect(answer.headers['content-encoding']).toBe(sent)
+    const response = await send(page, { headers: { 'accept-encoding': accepted } })
+    expect(response.headers['content-encoding']).toBe(sent)
   }
 })
 

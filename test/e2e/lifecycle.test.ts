@@ -134,8 +134,8 @@ test.concurrent('a second agent with the same run directory touches neither HAPr
 test.concurrent('a request that takes 12 s is answered although its balancer is told to stop meanwhile', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
-  const answers = `setTimeout(() => { a.setHeader('x-backend-name', 'slow'); a.end('ok') }, q.url === '/slow' ? 12e3 : 0)`
-  const listens = `require('node:http').createServer((q, a) => ${answers}).listen(3000, '${tier.ip(2)}')`
+  const responses = `setTimeout(() => { a.setHeader('x-backend-name', 'slow'); a.end('ok') }, q.url === '/slow' ? 12e3 : 0)`
+  const listens = `require('node:http').createServer((q, a) => ${responses}).listen(3000, '${tier.ip(2)}')`
   const web = { command: [process.execPath, '-e', listens], pool: 'web', port: 3000 }
   tier.muster('slow', 2, { cluster: { join: [tier.gossip(1)] }, services: { web } })
   await untilReady(balancer, ['slow'])

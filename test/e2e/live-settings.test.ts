@@ -83,7 +83,7 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
     writeFileSync(file, good.replace('{', '{ "min_srvers": 2,'))
     const read = () => (how === 'SIGHUP' ? tier.signal('solo', 'HUP') : muster(agent, 'apply'))
     await read()
-    const said = 'the configuration was not applied; the previous one stays in force: '
+    const said = 'the configuration was not applied; the previous one stays active: '
     const alerts = sentencesIn(
       await eventually(
         () => agent.status(),

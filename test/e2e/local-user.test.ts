@@ -25,8 +25,12 @@ test("commands use sockets of the agent's user, and no port gives rights", async
   const isOpen = (name: string) => (statSync(join(run, name)).mode & 0o002) !== 0
   expect(['.', ...readdirSync(run)].filter(isOpen)).toEqual([])
   const body = 's=%231&action=maint&b=web'
-  const answer = await fetch(`http://${tier.ip(1)}:1936/`, { method: 'POST', body, redirect: 'manual' })
-  expect(answer.headers.get('location')).toContain('st=DENY')
+  const response = await fetch(`http://${tier.ip(1)}:1936/`, {
+    method: 'POST',
+    body,
+    redirect: 'manual',
+  })
+  expect(response.headers.get('location')).toContain('st=DENY')
 })
 
 test("without an address, Serf's commands reach an agent that has no RPC port, over its socket", async () => {

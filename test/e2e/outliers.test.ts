@@ -1,4 +1,4 @@
-/** A server is judged by its answers: one that hangs or fails is replaced, and one that is only busy stays. */
+/** A server is judged by its responses: one that hangs or fails is replaced, and one that is only busy stays. */
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -10,7 +10,7 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 
 /**
  * Each request takes `WORK_MS` of the only worker, also a health check. `/block` stops the event loop for good, and
- * `/break` makes all later answers errors. `/hold` keeps the worker until `/release`. `/stream` needs no worker.
+ * `/break` makes all later responses errors. `/hold` keeps the worker until `/release`. `/stream` needs no worker.
  */
 const APP = `
 let status = 200, worker = Promise.resolve(), release, started = 0
@@ -92,8 +92,8 @@ test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic',
   const lb = startBalancer(tier, { check: { http: '/' } })
   for (const host of [2, 3]) startHost(tier, host, {}, 100)
   await untilServing(lb, 2)
-  const answers = await Promise.all(Array.from({ length: 120 }, () => get(tier.site)))
-  expect(answers.filter(({ status }) => status !== 200)).toEqual([])
+  const responses = await Promise.all(Array.from({ length: 120 }, () => get(tier.site)))
+  expect(responses.filter(({ status }) => status !== 200)).toEqual([])
   const checks = await apiRequest(lb.socket, 'GET /v1/history', { kind: ['check'] })
   expect(JSON.stringify(checks)).not.toContain('"after":"down"')
 })

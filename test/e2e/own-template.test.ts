@@ -83,7 +83,7 @@ test('a server without a check is out soon after its host dies, and stays while 
   await Promise.all(serfs.slice(0, 2).map(agent => agent.process.exited))
   await eventually(
     () => askMany(tier.site),
-    answers => answers.join() === 'web-3,web-4',
+    responses => responses.join() === 'web-3,web-4',
   )
   // A dead server can be ejected before its member has failed.
   await eventually(

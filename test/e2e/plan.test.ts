@@ -91,7 +91,7 @@ test('apply changes nothing when one part of the configuration cannot be applied
   )
   const { stdout } = await muster(balancer, 'status')
   expect(stdout).toContain(
-    'the configuration was not applied; the previous one stays in force: Encoded length of tags',
+    'the configuration was not applied; the previous one stays active: Encoded length of tags',
   )
   writeFileSync(yaml, text)
   expect((await muster(balancer, 'apply')).code).toBe(0)

@@ -51,16 +51,16 @@ type Meddle = (nth: number, method: string) => 'lose' | 'double' | 'pass'
 /** A proxy in front of the application that does not do its work. */
 async function proxy(port: number, meddle: Meddle): Promise<Server> {
   let nth = 0
-  const server = createServer((asked, answer) => {
-    /** Only the last run gives the answer, so the ledger has both runs by then. */
+  const server = createServer((asked, response) => {
+    /** Only the last run gives the response, so the ledger has both runs by then. */
     const forward = (isTwice: boolean) => {
       const { method, headers, url } = asked
       const sent = request({ host: IP, port: 3000, method, path: url, headers, agent: false }, got => {
         if (isTwice) return void got.resume().on('end', () => forward(false))
-        answer.writeHead(got.statusCode ?? 502, got.headers)
-        got.pipe(answer)
+        response.writeHead(got.statusCode ?? 502, got.headers)
+        got.pipe(response)
       })
-      sent.on('error', () => answer.destroy())
+      sent.on('error', () => response.destroy())
       sent.end()
     }
     const how = meddle(nth++, asked.method ?? '')
@@ -129,8 +129,8 @@ test('muster prove finds POSTs that ran twice with the ledger of the server', as
 test('muster prove counts requests in flight at an announced kill as unknown', async () => {
   const cut = join(directory, 'cut')
   const untilNextCut = `rm -f ${cut}; until [ -e ${cut} ]; do sleep 0.05; done`
-  const silent = createServer((asked, answer) => {
-    if (asked.method === 'GET') answer.end('good')
+  const silent = createServer((asked, response) => {
+    if (asked.method === 'GET') response.end('good')
     else if (asked.headers['x-ledger-id'] !== undefined)
       setTimeout(() => asked.socket.once('close', () => writeFileSync(cut, '')).destroy(), 300)
   })
@@ -153,7 +153,7 @@ test('muster prove fails when its command fails, and does not run it when the si
   expect(failing.output).toMatch('COMMAND failed: exit code 7')
   expect(failing.code).toBe(1)
   const nowhere = await prove('--url', `http://${IP}:3999/`, ...LOAD, '--', 'echo', 'was started')
-  expect(nowhere.output).toMatch(/no good answer \(ECONNREFUSED\)/)
+  expect(nowhere.output).toMatch(/no good response \(ECONNREFUSED\)/)
   expect(nowhere.output).not.toMatch(/^was started/m)
   expect(nowhere.code).toBe(1)
 })

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import {
   ask,
   loadOn,
@@ -14,17 +14,17 @@ import {
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-const tagsOf = async (agent: RingAgent) =>
+const tagsOf = async (agent: ClusterAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}
 
 test('SIGHUP applies the tags of the files and keeps the tags that were set at run time, which Serf drops', async () => {
-  await using ring = Tier.ofAgents()
+  await using cluster = Tier.ofAgents()
   const found: Record<string, Readonly<Record<string, string>>> = {}
   for (const [host, kind] of (['serf', 'muster'] as const).entries()) {
-    const file = join(ring.directory, `${kind}.json`)
+    const file = join(cluster.directory, `${kind}.json`)
     const write = (tags: object) => writeFileSync(file, JSON.stringify({ tags }))
     write({ role: 'web', rack: 'a' })
-    const agent = await ring.start(kind, kind, host + 1, [`-config-file=${file}`])
+    const agent = await cluster.start(kind, kind, host + 1, [`-config-file=${file}`])
     await serf(agent, 'tags', '-set', 'said=over-rpc')
     write({ role: 'web', rack: 'b' })
     agent.process.child.kill('SIGHUP')
@@ -76,7 +76,7 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
 
 test('a balancer serves the loopback port of its own host, and drains it before a restart', async () => {
   await using tier = await Tier.open()
-  const ip = tier.ip(9) // the ring has another loopback address
+  const ip = tier.ip(9) // the cluster has another loopback address
   const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
   const web = { command: [process.execPath, '-e', script], port: 'auto', pool: 'web', ip }
   const host = tier.balancer({}, { services: { web } }, LONG_TIMEOUT_CHECK)
@@ -88,7 +88,7 @@ test('a balancer serves the loopback port of its own host, and drains it before 
   expect(await restart).toContain('web: ready, and gets requests of pool web')
 })
 
-test('after a failed apply, all old settings are in force, and a crash starts the old version', async () => {
+test('after a failed apply, all old settings are active, and a crash starts the old version', async () => {
   await using tier = await Tier.open()
   const command = [
     process.execPath,
@@ -116,7 +116,7 @@ test('after a failed apply, all old settings are in force, and a crash starts th
     file,
     JSON.stringify({ ...config, balancer: { ...config.balancer, max_connections: 321 } }),
   )
-  await expect(tier.ask(host, 'apply')).rejects.toThrow('The previous configuration is in force again')
+  await expect(tier.ask(host, 'apply')).rejects.toThrow('The previous configuration is active again')
   expect(await readyPid()).toBe(before)
   expect(await tier.ask(host, 'status').catch(String)).toContain('web has failed with it')
 

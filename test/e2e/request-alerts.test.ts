@@ -82,7 +82,7 @@ test.concurrent('a new agent knows of a request that has failed just before its 
     lb = tier.startAgain('lb', 1)
     const { summary } = await eventually(
       () => apiRequest(lb.socket, 'GET /v1/summary'),
-      answer => answer.summary !== undefined,
+      response => response.summary !== undefined,
     )
     return summary
   }
@@ -107,7 +107,7 @@ test.concurrent('doctor names timeouts.server, an unlisted proxy, and the addres
   await untilDoctorSays(lb, /^GET \/login got a 502.*tune\.bufsize/)
   await untilDoctorSays(
     lb,
-    /^POST \/hang got no answer in 2 s.*balancer\.pools\.web\.timeouts\.server$/,
+    /^POST \/hang got no response in 2 s.*balancer\.pools\.web\.timeouts\.server$/,
   )
   // HAProxy 3.0 logs a cut stream just as one whose client has left.
   if (!(await findHaproxy()).version.startsWith('3.0'))
@@ -145,12 +145,12 @@ test.concurrent('requests that a tarpit of the operator catches are not listed a
   expect(why).not.toContain('/wp-login')
 })
 
-test.concurrent('an answer that the server breaks off is named, and its status 200 is not', async () => {
+test.concurrent('a response that the server breaks off is named, and its status 200 is not', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
   const { summary } = await eventually(
     () => curl(`${tier.site}report`).then(() => apiRequest(lb.socket, 'GET /v1/summary')),
-    ({ summary }) => summary?.detail.includes('broke off its answer to GET /report') === true,
+    ({ summary }) => summary?.detail.includes('broke off its response to GET /report') === true,
   )
   expect(summary?.detail).not.toContain('200')
 })
@@ -160,7 +160,7 @@ test.concurrent('gRPC calls that fail by the fault of the server are an outage, 
   const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
   const call = (method: string) =>
     curl('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
-  await call('Find') // NOT_FOUND is an answer
+  await call('Find') // NOT_FOUND is a response
   const { summary } = await eventually(
     () => call('Add').then(() => apiRequest(lb.socket, 'GET /v1/summary')),
     ({ summary }) => summary?.status === 'outage' && summary.detail.includes('POST /shop.Cart/Add'),

@@ -17,8 +17,8 @@ const cluster = { encrypt: Buffer.alloc(32, 9).toString('base64') }
 const RESTART = ['restart', 'web', '--all-hosts']
 const BROKEN = 'echo no database; exit 1'
 
-/** A balancer and hosts that share the service `web`. A server names its host and version in each answer. */
-class Ring {
+/** A balancer and hosts that share the service `web`. A server names its host and version in each response. */
+class Cluster {
   readonly tier: Tier
   readonly lb: TierAgent
   readonly hosts: TierAgent[] = []
@@ -109,20 +109,20 @@ function edit({ directory }: TierAgent, change: (services: Record<string, object
 
 test('a rolling restart of three hosts loses no request, and a version that does not start reaches only the first', async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 3, { port: tier.ports.web })
-  await ring.untilServing(3)
+  const fleet = new Cluster(tier, 3, { port: tier.ports.web })
+  await fleet.untilServing(3)
   await using load = loadOn(tier)
 
-  ring.putVersion('v2')
-  await tier.ask(ring.lb, ...RESTART)
+  fleet.putVersion('v2')
+  await tier.ask(fleet.lb, ...RESTART)
   expect(await askMany(tier.site)).toEqual(['host-1-v2', 'host-2-v2', 'host-3-v2'])
 
-  const others = await pidsOn(...ring.hosts.slice(1))
-  ring.putScript(BROKEN)
-  await expect(tier.ask(ring.lb, ...RESTART)).rejects.toThrow(
+  const others = await pidsOn(...fleet.hosts.slice(1))
+  fleet.putScript(BROKEN)
+  await expect(tier.ask(fleet.lb, ...RESTART)).rejects.toThrow(
     /exit code 1[^]*host-1 failed: [^]*no database[^]*not restarted: host-2, host-3/,
   )
-  expect(await pidsOn(...ring.hosts.slice(1))).toEqual(others)
+  expect(await pidsOn(...fleet.hosts.slice(1))).toEqual(others)
   expect(await askMany(tier.site)).toEqual(['host-2-v2', 'host-3-v2'])
   const verdict = await verdictOn(tier, load)
   expect(verdict).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
@@ -133,21 +133,21 @@ test('with all replicas on one host, a version that does not start replaces none
   await using tier = await Tier.open()
   const variables = join(tier.directory, 'env')
   writeFileSync(variables, 'VERSION=v1')
-  const ring = new Ring(tier, 1, { scale: 3, env_file: variables })
-  await ring.untilServing(3)
-  const before = await pidsOn(...ring.hosts)
+  const fleet = new Cluster(tier, 1, { scale: 3, env_file: variables })
+  await fleet.untilServing(3)
+  const before = await pidsOn(...fleet.hosts)
   await using load = loadOn(tier)
-  ring.putScript(BROKEN)
+  fleet.putScript(BROKEN)
   for (const version of ['v2', 'v3']) {
     writeFileSync(variables, `VERSION=${version}`)
-    await expect(tier.ask(ring.lb, ...RESTART)).rejects.toThrow(/host-1 failed: [^]*no database/)
-    expect(await pidsOn(...ring.hosts)).toEqual(expect.arrayContaining(before))
-    expect(await readyIn(ring.lb)).toHaveLength(3)
+    await expect(tier.ask(fleet.lb, ...RESTART)).rejects.toThrow(/host-1 failed: [^]*no database/)
+    expect(await pidsOn(...fleet.hosts)).toEqual(expect.arrayContaining(before))
+    expect(await readyIn(fleet.lb)).toHaveLength(3)
   }
 
-  ring.putVersion('$VERSION')
-  await tier.ask(ring.lb, ...RESTART)
-  expect(await ring.versions()).toEqual(['v3'])
+  fleet.putVersion('$VERSION')
+  await tier.ask(fleet.lb, ...RESTART)
+  expect(await fleet.versions()).toEqual(['v3'])
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 })
 
@@ -155,29 +155,29 @@ test('a restart replaces all replicas, new ones first, and a host without a repl
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 3, { scale: 2 })
-  await ring.untilServing(2)
-  ring.putVersion('v2')
-  const [load, fewestServing] = [loadOn(tier), ring.countServing()]
+  const fleet = new Cluster(tier, 3, { scale: 2 })
+  await fleet.untilServing(2)
+  fleet.putVersion('v2')
+  const [load, fewestServing] = [loadOn(tier), fleet.countServing()]
 
-  const output = await tier.ask(ring.lb, ...RESTART)
+  const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await fewestServing()).toBe(2)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
   expect(output).toMatch(/: ready, and gets requests[^]*: no replica runs on this host now.*$/)
-  expect(await ring.versions()).toEqual(['v2'])
-  await ring.untilServing(2)
+  expect(await fleet.versions()).toEqual(['v2'])
+  await fleet.untilServing(2)
 })
 
 test('with a fixed port the command says that one replica is missing, and no other host starts one', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 3, { scale: 2, port: tier.ports.web })
-  await ring.untilServing(2)
-  const before = await readyIn(ring.lb)
-  ring.putVersion('v2')
+  const fleet = new Cluster(tier, 3, { scale: 2, port: tier.ports.web })
+  await fleet.untilServing(2)
+  const before = await readyIn(fleet.lb)
+  fleet.putVersion('v2')
   const load = loadOn(tier)
-  const output = await tier.ask(ring.lb, ...RESTART)
+  const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
   expect(output.match(/the old one stops first, and one is missing meanwhile/g)).toHaveLength(2)
   expect(await askMany(tier.site)).toEqual(before.map(name => `${name}-v2`))
@@ -189,33 +189,34 @@ test('without any replica, a restart reads env_file again, and says that nothing
   await using tier = await Tier.open()
   const variables = join(tier.directory, 'env')
   writeFileSync(variables, 'VERSION=v1')
-  const ring = new Ring(tier, 2, { scale: { min: 0, max: 2 }, env_file: variables })
-  ring.putVersion('$VERSION')
-  await ring.untilServing(0)
+  const fleet = new Cluster(tier, 2, { scale: { min: 0, max: 2 }, env_file: variables })
+  fleet.putVersion('$VERSION')
+  await fleet.untilServing(0)
   writeFileSync(variables, 'VERSION=v2')
-  expect(await tier.ask(ring.lb, ...RESTART)).toContain('nothing was restarted')
-  expect(await tier.ask(ring.hosts[0] as TierAgent, 'restart', 'web')).toMatch(
+  expect(await tier.ask(fleet.lb, ...RESTART)).toContain('nothing was restarted')
+  expect(await tier.ask(fleet.hosts[0] as TierAgent, 'restart', 'web')).toMatch(
     /web: no replica runs on this host now.*\n.*nothing was restarted/,
   )
   writeFileSync(variables, 'VERSION=v3')
-  await until(async () => (await ring.versions()).join() === 'v2')
+  await until(async () => (await fleet.versions()).join() === 'v2')
 })
 
 test('plan and apply tell the truth about a new, a changed and a removed service with scale', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 2, { scale: 1 })
-  await ring.untilServing(1)
-  const isFirstBusy = (await pidsOn(ring.hosts[0] as TierAgent)).length > 0
-  const [busy, idle] = (isFirstBusy ? ring.hosts : ring.hosts.toReversed()) as [TierAgent, TierAgent]
+  const fleet = new Cluster(tier, 2, { scale: 1 })
+  await fleet.untilServing(1)
+  const isFirstBusy = (await pidsOn(fleet.hosts[0] as TierAgent)).length > 0
+  const [busy, idle] = (isFirstBusy ? fleet.hosts : fleet.hosts.toReversed()) as [TierAgent, TierAgent]
   const before = await pidsOn(busy)
 
   edit(busy, ({ web }) => ({ web: { ...web, scale: { min: 1, max: 1, max_per_host: 3 } } }))
   expect(await tier.ask(busy, 'apply')).not.toContain('web: re')
   expect(await pidsOn(busy)).toEqual(before)
 
-  for (const host of ring.hosts) edit(host, ({ web }) => ({ web: { ...web, environment: { A: 'b' } } }))
+  for (const host of fleet.hosts)
+    edit(host, ({ web }) => ({ web: { ...web, environment: { A: 'b' } } }))
   expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; the next one')
   expect(await tier.ask(idle, 'apply')).toContain('web: no replica runs on this host now')
   expect(await tier.ask(busy, 'apply')).toMatch(/the new instance starts first[^]*web: ready, and gets/)

@@ -43,7 +43,7 @@ interface Load {
   end(): Promise<void>
 }
 
-/** Users at these sites who ask again 20 ms after each answer, every second time with a POST. */
+/** Users at these sites who ask again 20 ms after each response, every second time with a POST. */
 function startUsers(sites: readonly string[]): Load {
   const failed: string[] = []
   const posted: string[] = []
@@ -55,10 +55,10 @@ function startUsers(sites: readonly string[]): Load {
       const id = `${name}-${turn}`
       const method = turn % 2 === 0 ? 'POST' : 'GET'
       sent++
-      const answer = await ask(agent, host, method, id, cookie)
-      if (answer.failure !== undefined) failed.push(`${method} ${id}: ${answer.failure}`)
+      const response = await ask(agent, host, method, id, cookie)
+      if (response.failure !== undefined) failed.push(`${method} ${id}: ${response.failure}`)
       else if (method === 'POST') posted.push(id)
-      if (isSticky) cookie = answer.cookie ?? cookie
+      if (isSticky) cookie = response.cookie ?? cookie
       await pause(20)
     }
     agent.destroy()
@@ -89,20 +89,20 @@ function ask(
   return new Promise(done => {
     const asked = request(
       { agent, host, port: 8080, method, path: `/${id}`, headers, timeout: 15_000 },
-      answer => {
-        answer.resume()
-        answer.once('error', failure => done({ failure: failure.message }))
-        answer.once('end', () => {
-          const set = answer.headers['set-cookie']?.[0]?.split(';')[0]
-          const at = `${answer.statusCode} of ${String(answer.headers['x-backend-name'])}`
+      response => {
+        response.resume()
+        response.once('error', failure => done({ failure: failure.message }))
+        response.once('end', () => {
+          const set = response.headers['set-cookie']?.[0]?.split(';')[0]
+          const at = `${response.statusCode} of ${String(response.headers['x-backend-name'])}`
           done({
-            ...(answer.statusCode === 200 ? {} : { failure: at }),
+            ...(response.statusCode === 200 ? {} : { failure: at }),
             ...(set === undefined ? {} : { cookie: set }),
           })
         })
       },
     )
-    asked.once('timeout', () => asked.destroy(new Error('no answer within 15 s')))
+    asked.once('timeout', () => asked.destroy(new Error('no response within 15 s')))
     asked.once('error', failure => done({ failure: failure.message }))
     asked.end()
   })
@@ -190,7 +190,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
     async () => sentencesIn(await leaving.status()),
     // On a busy machine, the other balancers can also be late.
     alerts =>
-      alerts.some(alert => /^web is being stopped and waits for an answer from .*lb-3$/.test(alert)),
+      alerts.some(alert => /^web is being stopped and waits for a response from .*lb-3$/.test(alert)),
     20,
   )
   await leaving.process.exited

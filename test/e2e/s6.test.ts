@@ -443,8 +443,8 @@ async function readyUnderS6(): Promise<string[]> {
   const names = DIRECTORIES.filter(service => service.isReady !== undefined).map(({ name }) => name)
   const stat = (name: string) =>
     tier.exec(programPath('s6-svstat'), '-o', 'ready', join(tier.directory, 's6', name))
-  const answers = await Promise.all(names.map(stat))
-  return names.filter((_, i) => answers[i] === 'true')
+  const responses = await Promise.all(names.map(stat))
+  return names.filter((_, i) => responses[i] === 'true')
 }
 
 const expectedUnder = (supervisor: string, { events, differs }: Directory) =>

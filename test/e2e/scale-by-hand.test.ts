@@ -25,7 +25,7 @@ const historyOf = async (agent: TierAgent, kind: 'scale' | 'status') => {
   return 'records' in page ? page.records : []
 }
 
-test('muster scale sets the number for the whole ring, and status, history and metrics show it', async () => {
+test('muster scale sets the number for the whole cluster, and status, history and metrics show it', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: 1 })

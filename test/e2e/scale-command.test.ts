@@ -10,7 +10,7 @@ import {
   loadOn,
   LONG_TIMEOUT_CHECK,
   readyIn,
-  RING_KEY,
+  CLUSTER_KEY,
   Tier,
   type TierAgent,
   untilReady,
@@ -40,7 +40,7 @@ async function openSite(servers: number) {
   const path = (name: string) => join(tier.directory, name)
   const cluster = (host: number) => ({
     bind: tier.gossip(host),
-    encrypt: RING_KEY,
+    encrypt: CLUSTER_KEY,
     join: [tier.gossip(1), tier.gossip(2)],
   })
   writeFileSync(path('scale.sh'), SCRIPT)

@@ -27,9 +27,9 @@ test('a request for a sleeping pool is answered, although the agent of the balan
   const { balancer } = await startSleeping(tier, LONG_TIMEOUTS)
   await tier.signal('lb', 'USR2')
   await balancer.process.exited
-  const answers = ['GET', 'POST'].map(method => fetch(tier.site, { method }))
+  const responses = ['GET', 'POST'].map(method => fetch(tier.site, { method }))
   tier.startAgain('lb', 1)
-  expect((await Promise.all(answers)).map(({ status }) => status)).toEqual([200, 200])
+  expect((await Promise.all(responses)).map(({ status }) => status)).toEqual([200, 200])
 })
 
 test('no request is lost that comes while the last replica stops', { tags: 'long' }, async () => {
@@ -43,8 +43,8 @@ test('no request is lost that comes while the last replica stops', { tags: 'long
   expect(await ask(tier.site)).toBe('host')
   for (const hasCome of [...moments, ...moments, ...moments]) {
     await eventually(hasCome, yes => yes)
-    const answers = await Promise.all(['GET', 'POST'].map(method => fetch(tier.site, { method })))
-    expect(answers.map(({ status }) => status)).toEqual([200, 200])
+    const responses = await Promise.all(['GET', 'POST'].map(method => fetch(tier.site, { method })))
+    expect(responses.map(({ status }) => status)).toEqual([200, 200])
   }
 })
 
@@ -85,18 +85,18 @@ test('status warns if requests cannot wait for the first replica', { tags: 'long
 
 test('the first requests wait while their replica starts, also beyond hold.time and timeouts.server', async () => {
   await using tier = await Tier.open()
-  const { answers, gate } = await wakeSlowly(tier)
+  const { responses, gate } = await wakeSlowly(tier)
   writeFileSync(gate, 'true')
-  expect(await answers).toEqual([200, 200, 200])
+  expect(await responses).toEqual([200, 200, 200])
 })
 
 test('the first requests get a 503 when the start of their replica fails', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const { answers, gate } = await wakeSlowly(tier)
+  const { responses, gate } = await wakeSlowly(tier)
   writeFileSync(gate, 'exit 1')
-  expect(await answers).toEqual([503, 503, 503])
+  expect(await responses).toEqual([503, 503, 503])
 })
 
 /** Sends a GET, a POST and an upload, and resolves when they have outlasted both time limits. The start waits for a script in `gate`. */
@@ -106,10 +106,10 @@ async function wakeSlowly(tier: Tier) {
   const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
   const { balancer } = await startSleeping(tier, web, {}, command)
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
-  const answers = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
-  expect(await Promise.race([answers, sleep(7_000, 'waiting')])).toBe('waiting')
+  const responses = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
+  expect(await Promise.race([responses, sleep(7_000, 'waiting')])).toBe('waiting')
   expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('requests wait up to')
-  return { answers, gate }
+  return { responses, gate }
 }
 
 async function startSleeping(

@@ -15,7 +15,7 @@ import { curl } from '../support/drivers/site.ts'
 
 const SLOW_MS = 12_000
 
-/** Writes its version and pid when it starts; answers `/slow` after twelve seconds, but not before `allowAnswer`. */
+/** Writes its version and pid when it starts; answers `/slow` after twelve seconds, but not before `allowResponse`. */
 function web(tier: Tier, version: string): object {
   const listens = `const [pids, host] = process.argv.slice(1)
     require('node:fs').appendFileSync(pids, process.env.VERSION + ' ' + process.pid + '\\n')
@@ -29,7 +29,7 @@ function web(tier: Tier, version: string): object {
 }
 
 const pidsOf = (tier: Tier) => join(tier.directory, 'pids')
-const allowAnswer = (tier: Tier) => writeFileSync(`${pidsOf(tier)}.allowed`, '')
+const allowResponse = (tier: Tier) => writeFileSync(`${pidsOf(tier)}.allowed`, '')
 const versions = (tier: Tier) => linesOf(pidsOf(tier)).map(line => line.split(' ')[0])
 
 /** On a busy machine, the slow request stays open for longer than the default 30 s. */
@@ -47,15 +47,15 @@ const configOf = (tier: Tier, version: string) => ({
   services: web(tier, version),
 })
 
-/** The service is changed while it answers slowly. @returns its agent, its pid, and the answer to come */
+/** The service is changed while it answers slowly. @returns its agent, its pid, and the response to come */
 async function changing(
   tier: Tier,
-): Promise<{ agent: TierAgent; pid: number; answer: Promise<string> }> {
+): Promise<{ agent: TierAgent; pid: number; response: Promise<string> }> {
   const balancer = startBalancer(tier)
   const agent = tier.muster('web-2', 2, configOf(tier, 'a'))
   await untilReady(balancer, ['web-2'])
   const pid = Number(linesOf(pidsOf(tier))[0]?.split(' ')[1])
-  const answer = askSlowly(tier)
+  const response = askSlowly(tier)
   const busy = async () => (await balancer.status()).balancer?.pools[0]?.servers[0]?.sessions
   await eventually(busy, sessions => sessions === 1)
   const file = join(agent.directory, 'muster.yaml')
@@ -66,12 +66,12 @@ async function changing(
     () => agent.status(),
     ({ services }) => services[0]?.state === 'stopping',
   )
-  return { agent, pid, answer }
+  return { agent, pid, response }
 }
 
 test.concurrent('after SIGUSR2 while a service drains before its replacement, the next agent adopts the service and continues', async () => {
   await using tier = await Tier.open()
-  const { agent, pid, answer } = await changing(tier)
+  const { agent, pid, response } = await changing(tier)
   await tier.signal('web-2', 'USR2')
   expect(await agent.process.exited).toBe(0)
   const record = JSON.parse(readFileSync(join(agent.directory, 's/services/web.json'), 'utf8')) as {
@@ -83,8 +83,8 @@ test.concurrent('after SIGUSR2 while a service drains before its replacement, th
     () => next.status(),
     ({ services }) => services[0]?.pid === pid,
   )
-  allowAnswer(tier)
-  expect(await answer).toBe('a')
+  allowResponse(tier)
+  expect(await response).toBe('a')
   await eventually(
     () => next.status(),
     ({ services }) => services[0]?.state === 'ready' && services[0].pid !== pid,
@@ -94,10 +94,10 @@ test.concurrent('after SIGUSR2 while a service drains before its replacement, th
 
 test.concurrent('after SIGTERM while a service drains before its replacement, its requests are answered and no replacement starts', async () => {
   await using tier = await Tier.open()
-  const { agent, answer } = await changing(tier)
+  const { agent, response } = await changing(tier)
   await tier.signal('web-2', 'TERM')
-  allowAnswer(tier)
-  expect(await answer).toBe('a')
+  allowResponse(tier)
+  expect(await response).toBe('a')
   expect(await agent.process.exited).toBe(0)
   expect(versions(tier)).toEqual(['a'])
 })
@@ -107,12 +107,12 @@ test.concurrent('the first SIGTERM after muster leave lets HAProxy finish its re
   const balancer = startBalancer(tier)
   tier.muster('web-2', 2, configOf(tier, 'a'))
   await untilReady(balancer, ['web-2'])
-  const answer = askSlowly(tier)
+  const response = askSlowly(tier)
   const busy = async () => (await balancer.status()).balancer?.pools[0]?.servers[0]?.sessions
   await eventually(busy, sessions => sessions === 1)
   await serf(balancer, 'leave')
   await tier.signal('lb', 'TERM')
-  allowAnswer(tier)
-  expect(await answer).toBe('a')
+  allowResponse(tier)
+  expect(await response).toBe('a')
   expect(await balancer.process.exited).toBe(0)
 })

@@ -22,7 +22,7 @@ async function echoOf(socket: WebSocket, text: string): Promise<string> {
   ])
 }
 
-test('a WebSocket survives a planned move of the address, and the site survives a power cut of the new active balancer', async () => {
+test('a WebSocket survives a planned move of the address, and the site survives a power loss of the new active balancer', async () => {
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { failover } }) })
   const first = await tier.untilSteady()
   const socket = new WebSocket(tier.site).on('error', () => {})

@@ -37,12 +37,12 @@ test('every host says the same about the users, and notify tells the start and t
   )
   await using load = loadOn(tier, { url: `http://${tier.ip(3)}:8080/`, ratePerSecond: 10 })
 
-  const summary = String.raw`Users get no answer\. [\d,]+ requests failed\. Pool api has no server\.`
+  const summary = String.raw`Users get no response\. [\d,]+ requests failed\. Pool api has no server\.`
   await eventually(
     () => linesOf(told),
     lines => lines.some(line => new RegExp(`> outage: ${summary}$`).test(line)),
   )
-  // A host asks the balancers, and goes on without an answer that is late.
+  // A host asks the balancers, and goes on without a response that is late.
   const untilStatus = (agent: TierAgent, wanted: RegExp) =>
     eventually(
       () => tier.ask(agent, 'status'),

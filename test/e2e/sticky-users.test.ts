@@ -25,8 +25,8 @@ const CHANGES_PER_ROUND = 10
 /** Where users are; web-13 is known by its tags alone. */
 const KEPT = ['web-11', 'web-12', 'web-13']
 const TICK_MS = 10
-/** Answers after each change before the next one. */
-const ANSWERS_PER_CHANGE = 25
+/** Responses after each change before the next one. */
+const RESPONSES_PER_CHANGE = 25
 
 interface User {
   readonly name: string
@@ -37,7 +37,7 @@ interface User {
   isAsking: boolean
 }
 
-/** Users who go on asking, each with its own cookies, and what was wrong with an answer. */
+/** Users who go on asking, each with its own cookies, and what was wrong with a response. */
 class Users {
   readonly wrong: string[] = []
   readonly all: readonly User[]
@@ -72,7 +72,7 @@ class Users {
     )
   }
 
-  /** Waits for so many more answers. */
+  /** Waits for so many more responses. */
   async untilAnswered(more: number): Promise<void> {
     const wanted = this.answered + more
     await eventually(
@@ -100,7 +100,7 @@ class Users {
 
   /** Every third request is a POST: it goes by way of another backend, with the same cookie. */
   #ask(user: User): void {
-    if (user.isAsking) return // as people do: the next click comes after the answer
+    if (user.isAsking) return // as people do: the next click comes after the response
     user.isAsking = true
     const method = user.views % 3 === 2 ? 'POST' : 'GET'
     const asking = this.#answer(user, method)
@@ -124,23 +124,23 @@ class Users {
     return new Promise(done => {
       const asked = request(
         { host: this.#host, port: 8080, method, path, agent: user.agent, headers, timeout: 15_000 },
-        answer => {
+        response => {
           let text = ''
-          answer.setEncoding('utf8').on('data', (chunk: string) => (text += chunk))
-          answer.once('error', failure => done(failure.message))
-          answer.once('end', () => done(take(user, answer, text)))
+          response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk))
+          response.once('error', failure => done(failure.message))
+          response.once('end', () => done(take(user, response, text)))
         },
       )
-      asked.once('timeout', () => asked.destroy(new Error('no answer within 15 s')))
+      asked.once('timeout', () => asked.destroy(new Error('no response within 15 s')))
       asked.once('error', failure => done(failure.message))
       asked.end()
     })
   }
 }
 
-function take(user: User, answer: IncomingMessage, text: string): string | undefined {
-  if (answer.statusCode !== 200) return `answered ${answer.statusCode}: ${text.slice(0, 200)}`
-  for (const line of answer.headers['set-cookie'] ?? []) {
+function take(user: User, response: IncomingMessage, text: string): string | undefined {
+  if (response.statusCode !== 200) return `answered ${response.statusCode}: ${text.slice(0, 200)}`
+  for (const line of response.headers['set-cookie'] ?? []) {
     const [, name, value] = /^([^=]+)=([^;]*)/.exec(line) ?? []
     if (name !== undefined && value !== undefined) user.cookies.set(name, value)
   }
@@ -204,7 +204,7 @@ class Changes {
       ({ records }) => records.length > 0,
       20,
     )
-    await this.#users.untilAnswered(ANSWERS_PER_CHANGE)
+    await this.#users.untilAnswered(RESPONSES_PER_CHANGE)
     this.made++
   }
 
@@ -300,10 +300,10 @@ test('the view counters of 200 sticky users rise by exactly one per request thro
   expect(changes.made).toBe(ROUNDS * CHANGES_PER_ROUND)
   expect((await lb.status()).balancer?.haproxy.reloads).toBe(reloads + 1)
   expect(new Set(users.all.map(user => user.server))).toEqual(new Set(KEPT))
-  expect(users.answered).toBeGreaterThanOrEqual(ROUNDS * CHANGES_PER_ROUND * ANSWERS_PER_CHANGE)
+  expect(users.answered).toBeGreaterThanOrEqual(ROUNDS * CHANGES_PER_ROUND * RESPONSES_PER_CHANGE)
 })
 
-/** Repeats a request that fails, because the balancer has to answer within a second. */
+/** Retries a request that fails, because the balancer has to answer within a second. */
 function patiently<T>(ask: () => Promise<T>): Promise<T> {
   return eventually(ask, () => true)
 }

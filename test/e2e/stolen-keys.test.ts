@@ -1,4 +1,4 @@
-/** The rights of a member with only the ring key, the change of keys, and the guide in docs/guides/keys.md. */
+/** The rights of a member with only the cluster key, the change of keys, and the guide in docs/guides/keys.md. */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:https'
@@ -16,8 +16,8 @@ import { askPeer } from '../support/ask-peer.ts'
 
 const NAME = 'shop.example.test'
 const keyOf = (byte: number) => Buffer.alloc(32, byte).toString('base64')
-const [RING, BALANCER, NEW_RING, NEW_BALANCER] = [keyOf(1), keyOf(2), keyOf(3), keyOf(4)]
-const cluster = { encrypt: RING, profile: 'local' }
+const [CLUSTER, BALANCER, NEW_CLUSTER, NEW_BALANCER] = [keyOf(1), keyOf(2), keyOf(3), keyOf(4)]
+const cluster = { encrypt: CLUSTER, profile: 'local' }
 
 function startHttps(tier: Tier, authority: TestAuthority): TierAgent {
   const tls = { bind: `${tier.ip(1)}:443`, hosts: [NAME] }
@@ -70,8 +70,8 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   await tier.ask(web, 'keys', '--rotate')
   const keyOfBoth = async () =>
     /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list'))?.[1] ?? ''
-  const key = await eventually(keyOfBoth, Boolean) // an answer is one packet, and can be late
-  await expect(askWith(RING, tier.ip(1), '/v1/status')).rejects.toThrow('another ring key')
+  const key = await eventually(keyOfBoth, Boolean) // a response is one packet, and can be late
+  await expect(askWith(CLUSTER, tier.ip(1), '/v1/status')).rejects.toThrow('another cluster key')
   expect(await askWith(key, tier.ip(1), '/v1/status')).toMatchObject({ status: 200 })
   expect((await apiRequest(web.socket, 'GET /v1/plan')).restart).toEqual([])
 
@@ -81,8 +81,8 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
     output => output.includes('no problems'),
   )
   expect(await askWith(key, tier.ip(2), '/v1/status')).toMatchObject({ status: 200 })
-  replaceInFile(again, RING, NEW_RING)
-  await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use another ring key')
+  replaceInFile(again, CLUSTER, NEW_CLUSTER)
+  await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use another cluster key')
 })
 
 test('a member that fails during a change of the key is not locked out', { tags: 'long' }, async () => {
@@ -105,7 +105,7 @@ test('the history has the address of a member that restarts a service', async ()
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
-  const { status } = await askWith(RING, tier.ip(2), '/v1/restart?service=web&user=ops', 'POST')
+  const { status } = await askWith(CLUSTER, tier.ip(2), '/v1/restart?service=web&user=ops', 'POST')
   expect(status).toBe(200)
   expect(await tier.ask(web, 'history')).toMatch(/ops from \d+\.\d+\.\d+\.\d+/)
 })
@@ -146,7 +146,7 @@ test('a member that claims to be a balancer can neither plant, order nor hold up
   )
   await authority.point(NAME, [1])
   await eventually(() => servedKey(tier, authority), Boolean, 200, 90_000)
-  await expect(orderWith(RING, authority)).rejects.toMatchObject({
+  await expect(orderWith(CLUSTER, authority)).rejects.toMatchObject({
     problem: { code: 'acme-challenge' },
   })
 })
@@ -167,7 +167,7 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   await tier.ask(thief, 'drain', 'web-2', '--force', '--reason', 'forged')
   const [, rotated = ''] = /^(\S+) +\[3\/3\]$/m.exec(await tier.ask(thief, 'keys', '--list')) ?? []
 
-  for (const agent of [lb, web]) replaceInFile(agent, RING, NEW_RING)
+  for (const agent of [lb, web]) replaceInFile(agent, CLUSTER, NEW_CLUSTER)
   replaceInFile(lb, BALANCER, NEW_BALANCER)
   const [next] = await Promise.all([restart(tier, lb, 1), restart(tier, web, 2)])
 
@@ -176,8 +176,10 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
     () => servedKey(tier, authority),
     key => key !== stolen,
   )
-  for (const key of [RING, rotated, BALANCER])
-    await expect(askWith(key, tier.ip(1), '/internal/certificates')).rejects.toThrow('another ring key')
+  for (const key of [CLUSTER, rotated, BALANCER])
+    await expect(askWith(key, tier.ip(1), '/internal/certificates')).rejects.toThrow(
+      'another cluster key',
+    )
   await expect(tier.ask(thief, 'join', tier.gossip(1))).rejects.toThrow('exit code 1')
   await expect(orderWith(BALANCER, authority)).rejects.toMatchObject({
     problem: { code: 'acme-challenge' },
@@ -195,10 +197,10 @@ test('a drain outlasts a rotation of the key, and no new key', { tags: 'long' },
   const [, rotated = ''] = /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list')) ?? []
   await tier.ask(web, 'handover') // so that it cannot send the drain again
   await web.process.exited
-  replaceInFile(lb, RING, rotated)
+  replaceInFile(lb, CLUSTER, rotated)
   lb = await restart(tier, lb, 1)
   expect(await drained()).toBe(1)
-  replaceInFile(lb, rotated, NEW_RING)
+  replaceInFile(lb, rotated, NEW_CLUSTER)
   lb = await restart(tier, lb, 1)
   expect(await drained()).toBe(0)
 })

@@ -76,12 +76,12 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   const { series } = await eventually(
     () => metricsOn(other),
     ({ series: { requests, failed, times } }) =>
-      requests >= sent + 7 && failed >= 7 && Number(times?.answers) >= sent,
+      requests >= sent + 7 && failed >= 7 && Number(times?.responses) >= sent,
   )
-  expect(series).toMatchObject({ requests: sent + 7, failed: 7, times: { answers: sent } })
+  expect(series).toMatchObject({ requests: sent + 7, failed: 7, times: { responses: sent } })
   expect(series.times?.medianMs).toBeGreaterThan(26)
 
-  // The second balancer has had no good answer itself.
+  // The second balancer has had no good response itself.
   const { traffic } = await eventually(
     () => ask(tier.site).then(() => reportOn(other)), // the times are those of the last seconds
     moment =>
@@ -110,7 +110,7 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   ])
 
   expect((await reportOn(lb)).report.providers).toEqual([
-    { name: 'ring', state: 'ok', servers: 1, note: '' },
+    { name: 'cluster', state: 'ok', servers: 1, note: '' },
   ])
 
   await tier.signal('lb-2', 'STOP')

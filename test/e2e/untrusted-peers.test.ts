@@ -1,4 +1,4 @@
-/** A neighbour without the ring key, or a program that has got the address of a member. */
+/** A neighbour without the cluster key, or a program that has got the address of a member. */
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -118,13 +118,13 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
   expect((await poolOf(balancer)).map(({ name }) => name)).toEqual(['lb'])
 })
 
-test.concurrent('an agent without a ring key warns if other hosts can reach it', async () => {
+test.concurrent('an agent without a cluster key warns if other hosts can reach it', async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
-  await untilAlert(agent, 'has no ring key')
-  expect(agent.process.output).toContain('has no ring key')
-  expect((await apiRequest(agent.socket, 'GET /v1/why')).answer.code).toBe('no-ring-key')
+  await untilAlert(agent, 'has no cluster key')
+  expect(agent.process.output).toContain('has no cluster key')
+  expect((await apiRequest(agent.socket, 'GET /v1/why')).answer.code).toBe('no-cluster-key')
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()
 })
 

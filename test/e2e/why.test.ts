@@ -11,7 +11,7 @@ import { serf } from '../../lab/harness/members.ts'
 import {
   ask,
   poolOf,
-  RING_KEY,
+  CLUSTER_KEY,
   siteTemplate,
   Tier,
   type TierAgent,
@@ -46,7 +46,7 @@ const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...wha
 
 /**
  * Waits until the first line says so. The agent is asked directly, because a new process for each question would take most
- * of the processor time. @returns the exit status that `muster why` has then
+ * of the CPU time. @returns the exit status that `muster why` has then
  */
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
@@ -55,7 +55,7 @@ async function says(agent: TierAgent, what: string | undefined, sentence: RegExp
   return answer.level === 'error' ? 1 : 0
 }
 
-/** Answers what its file says, `500 database gone`; `/users` has an answer of its own, `/slow` takes 15 s. Works until it is killed. */
+/** Answers what its file says, `500 database gone`; `/users` has a response of its own, `/slow` takes 15 s. Works until it is killed. */
 const APP = `
 const { readFileSync } = require('node:fs')
 require('node:http').createServer((asked, answer) => {
@@ -68,9 +68,9 @@ process.on('SIGTERM', () => process.exit(0))
 `
 
 /** Sets what the application of a name answers from now on. @returns the file that says it */
-function mode(tier: Tier, name: string, answer: string): string {
+function mode(tier: Tier, name: string, response: string): string {
   const path = join(tier.directory, `${name}.mode`)
-  writeFileSync(`${path}.new`, answer)
+  writeFileSync(`${path}.new`, response)
   renameSync(`${path}.new`, path)
   return path
 }
@@ -196,7 +196,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
       /^m7 (is|has been) out of .*: its member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
     ),
   ).toBe(1)
-  expect(await says(lb, 'm8', /^m8 .*left the ring \d+ [sm] ago/)).toBe(0)
+  expect(await says(lb, 'm8', /^m8 .*left the cluster \d+ [sm] ago/)).toBe(0)
   expect(
     await says(
       lb,
@@ -247,7 +247,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     ),
   ).toBe(0)
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
-  const more = ['-tag', 'role=backend', `-encrypt=${RING_KEY}`, ...tier.joinQuickly()]
+  const more = ['-tag', 'role=backend', `-encrypt=${CLUSTER_KEY}`, ...tier.joinQuickly()]
   tier.run('m13', [programPath('serf'), 'agent', ...twin, ...more], {}, 19)
   expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already has \S+\.19:3000;/)).toBe(1)
   const slot = (await poolOf(lb)).find(({ name }) => name === 'm19')?.slot ?? ''
@@ -296,7 +296,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 is not in the ring any more; .* \d+ [sm] ago; to see it: muster history m7$/,
+      /^m7 is not in the cluster any more; .* \d+ [sm] ago; to see it: muster history m7$/,
     ),
   ).toBe(1)
   expect(await why(lb, 'm77')).toMatchObject({
@@ -435,7 +435,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   })
 
   const slow = Promise.all(
-    Array.from({ length: 8 }, () => fetch(`${tier.site}slow`).then(answer => answer.text())),
+    Array.from({ length: 8 }, () => fetch(`${tier.site}slow`).then(response => response.text())),
   )
   const slotOfA8 = (await poolOf(lb)).find(({ name }) => name === 'a8')?.slot
   await eventually(
@@ -490,7 +490,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   writeFileSync(path, soundTemplate(tier, '{{#each}'))
   expect((await muster(lb, 'apply')).exit).not.toBe(0)
   expect(
-    await says(lb, undefined, /^the template is invalid; the previous one stays in force: .*site\.hbs/),
+    await says(lb, undefined, /^the template is invalid; the previous one stays active: .*site\.hbs/),
   ).toBe(1)
   writeFileSync(path, soundTemplate(tier, 'balance {{nobody}}'))
   expect(await says(lb, undefined, /^the template is invalid.*nobody/)).toBe(1)
@@ -500,7 +500,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     await says(
       lb,
       undefined,
-      /^HAProxy refuses the newest configuration; the previous one stays in force: .*balance only supports/,
+      /^HAProxy refuses the newest configuration; the previous one stays active: .*balance only supports/,
     ),
   ).toBe(1)
   writeFileSync(path, soundTemplate(tier, 'balance leastconn'))
@@ -546,7 +546,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   expect(thawed.text).not.toContain('was not applied') // the silence said nothing about the configuration
 })
 
-test.concurrent('muster why explains a node that finds nobody to join, a ring without a balancer, and a name that two nodes have', async () => {
+test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', async () => {
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
   expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered$/)).toBe(
@@ -554,7 +554,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a ring wi
   )
   expect(await says(alone, 'app', /^app gets no traffic: a1 has found no member to join$/)).toBe(1)
   await tier.serf('m1', 1, ['-profile', 'local'])
-  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the ring$/)).toBe(1)
+  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the cluster$/)).toBe(1)
   await tier.serf('m2', 2, tier.joinQuickly())
   const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } } // so a1 is sure to hear the second twin
   await tier.serf('twin', 3, tier.joinQuickly())
@@ -593,7 +593,7 @@ test.concurrent('muster why notes an untrusted peer that does not have the prese
     await says(
       keyed,
       undefined,
-      /^127\.\S+ sends packets that this node cannot read.* it uses a ring key that this node does not have/,
+      /^127\.\S+ sends packets that this node cannot read.* it uses a cluster key that this node does not have/,
     ),
   ).toBe(0)
 })
@@ -609,7 +609,7 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     '-bind=127.0.0.5:7946',
     '-rpc-addr=127.0.0.5:7373',
     '-node=local',
-    `-encrypt=${RING_KEY}`,
+    `-encrypt=${CLUSTER_KEY}`,
     '-tag=role=backend',
     ...tier.joinQuickly(),
   ]

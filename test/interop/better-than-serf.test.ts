@@ -7,15 +7,15 @@ import { seededRandom, silentLog, systemClock } from '../../src/base/tools/index
 import { startSerf } from '../../src/gossip/serf/index.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import { linesOf, Tier } from '../../lab/harness/tier.ts'
 import { BROKEN_MS, eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(5), log: silentLog }
 
 /** A handler that notes each event of a member. */
-function noting(ring: Tier): string {
-  const path = join(ring.directory, 'note.sh')
+function noting(cluster: Tier): string {
+  const path = join(cluster.directory, 'note.sh')
   const text = `#!/bin/bash\nwhile read -a values; do echo "$SERF_EVENT \${values[0]}" >> "$0.$SERF_SELF_NAME"; done\n`
   writeFileSync(path, text)
   chmodSync(path, 0o755)
@@ -27,13 +27,13 @@ const FLAPS_MAX = 15
 
 // This test takes the longest, so it begins first.
 test.concurrent('events of a flapping member are held back, which Serf does not do, and members -detailed counts them (serf#269)', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const handler = noting(ring)
+  await using cluster = Tier.ofAgents('-profile=local')
+  const handler = noting(cluster)
   const flags = [`-event-handler=member-join,member-failed=${handler}`]
-  const real = await ring.start('serf', 'real', 1, flags)
-  const ours = await ring.start('muster', 'ours', 2, [...flags, `-join=${real.address}`])
-  const flapper = await ring.start('serf', 'flaps', 3, [`-join=${real.address}`])
-  const until = (agent: RingAgent, status: string) =>
+  const real = await cluster.start('serf', 'real', 1, flags)
+  const ours = await cluster.start('muster', 'ours', 2, [...flags, `-join=${real.address}`])
+  const flapper = await cluster.start('serf', 'flaps', 3, [`-join=${real.address}`])
+  const until = (agent: ClusterAgent, status: string) =>
     eventually(
       () => members(agent),
       rows => rows.some(row => row.name === 'flaps' && row.status === status),
@@ -73,18 +73,18 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
 })
 
 test.concurrent('an event handler is told of a member that left and came back within a second (serf#393, serf#465)', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const handler = noting(ring)
+  await using cluster = Tier.ofAgents('-profile=local')
+  const handler = noting(cluster)
   const flags = [`-event-handler=member-join,member-leave=${handler}`]
-  const real = await ring.start('serf', 'real', 1, flags)
-  const ours = await ring.start('muster', 'ours', 2, [...flags, `-join=${real.address}`])
+  const real = await cluster.start('serf', 'real', 1, flags)
+  const ours = await cluster.start('muster', 'ours', 2, [...flags, `-join=${real.address}`])
   const heardBy = (name: string) =>
     linesOf(`${handler}.${name}`).filter(line => line.endsWith(' blinks'))
   const blinker = () =>
     startSerf(
       {
         name: 'blinks',
-        bind: { ip: ring.ip(3), port: 7946 },
+        bind: { ip: cluster.ip(3), port: 7946 },
         profile: 'local',
         tags: {},
         leavePropagateDelayMs: 0,
@@ -119,17 +119,17 @@ test.concurrent('an event handler is told of a member that left and came back wi
 })
 
 test.concurrent('a slow event handler delays no other handler, as it does in Serf', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const released = join(ring.directory, 'released')
-  const note = (word: string) => `echo ${word} >> ${ring.directory}/$SERF_SELF_NAME`
+  await using cluster = Tier.ofAgents('-profile=local')
+  const released = join(cluster.directory, 'released')
+  const note = (word: string) => `echo ${word} >> ${cluster.directory}/$SERF_SELF_NAME`
   const waits = `i=0; while [ ! -e ${released} ] && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done` // 30 s, were it forgotten
   const slow = `${note('began')}; ${waits}; ${note('ended')}`
   const flags = [`-event-handler=user:slow=${slow}`, `-event-handler=user:quick=${note('quick')}`]
   const agents = {
-    serf: await ring.start('serf', 'real', 1, flags),
-    muster: await ring.start('muster', 'ours', 2, flags),
+    serf: await cluster.start('serf', 'real', 1, flags),
+    muster: await cluster.start('muster', 'ours', 2, flags),
   }
-  const heardBy = (name: string) => linesOf(join(ring.directory, name))
+  const heardBy = (name: string) => linesOf(join(cluster.directory, name))
   for (const [agent, name] of [
     [agents.serf, 'real'],
     [agents.muster, 'ours'],
@@ -186,19 +186,19 @@ test.concurrent('a single newcomer with the same name does not shut down the old
 })
 
 test.concurrent('a container that returns with its old name and a new address is accepted at once, and a node that takes the name of a living one is not', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const real = await ring.start('serf', 'real', 1)
-  const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
-  await ring.start('muster', 'also', 3, [`-join=${real.address}`])
-  const first = await ring.start('muster', 'c', 10, [`-join=${ours.address}`])
-  const addressSeenBy = async (agent: RingAgent) =>
+  await using cluster = Tier.ofAgents('-profile=local')
+  const real = await cluster.start('serf', 'real', 1)
+  const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])
+  await cluster.start('muster', 'also', 3, [`-join=${real.address}`])
+  const first = await cluster.start('muster', 'c', 10, [`-join=${ours.address}`])
+  const addressSeenBy = async (agent: ClusterAgent) =>
     (await members(agent)).filter(row => row.name === 'c').map(row => `${row.addr} ${row.status}`)
   for (const agent of [real, ours])
     await eventually(
       () => addressSeenBy(agent),
       rows => rows.join() === `${first.address} alive`,
     )
-  const thief = await ring.start('muster', 'c', 11, [`-join=${ours.address}`])
+  const thief = await cluster.start('muster', 'c', 11, [`-join=${ours.address}`])
   await eventually(
     () => thief.process.output,
     output => output.includes('another node keeps our name'),
@@ -206,7 +206,7 @@ test.concurrent('a container that returns with its old name and a new address is
   expect(await addressSeenBy(ours)).toEqual([`${first.address} alive`])
   await thief.process.end('SIGKILL')
   await first.process.end('SIGKILL')
-  const back = await ring.start('muster', 'c', 12, [`-join=${ours.address}`])
+  const back = await cluster.start('muster', 'c', 12, [`-join=${ours.address}`])
   await eventually(
     () => addressSeenBy(ours),
     rows => rows.join() === `${back.address} alive`,
@@ -219,29 +219,29 @@ test.concurrent('a container that returns with its old name and a new address is
 
 test.concurrent('a cluster without its seed forms again after all members were off, whichever starts first (serf#333)', async () => {
   for (const kind of ['serf', 'muster'] as const) {
-    await using ring = Tier.ofAgents('-profile=local')
-    const seed = await ring.start(kind, 'seed', 1)
-    const flags = (name: string) => [`-snapshot=${join(ring.directory, name)}`]
+    await using cluster = Tier.ofAgents('-profile=local')
+    const seed = await cluster.start(kind, 'seed', 1)
+    const flags = (name: string) => [`-snapshot=${join(cluster.directory, name)}`]
     for (const [name, host] of [
       ['a', 2],
       ['b', 3],
     ] as const)
-      await ring.start(kind, name, host, [...flags(name), `-join=${seed.address}`])
+      await cluster.start(kind, name, host, [...flags(name), `-join=${seed.address}`])
     for (const name of ['a', 'b'])
       await eventually(
-        () => members(ring.agents.get(name) as RingAgent),
+        () => members(cluster.agents.get(name) as ClusterAgent),
         rows => rows.length === 3,
       )
     await eventually(
       () =>
-        serf(ring.agents.get('a') as RingAgent, 'event', '-coalesce=false', 'tick').then(() =>
-          linesOf(join(ring.directory, 'a')),
+        serf(cluster.agents.get('a') as ClusterAgent, 'event', '-coalesce=false', 'tick').then(() =>
+          linesOf(join(cluster.directory, 'a')),
         ), // Serf writes with the next
       lines => ['seed', 'b'].every(name => lines.some(line => line.startsWith(`alive: ${name} `))),
       600,
     )
-    await Promise.all([...ring.agents.values()].map(agent => agent.process.end('SIGKILL')))
-    const a = await ring.start(kind, 'a', 2, flags('a')) // tries b and the seed, who are not there yet
+    await Promise.all([...cluster.agents.values()].map(agent => agent.process.end('SIGKILL')))
+    const a = await cluster.start(kind, 'a', 2, flags('a')) // tries b and the seed, who are not there yet
     await eventually(
       () => a.process.output,
       output =>
@@ -249,7 +249,7 @@ test.concurrent('a cluster without its seed forms again after all members were o
           output,
         ),
     )
-    const lonely = await ring.start(kind, 'b', 3) // without its snapshot: it knows nobody
+    const lonely = await cluster.start(kind, 'b', 3) // without its snapshot: it knows nobody
     const found = async () => {
       await eventually(
         () => members(lonely),
@@ -264,9 +264,9 @@ test.concurrent('a cluster without its seed forms again after all members were o
 })
 
 test.concurrent('a monitor that was disconnected continues after the last index it printed, where a Serf monitor has a gap', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const ours = await ring.start('muster', 'ours', 1)
-  const socket = join(ring.directory, 'ours.1/r/agent.sock')
+  await using cluster = Tier.ofAgents('-profile=local')
+  const ours = await cluster.start('muster', 'ours', 1)
+  const socket = join(cluster.directory, 'ours.1/r/agent.sock')
   const follow = (since: string) =>
     new TestProcess([
       process.execPath,
@@ -321,16 +321,16 @@ test.concurrent('a monitor that was disconnected continues after the last index 
 test.concurrent('a node that was down during a key change is named in one line by its own log, by the cluster and by doctor (serf#579)', async () => {
   const key = () => randomBytes(16).toString('base64')
   const [old, fresh] = [key(), key()]
-  await using ring = Tier.ofAgents('-profile=local')
+  await using cluster = Tier.ofAgents('-profile=local')
   const flags = (name: string) => {
-    const path = join(ring.directory, `${name}.keyring`)
+    const path = join(cluster.directory, `${name}.keyring`)
     if (!existsSync(path)) writeFileSync(path, JSON.stringify([old]))
     return [`-keyring-file=${path}`]
   }
-  const seed = await ring.start('muster', 'stays', 1, flags('stays'))
-  const away = () => ring.start('muster', 'away', 2, [...flags('away'), `-join=${seed.address}`])
+  const seed = await cluster.start('muster', 'stays', 1, flags('stays'))
+  const away = () => cluster.start('muster', 'away', 2, [...flags('away'), `-join=${seed.address}`])
   const before = await away()
-  await ring.start('serf', 'real', 3, [...flags('real'), `-join=${seed.address}`])
+  await cluster.start('serf', 'real', 3, [...flags('real'), `-join=${seed.address}`])
   await eventually(
     () => members(seed),
     rows => rows.length === 3,
@@ -346,7 +346,7 @@ test.concurrent('a node that was down during a key change is named in one line b
     ['-remove', old],
   ] as const)
     await eventually(
-      () => serf(seed, 'keys', flag, which), // an answer is one packet, and can be lost
+      () => serf(seed, 'keys', flag, which), // a response is one packet, and can be lost
       () => true,
     )
   const back = await away()
@@ -355,9 +355,9 @@ test.concurrent('a node that was down during a key change is named in one line b
     () => [seed.process.output, back.process.output],
     outputs => outputs.every(output => says.test(output)),
   )
-  expect(ring.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
-  const socket = join(ring.directory, 'stays.1/r/agent.sock')
+  expect(cluster.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
+  const socket = join(cluster.directory, 'stays.1/r/agent.sock')
   const doctor = new TestProcess([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])
   expect(await doctor.exited).toBe(1)
-  expect(doctor.output).toContain('uses a ring key that this node does not have')
+  expect(doctor.output).toContain('uses a cluster key that this node does not have')
 })

@@ -10,7 +10,7 @@ export interface RecordedRun {
   readonly note?: string
 }
 
-/** The recordings, moved from 127.0.0.1 to `ip`, so that rings of several test files do not meet. */
+/** The recordings, moved from 127.0.0.1 to `ip`, so that clusters of several test files do not meet. */
 export function recordedRuns(ip: string): readonly RecordedRun[] {
   const text = readFileSync(new URL('../fixtures/vectors/serf-cli.json', import.meta.url), 'utf8')
   const moved = text.replaceAll(/127\.0\.0\.1(?!:7373)/g, ip) // the help's default stays

@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
@@ -16,7 +16,7 @@ const run = promisify(execFile)
 
 /** Runs a command that fails. @returns what it said, on both outputs, and its exit code */
 async function refused(
-  agent: RingAgent,
+  agent: ClusterAgent,
   command: string,
   ...rest: string[]
 ): Promise<{ said: string; code: unknown }> {
@@ -31,33 +31,33 @@ async function refused(
   }
 }
 
-async function agreed(agents: readonly RingAgent[]): Promise<void> {
+async function agreed(agents: readonly ClusterAgent[]): Promise<void> {
   const views = () => Promise.all(agents.map(agent => members(agent)))
   const isWhole = (rows: { status: string }[]) =>
     rows.length === agents.length && rows.every(row => row.status === 'alive')
   await eventually(views, seen => seen.every(isWhole))
 }
 
-/** Repeats a command until it succeeds. Each answer to a key query is one packet, and counts only within 1.6 s. */
-function patiently(agent: RingAgent, ...argv: string[]): Promise<string> {
+/** Repeats a command until it succeeds. Each response to a key query is one packet, and counts only within 1.6 s. */
+function patiently(agent: ClusterAgent, ...argv: string[]): Promise<string> {
   return eventually(
     () => serf(agent, ...argv),
     () => true,
   )
 }
 
-async function keysAt(agent: RingAgent): Promise<string[]> {
+async function keysAt(agent: ClusterAgent): Promise<string[]> {
   const lines = (await patiently(agent, 'keys', '-list')).split('\n')
   return lines.filter(line => line.endsWith(']')).map(line => line.trim().replace(/ +/, ' '))
 }
 
 test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all agents keep them in their files', async () => {
-  await using ring = Tier.ofAgents()
-  const fileOf = (name: string) => join(ring.directory, `${name}.json`)
+  await using cluster = Tier.ofAgents()
+  const fileOf = (name: string) => join(cluster.directory, `${name}.json`)
   for (const name of ['real', 'ours']) writeFileSync(fileOf(name), JSON.stringify([OLD]))
   const flags = (name: string) => [`-keyring-file=${fileOf(name)}`, '-profile=local']
-  const real = await ring.start('serf', 'real', 1, flags('real'))
-  const ours = await ring.start('muster', 'ours', 2, [...flags('ours'), `-join=${real.address}`])
+  const real = await cluster.start('serf', 'real', 1, flags('real'))
+  const ours = await cluster.start('muster', 'ours', 2, [...flags('ours'), `-join=${real.address}`])
   await agreed([real, ours])
 
   expect(await keysAt(ours)).toEqual([`${OLD} [2/2]`])
@@ -83,9 +83,9 @@ test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all
 })
 
 test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf agent, without encryption and with an invalid key', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const real = await ring.start('serf', 'real', 1)
-  const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
+  await using cluster = Tier.ofAgents('-profile=local')
+  const real = await cluster.start('serf', 'real', 1)
+  const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])
   await agreed([real, ours])
   const sorted = ({ said, code }: { said: string; code: unknown }) => [said.split('\n').sort(), code]
   for (const argument of [
@@ -103,9 +103,9 @@ test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf
 })
 
 test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent as at a Serf agent', async () => {
-  await using ring = Tier.ofAgents('-profile=local')
-  const real = await ring.start('serf', 'real', 1)
-  const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
+  await using cluster = Tier.ofAgents('-profile=local')
+  const real = await cluster.start('serf', 'real', 1)
+  const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])
   await agreed([real, ours])
   for (const [at, other] of [
     [ours, 'real'],

@@ -126,7 +126,7 @@ const ODD_MEMBERS = [
   member('six', {}, 'failed', Uint8Array.of(0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1)),
 ]
 
-/** Says what no recording has: odd names, bytes that are no text, doubled and surplus answers, errors of every command. */
+/** Says what no recording has: odd names, bytes that are no text, doubled and surplus responses, errors of every command. */
 const odd: Record<string, Parameters<typeof ScriptedAgent.start>[1]> = {
   'odd members': (command, say) => {
     if (command.startsWith('members')) say('', { Members: ODD_MEMBERS })

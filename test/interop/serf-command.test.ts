@@ -122,7 +122,7 @@ const before: Readonly<Record<number, () => Promise<unknown>>> = {
 for (const [i, run] of runs.entries()) {
   if (!asksAnAgent(run) || i in DIFFERENT) continue
   const words = run.argv.map(word => (word.length > 60 ? `${word.slice(0, 20)}…` : word)).join(' ')
-  const retry = run.argv[1] === 'query' ? 5 : 0 // answers can miss the recorded 500 ms on a busy machine
+  const retry = run.argv[1] === 'query' ? 5 : 0 // responses can miss the recorded 500 ms on a busy machine
   test(`run ${i}: ${words}${run.note === undefined ? '' : ` (${run.note})`}`, { retry }, async () => {
     await before[i]?.()
     const found = await serf(run.argv.slice(1), run.env, run.note === 'SIGINT after 1 s' ? 1000 : 0)

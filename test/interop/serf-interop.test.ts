@@ -154,13 +154,13 @@ for (const encrypted of [false, true]) {
       wantAck: true,
       timeoutMs: 5000,
     })
-    for await (const answer of query) {
-      acks.push(answer.from)
+    for await (const response of query) {
+      acks.push(response.from)
       if (acks.length === 2) break
     }
     expect(acks.sort()).toEqual(['muster', 'real'])
     if (!encrypted) return
-    const keys = () => real.command('keys', '-list').catch(() => '') // it fails if an answer is lost
+    const keys = () => real.command('keys', '-list').catch(() => '') // it fails if a response is lost
     await until(async () => (await keys()).includes('2/2'), 'both keys')
   })
 }

@@ -11,7 +11,7 @@ export function settled({ argv }: Pick<RecordedRun, 'argv'>, text: string): stri
       if (text.startsWith('{')) return settledJson(text)
       return sortedLines(text.replaceAll(/\S+=\S+(,\S+=\S+)+/g, sortedTags).replaceAll(/ +$/gm, ''))
     case 'query':
-      return text.startsWith('{') ? settledJson(text) : sortedAnswers(text)
+      return text.startsWith('{') ? settledJson(text) : sortedResponses(text)
     case 'reachability':
       return sortedLines(text.replaceAll(/\d+\.\d\d sec/g, 'N sec'))
     case 'rtt':
@@ -31,10 +31,12 @@ const sortedTags = (tags: string) => tags.split(',').sort().join(',')
 const sortedLines = (text: string) => text.split('\n').sort().join('\n')
 
 /** The first line and the totals keep their place. */
-function sortedAnswers(text: string): string {
+function sortedResponses(text: string): string {
   const [first = '', ...lines] = text.replace('a\nb', 'a b').split('\n')
-  const isAnswer = (line: string) => /^(Ack|Response) from/.test(line)
-  return [first, ...lines.filter(isAnswer).sort(), ...lines.filter(line => !isAnswer(line))].join('\n')
+  const isResponse = (line: string) => /^(Ack|Response) from/.test(line)
+  return [first, ...lines.filter(isResponse).sort(), ...lines.filter(line => !isResponse(line))].join(
+    '\n',
+  )
 }
 
 /** The layout must be that of two spaces before the order is settled. */

@@ -2,14 +2,16 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 type Kind = 'serf' | 'muster'
 const other = (kind: Kind): Kind => (kind === 'serf' ? 'muster' : 'serf')
 
-async function clocksOf(agent: RingAgent): Promise<{ member: number; event: number; query: number }> {
+async function clocksOf(
+  agent: ClusterAgent,
+): Promise<{ member: number; event: number; query: number }> {
   const info = await serf(agent, 'info', '-format=json')
   const { serf: stats } = JSON.parse(info) as { serf: Record<string, string> }
   return {
@@ -19,7 +21,7 @@ async function clocksOf(agent: RingAgent): Promise<{ member: number; event: numb
   }
 }
 
-async function alive(agent: RingAgent, names: readonly string[]): Promise<void> {
+async function alive(agent: ClusterAgent, names: readonly string[]): Promise<void> {
   await eventually(
     () => members(agent),
     rows => names.every(name => rows.some(row => row.name === name && row.status === 'alive')),
@@ -28,10 +30,13 @@ async function alive(agent: RingAgent, names: readonly string[]): Promise<void> 
 
 for (const first of ['serf', 'muster'] as const) {
   test.concurrent(`a ${other(first)} agent that starts on the snapshot of a killed ${first} agent finds its peer, keeps the clocks and gets no event twice`, async () => {
-    await using ring = Tier.ofAgents('-profile=local')
-    const path = join(ring.directory, 'serf.snapshot')
-    const peer = await ring.start(first, 'peer', 1)
-    const before = await ring.start(first, 'keeper', 2, [`-snapshot=${path}`, `-join=${peer.address}`])
+    await using cluster = Tier.ofAgents('-profile=local')
+    const path = join(cluster.directory, 'serf.snapshot')
+    const peer = await cluster.start(first, 'peer', 1)
+    const before = await cluster.start(first, 'keeper', 2, [
+      `-snapshot=${path}`,
+      `-join=${peer.address}`,
+    ])
     await alive(before, ['peer', 'keeper'])
     for (const name of ['one', 'two', 'three']) await serf(peer, 'event', '-coalesce=false', name)
     await serf(peer, 'query', '-timeout=200ms', 'load')
@@ -46,10 +51,10 @@ for (const first of ['serf', 'muster'] as const) {
     const known = await clocksOf(before)
     await before.process.end('SIGKILL')
 
-    const heard = join(ring.directory, 'heard')
+    const heard = join(cluster.directory, 'heard')
     writeFileSync(heard, '')
     const handler = `-event-handler=user=echo "$SERF_USER_EVENT" >> ${heard}`
-    const after = await ring.start(other(first), 'keeper', 2, [`-snapshot=${path}`, handler])
+    const after = await cluster.start(other(first), 'keeper', 2, [`-snapshot=${path}`, handler])
     await alive(after, ['peer', 'keeper'])
     await alive(peer, ['peer', 'keeper'])
     const now = await clocksOf(after)
@@ -65,11 +70,11 @@ for (const first of ['serf', 'muster'] as const) {
   })
 
   test.concurrent(`a ${other(first)} agent that starts on the snapshot of a ${first} agent that left joins nobody, unless told to rejoin`, async () => {
-    await using ring = Tier.ofAgents('-profile=local')
-    const path = join(ring.directory, 'serf.snapshot')
-    const peer = await ring.start('serf', 'peer', 1)
+    await using cluster = Tier.ofAgents('-profile=local')
+    const path = join(cluster.directory, 'serf.snapshot')
+    const peer = await cluster.start('serf', 'peer', 1)
     const start = (kind: Kind, ...flags: string[]) =>
-      ring.start(kind, 'keeper', 2, [`-snapshot=${path}`, '-rejoin', ...flags])
+      cluster.start(kind, 'keeper', 2, [`-snapshot=${path}`, '-rejoin', ...flags])
     const before = await start(first, `-join=${peer.address}`)
     await alive(before, ['peer', 'keeper'])
     await serf(before, 'leave')
@@ -79,7 +84,7 @@ for (const first of ['serf', 'muster'] as const) {
     await alive(after, ['peer', 'keeper'])
     await serf(after, 'leave')
     await after.process.exited
-    const alone = await ring.start(first, 'keeper', 2, [`-snapshot=${path}`])
+    const alone = await cluster.start(first, 'keeper', 2, [`-snapshot=${path}`])
     const second = await serf(alone, 'query', '-timeout=1s', 'anybody') // time enough to join, for one who would
     expect(second).toContain('Total Acks: 1')
     expect((await members(alone)).map(({ name }) => name)).toEqual(['keeper'])

@@ -2,23 +2,23 @@
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 
 const MAKES = ['serf', 'muster'] as const
 
 test('tags that were set at run time are there after the next start of a Serf or a Muster agent, in the same bytes', async () => {
-  await using ring = Tier.ofAgents()
+  await using cluster = Tier.ofAgents()
   const written: Record<string, string> = {}
   for (const [host, kind] of MAKES.entries()) {
-    const path = join(ring.directory, `${kind}.json`)
-    const agent = await ring.start(kind, `${kind}-first`, 1 + host, [`-tags-file=${path}`])
+    const path = join(cluster.directory, `${kind}.json`)
+    const agent = await cluster.start(kind, `${kind}-first`, 1 + host, [`-tags-file=${path}`])
     await serf(agent, 'tags', '-set', 'said=<over & rpc>', '-set', 'role=web')
     await serf(agent, 'tags', '-set', 'a=é', '-delete', 'role')
     written[kind] = readFileSync(path, 'utf8')
     expect(statSync(path).mode & 0o777).toBe(0o600)
     for (const [at, next] of MAKES.entries()) {
-      const started = await ring.start(next, `${kind}-${next}`, 10 * (1 + host) + at, [
+      const started = await cluster.start(next, `${kind}-${next}`, 10 * (1 + host) + at, [
         `-tags-file=${path}`,
       ])
       expect(await tagsOf(started)).toEqual({ said: '<over & rpc>', a: 'é' })
@@ -28,14 +28,14 @@ test('tags that were set at run time are there after the next start of a Serf or
 })
 
 test('a cluster of Serf and Muster agents uses the configured protocol version, such as 4', async () => {
-  await using ring = Tier.ofAgents('-protocol=4')
+  await using cluster = Tier.ofAgents('-protocol=4')
   for (const [host, kind] of MAKES.entries()) {
-    const agent = await ring.start(kind, kind, 1 + host)
+    const agent = await cluster.start(kind, kind, 1 + host)
     const stdout = await serf(agent, 'members', '-detailed')
     expect(stdout).toContain('Protocol Version: 4')
   }
 })
 
-async function tagsOf(agent: RingAgent) {
+async function tagsOf(agent: ClusterAgent) {
   return (await members(agent)).find(row => row.name === agent.name)?.tags
 }

@@ -91,13 +91,13 @@ try_intruder() { # on a balancer that has TLS keys and runs the application, and
   start_authority
   new_site express web-1 "$(web_balancer '' example.org && web_service 'node app.mjs')" "$(web_service 'node app.mjs')"
   keys=$("$on" lb-1 "awk '/^  (encrypt|balancer_key):/ { print \$2 }' /etc/muster/muster.yaml")
-  ring='muster members; muster keys --list; muster drain --list; pgrep -f app.mjs\$'
-  before=$("$on" lb-1 "$ring")
+  cluster='muster members; muster keys --list; muster drain --list; pgrep -f app.mjs\$'
+  before=$("$on" lb-1 "$cluster")
   for machine in lb-1 web-1; do
     printf '\nwww-data@%s tries:\n' $machine
     echo "$keys" | "$on" $machine 'bash /mnt/applications/intruder.sh' || fail 'an attempt has SUCCEEDED'
   done
-  [ "$("$on" lb-1 "$ring")" = "$before" ] || fail 'the ring has CHANGED'
+  [ "$("$on" lb-1 "$cluster")" = "$before" ] || fail 'the cluster has CHANGED'
 }
 
 # --- the machines ------------------------------------------------------------------------------------------------------

@@ -36,8 +36,8 @@ type_on web-1 "$join"
 web_service 'node app.js' | apply_on web-1
 printf '\n[%s s] visitor$ curl https://example.org/\n' $(($(date +%s) - start))
 curl -sSk https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
-curl -sS -m 10 --cacert "$SITE_FILES/root.crt" https://example.org/ | tee "$SITE_FILES/answer"
-[ "$(cat "$SITE_FILES/answer")" = hello ] || { say 'the site does NOT answer' && exit 1; }
+curl -sS -m 10 --cacert "$SITE_FILES/root.crt" https://example.org/ | tee "$SITE_FILES/response"
+[ "$(cat "$SITE_FILES/response")" = hello ] || { say 'the site does NOT answer' && exit 1; }
 ! curl -s -m 10 http://10.0.0.2:3000/ || { say "the application's port is OPEN" && exit 1; }
 
 # --- what people do next, under load -----------------------------------------------------------------------------------
@@ -91,7 +91,7 @@ backend web
 END
 "$on" lb-1 'muster keys --rotate'
 # Without the balancer key, lb-1 warns after 20 s that it cannot share certificates. Then doctor fails on both balancers.
-"$on" lb-1 "muster keys --list | cut -d ' ' -f 1; echo $balancer_key" | "$on" lb-2 'umask 077; cat >ring.key'
+"$on" lb-1 "muster keys --list | cut -d ' ' -f 1; echo $balancer_key" | "$on" lb-2 'umask 077; cat >cluster.key'
 
 take_over() { # take_over OPTIONS: imports HAProxy's file, and types the commands that this prints
   type_on lb-2 "muster import /etc/haproxy/haproxy.cfg $1"
@@ -104,7 +104,7 @@ $ready"
   "$on" lb-2 "muster logs access -n 5 | grep -q $request" || { say 'a request is MISSING in the log' && exit 1; }
 }
 
-take_over "--join 10.0.0.1 --key-file ring.key"
+take_over "--join 10.0.0.1 --key-file cluster.key"
 for balancer in 10.0.0.1 10.0.0.4; do # all agents at once
   restarts=
   for other in lb-1 web-1 web-2; do

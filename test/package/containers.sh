@@ -314,8 +314,8 @@ forget_images() {
 say 'starting examples/compose'
 docker ps --quiet | xargs docker rm --force >/dev/null
 forget_images
-! compose config 2>/dev/null || { say 'examples/compose starts WITHOUT a ring key' && exit 1; }
-echo "RING_KEY=$MUSTER_CLUSTER_ENCRYPT" >"$files/clone/examples/compose/.env"
+! compose config 2>/dev/null || { say 'examples/compose starts WITHOUT a cluster key' && exit 1; }
+echo "CLUSTER_KEY=$MUSTER_CLUSTER_ENCRYPT" >"$files/clone/examples/compose/.env"
 compose build
 compose up --detach --scale web=2
 SITE=http://127.0.0.1:8080/

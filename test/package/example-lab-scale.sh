@@ -47,7 +47,7 @@ compose() {
 }
 
 ln -sf "${DOCKER_HOST#unix://}" /run/docker.sock # /run is this test's own
-export RING_KEY="$MUSTER_CLUSTER_ENCRYPT"
+export CLUSTER_KEY="$MUSTER_CLUSTER_ENCRYPT"
 compose up -d
 wait_for -eq 2
 until docker logs lab_scaler_1 2>&1 | grep -q 'web=2: done'; do

@@ -38,8 +38,8 @@ holds() { docker exec "$1" ip -o addr show dev eth0 | grep -q " $shared/"; }
 has_backup() { docker exec "$1" muster status -o json | grep -q '"backup"'; }
 says() { docker exec "$1" muster doctor | grep -q "$2"; }
 
-RING_KEY=$MUSTER_CLUSTER_ENCRYPT BALANCER_KEY=$(head -c 32 /dev/urandom | base64)
-export RING_KEY BALANCER_KEY
+CLUSTER_KEY=$MUSTER_CLUSTER_ENCRYPT BALANCER_KEY=$(head -c 32 /dev/urandom | base64)
+export CLUSTER_KEY BALANCER_KEY
 docker rmi lab-web >/dev/null 2>&1 || : # this file must also work as the first one
 compose up -d
 wait_until 'the shared address does NOT answer' answers $shared

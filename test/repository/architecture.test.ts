@@ -37,7 +37,7 @@ const order: Record<string, readonly string[]> = {
   acme: ['.', 'drivers'],
   vip: ['.', 'drivers'],
   'event-log': ['.', 'drivers'],
-  api: ['answers', '.', 'drivers'],
+  api: ['responses', '.', 'drivers'],
   ledger: ['.', 'drivers'],
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
@@ -178,8 +178,8 @@ test('no file imports itself through other files, not even for types', () => {
 
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
 // routes.ts holds the internal routes of a module. Each agent loads them, also if it does not load the module.
-// answers.ts holds the schemas of their responses. They load late, so other modules import only their types.
-// api/answers/ has the schemas that the responses of internal routes embed.
+// responses.ts holds the schemas of their responses. They load late, so other modules import only their types.
+// api/responses/ has the schemas that the responses of internal routes embed.
 // sentences.ts holds the words of a module. It loads nothing else of the module, so short commands can use it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
 // config/application.ts reads the application's file, which no agent needs.
@@ -187,8 +187,8 @@ test('no file imports itself through other files, not even for types', () => {
 // deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
-    /^(index|routes|answers|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
-    to.startsWith('cluster/api/answers/') ||
+    /^(index|routes|responses|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
+    to.startsWith('cluster/api/responses/') ||
     [
       'config/settings.ts',
       'config/application.ts',

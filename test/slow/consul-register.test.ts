@@ -133,7 +133,7 @@ test('behind a balancer that reads only Consul, restarts, fewer replicas and a s
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('in a ring without a balancer, a deploy, a lower scale and a changed service after a handover lose no request', async () => {
+test('in a cluster without a balancer, a deploy, a lower scale and a changed service after a handover lose no request', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
@@ -164,11 +164,11 @@ test('in a ring without a balancer, a deploy, a lower scale and a changed servic
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('a server that a balancer sees in the ring and in Consul can be drained, restart and leave', async () => {
+test('a server that a balancer sees in the cluster and in Consul can be drained, restart and leave', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
-  const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web', ring: true } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web', cluster: true } } }
   const balancer = tier.balancer({}, { providers }, undefined, { pools })
   const cluster = { join: [tier.gossip(1)] }
   const leaving = server(tier, consul, 2, { pool: 'web' }, { cluster })

@@ -189,7 +189,7 @@ test('TLS with a client certificate works, a dead address is skipped, and a lack
   await using scope = new Scope()
   const files = await makeCertificate(tier, [tier.ip(110)])
   const settings = Object.entries(files).map(([key, path]) => `${key} = "${path}"`)
-  // The harness speaks no TLS. So this server never gets a leader, and its answer proves the handshake.
+  // The harness speaks no TLS. So this server never gets a leader, and its response proves the handshake.
   const config = `tls {\n http = true\n verify_https_client = true\n ${settings.join('\n')}\n}\nserver { bootstrap_expect = 3 }`
   const nomad = Nomad.launch(tier, { isOnlyServer: true, config })
   const address = [`${tier.ip(99)}:4646`, nomad.address]

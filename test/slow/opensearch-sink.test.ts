@@ -63,7 +63,7 @@ test.each([
   ['the same priority', 'b', '_index_template/own-b', { template: OWN }],
   ['a higher priority', 'c', '_index_template/own-c', { template: OWN, priority: 5 }],
   ['the older form', 'e', '_template/own-e', OWN],
-])("the operator's template with %s stays in force", async (_, name, path, body) => {
+])("the operator's template with %s stays active", async (_, name, path, body) => {
   await server.api('PUT', path, { index_patterns: [`${name}-*`], ...body })
   expect(await write(`${name}-%Y`, numberedRecords(1))).toEqual(ALL_IS_WELL)
   expect(await server.api('GET', `${name}-2026/_mapping`)).toMatchObject({ [`${name}-2026`]: OWN })

@@ -92,11 +92,11 @@ async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: 
   return { failed, doubled: ids.length - executed, executed }
 }
 
-/** @returns true if the answer is 200 */
+/** @returns true if the response is 200 */
 function post(url: string, agent: Agent, id: number): Promise<boolean> {
   return new Promise(resolve => {
-    request(url, { method: 'POST', agent }, answer =>
-      answer.resume().on('close', () => resolve(answer.statusCode === 200)),
+    request(url, { method: 'POST', agent }, response =>
+      response.resume().on('close', () => resolve(response.statusCode === 200)),
     )
       .on('error', () => resolve(false))
       .end(`${id}\n`)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh test/slow/serf-matrix.sh [suite… [-- test…]]        (npm run test:slow -- serf-matrix)
 #
-# The mixed rings, and everything else that runs beside a real Serf agent, with the `serf` of other Debian releases: 0.10.1
+# The mixed clusters, and everything else that runs beside a real Serf agent, with the `serf` of other Debian releases: 0.10.1
 # of Debian 13 (trixie) unless suites are named; `host` is the one installed here. Tests are the mixed ones, or those named
 # after `--`; serf-cli.test.ts is not among them: its recorded outputs are those of 0.9.4. The root of a release is made by
 # debian-root.sh. Exit code 0: every suite passed its tests.

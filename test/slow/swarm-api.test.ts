@@ -154,7 +154,7 @@ describe('with an open port', () => {
       const url = api(`/services/web/update?version=${(await read()).index}`)
       return (await fetch(url, { method: 'POST', headers, body: spec })).text()
     }
-    await eventually(post, answer => answer.includes('Warnings'))
+    await eventually(post, response => response.includes('Warnings'))
     // An old version of the API has no sysctls.
     const context = { env: { DOCKER_API_VERSION: '1.39' } }
     const provider = await follow('web')

@@ -65,7 +65,7 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
     )
   await untilReplicas(1)
   const load = loadOn(tier, { ratePerSecond: 5, timeoutMs: 60_000 })
-  // These clients wait for each answer. So no pile of requests grows while the replicas start.
+  // These clients wait for each response. So no pile of requests grows while the replicas start.
   const crowd = tier.spawn(['wrk', '-t1', '-c24', '-d3m', '-H', 'x-ledger-id: 1', tier.site])
   await untilReplicas(4)
   await crowd.end('SIGKILL')

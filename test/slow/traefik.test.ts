@@ -1,4 +1,4 @@
-/** A real Traefik that takes its servers from the ring. */
+/** A real Traefik that takes its servers from the cluster. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -51,7 +51,7 @@ async function untilAnswering(tier: Tier, ...names: string[]): Promise<void> {
   )
 }
 
-test('Traefik serves from a ring without a balancer, and restarts and stops lose no request', async () => {
+test('Traefik serves from a cluster without a balancer, and restarts and stops lose no request', async () => {
   await using tier = await Tier.open()
   let edge = startEdge(tier)
   await startTraefik(tier, edge)

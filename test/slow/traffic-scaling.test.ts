@@ -33,7 +33,7 @@ test('gunicorn with workers and concurrency follows its traffic', async () => {
 test('doctor names concurrency when requests wait inside gunicorn', async () => {
   await using tier = await Tier.open()
   const site = await Site.start(tier, 'no concurrency', [GUNICORN], { ...SCALE, min: 1 })
-  // These clients wait for each answer. So no pile of requests grows, and only gunicorn's listen queue tells.
+  // These clients wait for each response. So no pile of requests grows, and only gunicorn's listen queue tells.
   tier.spawn(['wrk', '-t1', '-c12', '-d120s', '--timeout', '30s', '-H', 'x-ledger-id: 1', tier.site])
   await site.untilDoctorSays('concurrency')
 })

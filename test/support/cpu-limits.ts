@@ -1,4 +1,4 @@
-/** Limits the processor time of test programs, with cgroups of version 1 or 2. Needs root. */
+/** Limits the CPU time of test programs, with cgroups of version 1 or 2. Needs root. */
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 

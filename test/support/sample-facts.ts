@@ -1,6 +1,6 @@
 /**
- * Facts about a ring without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
- * lb-1 gives the answer.
+ * Facts about a cluster without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
+ * lb-1 gives the response.
  */
 import type { DrainReport, HistoryRecord } from '../../src/cluster/api/index.ts'
 import type {
@@ -82,7 +82,7 @@ export const POOL = {
   minServers: 1,
   holdMs: 10_000,
 }
-export const RING = {
+export const CLUSTER = {
   alive: 4,
   failed: [],
   failedTogether: 0,
@@ -107,7 +107,7 @@ export const FACTS: Facts = {
   services: [],
   pools: [POOL],
   balancer: BALANCER,
-  ring: RING,
+  cluster: CLUSTER,
   drains: [],
   addresses: [],
   scaled: [],
@@ -157,7 +157,7 @@ export const service = (more: Partial<ServiceFacts>, rest: Otherwise = { servers
 export const node = (more: Otherwise): Otherwise => ({ ...more, searchTerm: undefined })
 export const balancer = (more: object) => node({ balancer: { ...BALANCER, ...more } })
 export const raised = (...alerts: Facts['raised']) => node({ raised: alerts })
-export const ring = (more: object) => node({ ring: { ...RING, ...more } })
+export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
 /** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {

@@ -6,4 +6,4 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (_, response) => {
   setTimeout(() => response.end(`${process.env.GREETING} from ${hostname()}\n`), 100)
 }).listen(3000)
 
-process.once('SIGTERM', () => server.close()) // open requests get their answers
+process.once('SIGTERM', () => server.close()) // open requests get their responses

@@ -26,7 +26,7 @@ export function extremeNumber(random: Random, min = 0, max = Number.MAX_SAFE_INT
   return Math.max(min, Math.min(max, chosen(numbers, random)))
 }
 
-/** Returns a name of the ring, an invented name, or a hostile text. */
+/** Returns a name of the cluster, an invented name, or a hostile text. */
 export function extremeText(random: Random, lengthMax = 5_000): string {
   const invented = [`x${random.below(1e6)}`, 'x'.repeat(lengthMax), chosen(TEXTS, random)]
   return chosen(random.below(2) === 0 ? WORDS : invented, random).slice(0, lengthMax)

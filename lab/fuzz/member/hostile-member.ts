@@ -1,4 +1,4 @@
-/** A member that has the ring key, and lies in every way that the wire allows. */
+/** A member that has the cluster key, and lies in every way that the wire allows. */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { ALL_ROUTES } from '../../../src/agent/routes.ts'
@@ -12,7 +12,7 @@ import {
   systemClock,
 } from '../../../src/base/tools/index.ts'
 import { type ApiEndpoint, toRawRequest } from '../../../src/cluster/api/index.ts'
-import { loadAnswerSchema, PeerClient, startPeerApi } from '../../../src/cluster/api/server.ts'
+import { loadResponseSchema, PeerClient, startPeerApi } from '../../../src/cluster/api/server.ts'
 import { exchange } from '../../../src/gossip/memberlist/drivers/exchange.ts'
 import {
   decodeMessage,
@@ -43,11 +43,11 @@ const PAUSES_MS: Readonly<Record<Attack, number>> = { messages: 10, lists: 2_000
 const VERSIONS = [1, 5, 2, 2, 5, 5] as const
 const QUERIES = ['_serf_ping', '_serf_conflict', '_serf_install-key', '_serf_list-keys', 'other']
 const OWN_QUERIES = ['address-claim', 'service-use', 'traefik-use', 'pool', 'leave', 'local-replicas']
-const PEER_ROUTES = Object.entries(ALL_ROUTES).filter(([, { rights }]) => rights.includes('ring'))
+const PEER_ROUTES = Object.entries(ALL_ROUTES).filter(([, { rights }]) => rights.includes('cluster'))
 
 export class HostileMember implements AsyncDisposable {
   /** What this member has sent so far. */
-  readonly counts = { messages: 0, lists: 0, requests: 0, answers: 0 }
+  readonly counts = { messages: 0, lists: 0, requests: 0, responses: 0 }
   readonly #config: HostileConfig
   readonly #keyring: Keyring
   readonly #socket = createSocket('udp4')
@@ -77,7 +77,7 @@ export class HostileMember implements AsyncDisposable {
     }
     const act = async () => {
       this.counts[attack]++
-      await acts[attack]().catch(() => undefined) // a refusal is the right answer
+      await acts[attack]().catch(() => undefined) // a refusal is the right response
       return false as const
     }
     await poll(act, { pauseMs: PAUSES_MS[attack], signal: this.#stopping.signal })
@@ -113,9 +113,9 @@ export class HostileMember implements AsyncDisposable {
   async #answerRequests(): Promise<void> {
     const { address, random } = this.#config
     const handlers = PEER_ROUTES.map(async ([endpoint, route]) => {
-      const make = extremesOf(await loadAnswerSchema(route), route.answerBytesMax ?? 16_384)
+      const make = extremesOf(await loadResponseSchema(route), route.responseBytesMax ?? 16_384)
       const handle = () => {
-        this.counts.answers++
+        this.counts.responses++
         return make(random)
       }
       return [endpoint, handle]

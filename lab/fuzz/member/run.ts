@@ -12,7 +12,7 @@ import {
   loadOn,
   poolOf,
   readyIn,
-  RING_KEY,
+  CLUSTER_KEY,
   Tier,
   type TierAgent,
 } from '../../harness/tier.ts'
@@ -45,7 +45,7 @@ export async function runHostileMember(
     ready => ready.length === 2,
   )
   await using load = loadOn(tier)
-  for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a ring in use has loaded
+  for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a cluster in use has loaded
   const watches = await attack(tier, agents, config)
   await load.stop()
   const limits = watches.flatMap(({ name, silenceMs, firstMib, mibMax }) => {
@@ -85,7 +85,7 @@ function startHost(tier: Tier, host: number): TierAgent {
 async function attack(tier: Tier, agents: readonly TierAgent[], config: AttackConfig) {
   const addressOf = (host: number) => ({ ip: tier.ip(host), port: tier.ports.gossip })
   const order: AttackOrder = {
-    key: Buffer.from(RING_KEY, 'base64'),
+    key: Buffer.from(CLUSTER_KEY, 'base64'),
     address: addressOf(9),
     victims: new Map(NAMES.map((name, index) => [name, addressOf(index + 1)])),
     seed: config.seed,
@@ -107,7 +107,7 @@ async function attack(tier: Tier, agents: readonly TierAgent[], config: AttackCo
   }
 }
 
-/** Asks an agent again and again, and notes its slowest answer and its largest memory. */
+/** Asks an agent again and again, and notes its slowest response and its largest memory. */
 async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   let hasEnded = false
   void agent.process.exited.then(() => (hasEnded = true))
@@ -155,7 +155,7 @@ async function recover(
   const next: TierAgent[] = []
   for (const agent of agents.toReversed()) {
     const path = join(agent.directory, 'muster.yaml')
-    writeFileSync(path, readFileSync(path, 'utf8').replace(RING_KEY, key))
+    writeFileSync(path, readFileSync(path, 'utf8').replace(CLUSTER_KEY, key))
     await tier.ask(agent, 'handover')
     await agent.process.exited
     next.unshift(tier.startAgain(agent.name, NAMES.indexOf(agent.name) + 1))

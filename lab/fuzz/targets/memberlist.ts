@@ -28,7 +28,7 @@ interface Recorded {
 
 interface Framed extends Sample {
   readonly keyring: Keyring | undefined
-  /** True for bytes without framing: framed anew after a change, they have a frame that is trusted. */
+  /** True for bytes without framing: framed again after a change, they have a frame that is trusted. */
   readonly isInner: boolean
 }
 

@@ -90,10 +90,10 @@ const backend: RpcBackend = {
 const BROKEN =
   /undefined|null \(|not a function|not iterable|call stack|Invalid (array|string|typed)|out of (range|bounds)/i
 
-async function answersTo(
+async function responsesTo(
   requests: Iterable<Uint8Array>,
   authKey: string,
-): Promise<{ answers: Uint8Array; closed: boolean }> {
+): Promise<{ responses: Uint8Array; closed: boolean }> {
   const session = new RpcSession(authKey)
   const sent: Uint8Array[] = []
   let sentBytes = 0
@@ -111,15 +111,15 @@ async function answersTo(
       step.kind !== 'wait' && !closed;
       step = closed ? step : session.next()
     ) {
-      if (step.kind === 'answer') send(step.bytes)
+      if (step.kind === 'response') send(step.bytes)
       else if (step.kind === 'close') {
         assert(!BROKEN.test(step.reason), step.reason)
         closed = true
       } else {
         try {
-          const answer = await dispatcher.perform(step.request)
-          send(answer.bytes)
-          answer.followUp?.()
+          const response = await dispatcher.perform(step.request)
+          send(response.bytes)
+          response.followUp?.()
         } catch (failure) {
           if (
             !(
@@ -141,10 +141,10 @@ async function answersTo(
   }
   await Promise.resolve()
   dispatcher.end()
-  const answers = Buffer.concat(sent)
-  const said = BROKEN.exec(answers.toString('latin1'))
-  assert(said === null, `an answer says ${said?.[0]}`)
-  return { answers, closed }
+  const responses = Buffer.concat(sent)
+  const said = BROKEN.exec(responses.toString('latin1'))
+  assert(said === null, `a response says ${said?.[0]}`)
+  return { responses, closed }
 }
 
 interface Session {
@@ -164,11 +164,11 @@ const server = target<Sample>({
   stateCases: 1,
   start: () => async (_, bytes, random) => {
     const authKey = random.below(4) === 0 ? 'sekret' : ''
-    return !(await answersTo(chunksOf(bytes, random), authKey)).closed
+    return !(await responsesTo(chunksOf(bytes, random), authKey)).closed
   },
 })
 
-/** Calls that a client may make; each returns the part of the answer that proves that it was read. */
+/** Calls that a client may make; each returns the part of the response that proves that it was read. */
 const CALLS: Readonly<Record<string, (client: RpcClient) => Promise<unknown>>> = {
   greet: client => client.logIn('sekret', 1000),
   members: client => client.members(),
@@ -208,10 +208,10 @@ interface Answered extends Sample {
 }
 
 function clientOn(wire: Wire): RpcClient {
-  return new RpcClient(wire as unknown as Socket, { clock, answerTimeoutMs: 1000 })
+  return new RpcClient(wire as unknown as Socket, { clock, responseTimeoutMs: 1000 })
 }
 
-/** Asks our own agent, whose bytes are those of the recorded ones, for its answer to a call. */
+/** Asks our own agent, whose bytes are those of the recorded ones, for its response to a call. */
 async function answered(name: string, call: Answered['call']): Promise<Answered> {
   const wire = new Wire()
   const client = clientOn(wire)
@@ -221,10 +221,13 @@ async function answered(name: string, call: Answered['call']): Promise<Answered>
     '82a7436f6d6d616e64a968616e647368616b65a353657100' + '81a756657273696f6e01',
     'hex',
   )
-  const { answers } = await answersTo(name === 'greet' ? wire.written : [greeting, ...wire.written], '')
+  const { responses } = await responsesTo(
+    name === 'greet' ? wire.written : [greeting, ...wire.written],
+    '',
+  )
   client.close()
   await outcome
-  return { name, call, bytes: name === 'greet' ? answers : answers.subarray(GREETED_BYTES) }
+  return { name, call, bytes: name === 'greet' ? responses : responses.subarray(GREETED_BYTES) }
 }
 
 /** `{Error: "", Seq: 0}` */
@@ -251,7 +254,7 @@ const client = target<Answered>({
     },
 })
 
-/** Now and then the connection ends before whoever asked has seen the answer. */
+/** Now and then the connection ends before whoever asked has seen the response. */
 async function settle(random: Random): Promise<void> {
   for (let turns = random.below(4) === 0 ? 0 : 12; turns > 0; turns--) await Promise.resolve()
 }

@@ -230,7 +230,7 @@ const EXPRESSION_WORDS = [
   '??',
 ]
 
-/** An untrusted expression, on untrusted tags: an answer in bounded time, or none. */
+/** An untrusted expression, on untrusted tags: a response in bounded time, or none. */
 const expressions = target({
   name: 'expressions',
   family: 'text',

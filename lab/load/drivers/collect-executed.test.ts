@@ -24,9 +24,9 @@ function identityOf(path: string): string {
 
 /** A server that answers with a ledger. */
 async function answering(text: string, identity?: string) {
-  const server = createServer((_asked, answer) => {
-    if (identity !== undefined) answer.setHeader('x-muster-ledger', identity)
-    answer.end(text)
+  const server = createServer((_asked, response) => {
+    if (identity !== undefined) response.setHeader('x-muster-ledger', identity)
+    response.end(text)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   return {

@@ -35,7 +35,7 @@ interface Ledger extends LedgerContent {
 
 /** Maximum size of a ledger. `muster/ledger` stops at 64 MiB. */
 const LEDGER_BYTES_MAX = 80 * 1024 * 1024
-const ANSWER_MS_MAX = 10_000
+const RESPONSE_MS_MAX = 10_000
 /** The line that `muster/ledger` writes when the ledger is full. */
 const FULL = '# full'
 /** The header in which `muster/ledger` identifies the ledger. */
@@ -108,27 +108,27 @@ async function readLedgerFile(path: string): Promise<LedgerContent> {
 }
 
 function fetchLedger(url: string, insecure: boolean): Promise<LedgerContent> {
-  const options = { agent: false as const, timeout: ANSWER_MS_MAX }
+  const options = { agent: false as const, timeout: RESPONSE_MS_MAX }
   return new Promise((resolve, reject) => {
     const request = url.startsWith('https:')
       ? https.request(url, { ...options, rejectUnauthorized: !insecure })
       : http.request(url, options)
-    request.on('response', answer => {
+    request.on('response', response => {
       const chunks: Buffer[] = []
       let bytes = 0
-      answer.on('data', (chunk: Buffer) => {
+      response.on('data', (chunk: Buffer) => {
         bytes += chunk.length
         if (bytes > LEDGER_BYTES_MAX) request.destroy(new Error('it is too large'))
         else chunks.push(chunk)
       })
-      answer.on('error', reject)
-      answer.on('end', () => {
-        const identity = headerOf(answer, IDENTITY_HEADER)
-        if (answer.statusCode === 200) resolve({ lines: Buffer.concat(chunks).toString(), identity })
-        else reject(new Error(`status ${answer.statusCode}`))
+      response.on('error', reject)
+      response.on('end', () => {
+        const identity = headerOf(response, IDENTITY_HEADER)
+        if (response.statusCode === 200) resolve({ lines: Buffer.concat(chunks).toString(), identity })
+        else reject(new Error(`status ${response.statusCode}`))
       })
     })
-    request.on('timeout', () => request.destroy(new Error('no answer in time')))
+    request.on('timeout', () => request.destroy(new Error('no response in time')))
     request.on('error', reject)
     request.end()
   })

@@ -11,7 +11,7 @@ import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './reco
  * that the proxy does not close a connection on which a request is on its way.
  */
 const IDLE_MS_MAX = 3000
-const ANSWER_BYTES_MAX = 1024 * 1024
+const RESPONSE_BYTES_MAX = 1024 * 1024
 
 /**
  * Sends the requests of all kinds except `websocket`. Failures are recorded, never
@@ -76,28 +76,28 @@ export class HttpClients {
       return request.reusedSocket ? 'kept connection' : 'new connection, kept'
     }
     const timeout = this.#clock.after(this.#settings.timeoutMs, () =>
-      request.destroy(new Error('no answer in time')),
+      request.destroy(new Error('no response in time')),
     )
-    let isRepeated = false
+    let isRetried = false
     const finish = (outcome: Outcome) => {
       timeout.cancel()
-      if (!isRepeated) this.#recorder.finish(sequence, outcome, connection())
+      if (!isRetried) this.#recorder.finish(sequence, outcome, connection())
     }
     const fail = (failure: Error) => finish(connectionError(failure, request))
     this.#inFlight.add(request)
-    let hasAnswer = false
-    request.on('response', answer => {
-      hasAnswer = true
-      this.#read(answer, id, finish, fail)
+    let hasResponse = false
+    request.on('response', response => {
+      hasResponse = true
+      this.#read(response, id, finish, fail)
     })
     request.on('error', (failure: Error & { code?: string }) => {
-      isRepeated =
-        kind === 'browser' && request.reusedSocket && !hasAnswer && failure.code === 'ECONNRESET'
-      if (isRepeated) this.#perform(kind, sequence, false)
+      isRetried =
+        kind === 'browser' && request.reusedSocket && !hasResponse && failure.code === 'ECONNRESET'
+      if (isRetried) this.#perform(kind, sequence, false)
       fail(failure)
     })
     request.on('close', () => {
-      finish({ kind: 'bad', error: 'closed without an answer', mayHaveRun: true })
+      finish({ kind: 'bad', error: 'closed without a response', mayHaveRun: true })
       this.#inFlight.delete(request)
       if (this.#inFlight.size === 0) this.#onIdle?.()
     })
@@ -119,27 +119,27 @@ export class HttpClients {
   }
 
   #read(
-    answer: http.IncomingMessage,
+    response: http.IncomingMessage,
     id: string,
     finish: (outcome: Outcome) => void,
     fail: (failure: Error) => void,
   ): void {
     let body = ''
-    answer.setEncoding('utf8')
-    answer.on('data', (text: string) => {
+    response.setEncoding('utf8')
+    response.on('data', (text: string) => {
       body += text
-      if (body.length > ANSWER_BYTES_MAX) answer.destroy(new Error('the answer is too long'))
+      if (body.length > RESPONSE_BYTES_MAX) response.destroy(new Error('the response is too long'))
     })
-    answer.on('error', fail)
-    answer.on('end', () => finish(this.#outcomeOf(answer, body, id)))
+    response.on('error', fail)
+    response.on('end', () => finish(this.#outcomeOf(response, body, id)))
   }
 
-  #outcomeOf(answer: http.IncomingMessage, body: string, id: string): Outcome {
-    const server = headerOf(answer, this.#settings.serverHeader)
-    const { statusCode = 0 } = answer
+  #outcomeOf(response: http.IncomingMessage, body: string, id: string): Outcome {
+    const server = headerOf(response, this.#settings.serverHeader)
+    const { statusCode = 0 } = response
     if (statusCode < 200 || statusCode > 399) return errorOutcome(statusCode, server)
     if (this.#settings.echo && !body.includes(id))
-      return { kind: 'bad', error: 'answer to another request', mayHaveRun: false, server }
+      return { kind: 'bad', error: 'response to another request', mayHaveRun: false, server }
     return { kind: 'good', server }
   }
 }

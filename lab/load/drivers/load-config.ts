@@ -13,12 +13,12 @@ export interface LoadConfig {
    * % POSTs.
    */
   readonly ratePerSecond?: number
-  /** A request without an answer in this time has failed. Default 15,000 ms. */
+  /** A request without a response in this time has failed. Default 15,000 ms. */
   readonly timeoutMs?: number
   /** The response header with the name of the server, in lower case. Default `x-backend-ip`. */
   readonly serverHeader?: string
   /**
-   * A good answer must contain the request's id. This finds answers for another client. Default
+   * A good response must contain the request's id. This finds responses for another client. Default
    * false.
    */
   readonly echo?: boolean

@@ -31,7 +31,7 @@ async function listen(
 const idOf = (request: IncomingMessage) =>
   new URL(request.url ?? '/', 'http://x').searchParams.get('id') ?? ''
 
-test('good answers are counted for each server, for GETs and POSTs over new and kept connections', async () => {
+test('good responses are counted for each server, for GETs and POSTs over new and kept connections', async () => {
   const kinds = new Set<string>()
   await using site = await listen((request, response) => {
     kinds.add(`${request.method} ${request.headers.connection}`)
@@ -46,7 +46,7 @@ test('good answers are counted for each server, for GETs and POSTs over new and 
   expect([...kinds].sort()).toEqual(['GET close', 'GET keep-alive', 'POST close', 'POST keep-alive'])
 })
 
-test('requests with an error, a wrong answer or a broken connection are lost, with the reason', async () => {
+test('requests with an error, a wrong response or a broken connection are lost, with the reason', async () => {
   await using site = await listen((request, response, nth) => {
     response.setHeader('x-server', 'web-1')
     if (nth % 4 === 0) response.writeHead(503).end()
@@ -59,7 +59,7 @@ test('requests with an error, a wrong answer or a broken connection are lost, wi
   const stats = await load.stop()
   expect(stats.good + stats.lost).toBe(stats.sent)
   const seen = new Set(stats.failures.map(failure => failure.what))
-  expect([...seen].sort()).toEqual(['ECONNRESET', 'answer to another request', 'status 503'])
+  expect([...seen].sort()).toEqual(['ECONNRESET', 'response to another request', 'status 503'])
 })
 
 test('a POST whose connection is refused at a kill is lost, since it cannot have run', async () => {
@@ -72,7 +72,7 @@ test('a POST whose connection is refused at a kill is lost, since it cannot have
   expect(stats).toMatchObject({ unknown: 0, good: 0, lost: stats.sent })
 })
 
-test('a POST without an answer is lost after the timeout, or unknown if its server was being killed', async () => {
+test('a POST without a response is lost after the timeout, or unknown if its server was being killed', async () => {
   await using site = await listen(() => {})
   const load = startLoad({ ...site.config, rates: { post: 400 }, timeoutMs: 50 }, deps)
   while (load.stats().lost < 3) await new Promise(resolve => setImmediate(resolve))
@@ -81,7 +81,7 @@ test('a POST without an answer is lost after the timeout, or unknown if its serv
   load.killEnds()
   const stats = await load.stop()
   expect(stats.unknown).toBeLessThanOrEqual(stats.postsAtKills)
-  expect(stats.failures[0]?.what).toBe('no answer in time')
+  expect(stats.failures[0]?.what).toBe('no response in time')
 })
 
 test('untilNotServed resolves when a server has stopped answering, and an aborted wait throws', async () => {
@@ -99,7 +99,7 @@ test('untilNotServed resolves when a server has stopped answering, and an aborte
   expect(load.stats().inFlight).toBe(0)
 })
 
-test('a browser repeats a POST whose kept connection closes without an answer, and the ledger shows it', async () => {
+test('a browser retries a POST whose kept connection closes without a response, and the ledger shows it', async () => {
   const executed: string[] = []
   const used = new WeakSet<object>()
   await using site = await listen((request, response) => {

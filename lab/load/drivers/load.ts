@@ -108,7 +108,7 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Waits for the next good answer by `server`.
+   * Waits for the next good response by `server`.
    * @returns milliseconds from the call
    * @throws the signal's reason
    */
@@ -123,7 +123,7 @@ export class Load implements AsyncDisposable {
 
   /**
    * Waits until `server` has not answered for `quietMs` (default 1,000).
-   * @returns milliseconds from the call to its last answer; 0 if there was none
+   * @returns milliseconds from the call to its last response; 0 if there was none
    * @throws the signal's reason
    */
   async untilNotServed(

@@ -27,7 +27,7 @@ export function isOwnLimit({ code = '' }: { readonly code?: string }): boolean {
   return ['EMFILE', 'ENFILE', 'EADDRNOTAVAIL'].includes(code)
 }
 
-/** Returns a header of an answer. Undefined if it is missing. */
+/** Returns a header of a response. Undefined if it is missing. */
 export function headerOf({ headers }: IncomingMessage, name: string): string | undefined {
   const value = headers[name]
   return typeof value === 'string' ? value : undefined

@@ -125,14 +125,14 @@ export class SocketClient {
     let error = 'connection closed'
     let wasConnected = true
     let isUnsent = false
-    socket.on('upgrade', answer => {
-      this.#server = headerOf(answer, serverHeader) ?? ''
+    socket.on('upgrade', response => {
+      this.#server = headerOf(response, serverHeader) ?? ''
       this.#atKill = this.#deps.isBeingKilled(this.#server)
     })
     socket.on('open', () => this.#handleOpen())
     socket.on('message', data => this.#handleEcho(String(data as Buffer)))
-    socket.on('unexpected-response', (request, answer) => {
-      refusal = errorOutcome(answer.statusCode ?? 0, headerOf(answer, serverHeader) ?? '')
+    socket.on('unexpected-response', (request, response) => {
+      refusal = errorOutcome(response.statusCode ?? 0, headerOf(response, serverHeader) ?? '')
       request.destroy(new Error(refusal.error))
     })
     socket.on('error', (failure: Error & { code?: string; syscall?: string }) => {

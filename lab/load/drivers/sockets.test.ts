@@ -116,7 +116,7 @@ test('messages on a broken connection are unknown only if its own server was bei
   expect(stats.unknown).toBeLessThanOrEqual(stats.atKills)
 })
 
-test('a server without WebSockets loses every message, and its answer is the reason', async () => {
+test('a server without WebSockets loses every message, and its response is the reason', async () => {
   const server = createServer((_request, response) => response.writeHead(404).end())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`

@@ -12,7 +12,7 @@ import { movesText, Stage } from './stage.ts'
 const ASK_EVERY_MS = 10
 /** The longest hold-down of a balancer's health is 10 s. A late move would come within this time. */
 const LATE_MOVE_MS = 11_000
-/** The ring has a second to find two active balancers. */
+/** The cluster has a second to find two active balancers. */
 const SPLIT_MS = 3000
 
 interface FaultResult {

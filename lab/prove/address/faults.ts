@@ -17,8 +17,8 @@ export interface FaultRow {
 }
 
 export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
-  'power-cut': {
-    name: 'power cut',
+  'power-loss': {
+    name: 'power loss',
     movesMax: 1,
     async perform(stage, active, meter) {
       await stage.tier.cutPower(active)

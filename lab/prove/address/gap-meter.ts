@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { sumOf, systemClock } from '../../../src/base/tools/index.ts'
 
 /** A request that needs longer belongs to the gap. Linux repeats a lost SYN only after a second. */
-const ANSWER_MS_MAX = 200
+const RESPONSE_MS_MAX = 200
 
 /** One request. It stands for the time since the request before it. */
 interface Sample {
@@ -41,7 +41,7 @@ export class GapMeter implements Disposable {
   /** Tells whether a request that was sent after `sinceMs` has been answered, and no later one has failed. */
   isAnswering(sinceMs: number): boolean {
     const last = this.#samples.findLast(sample => sample.isGood !== undefined)
-    return last?.isGood === true && last.atMs - ANSWER_MS_MAX > sinceMs
+    return last?.isGood === true && last.atMs - RESPONSE_MS_MAX > sinceMs
   }
 
   [Symbol.dispose](): void {
@@ -54,8 +54,8 @@ export class GapMeter implements Disposable {
     this.#lastAtMs = atMs
     this.#samples.push(sample)
     const socket = connect(Number(this.#url.port), this.#url.hostname)
-    // An answer that waits for this process is read before the immediate.
-    const timer = setTimeout(() => setImmediate(() => socket.destroy()), ANSWER_MS_MAX)
+    // A response that waits for this process is read before the immediate.
+    const timer = setTimeout(() => setImmediate(() => socket.destroy()), RESPONSE_MS_MAX)
     socket.write('GET / HTTP/1.1\r\nhost: site\r\nconnection: close\r\n\r\n')
     socket.on(
       'data',

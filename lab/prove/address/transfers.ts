@@ -122,10 +122,10 @@ async function upload(url: URL, id: string, blocks: number, signal: AbortSignal)
 
 /** @throws unless the status is 200 and the body is complete */
 async function bodyOf(outgoing: ClientRequest): Promise<Buffer> {
-  outgoing.on('error', () => {}) // after the headers, the answer fails, too
-  const [answer] = (await once(outgoing, 'response')) as [IncomingMessage]
-  const body = await buffer(answer)
-  if (answer.statusCode !== 200) throw new Error(`status ${answer.statusCode}`)
+  outgoing.on('error', () => {}) // after the headers, the response fails, too
+  const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
+  const body = await buffer(response)
+  if (response.statusCode !== 200) throw new Error(`status ${response.statusCode}`)
   return body
 }
 

@@ -44,7 +44,7 @@ const HOSTS_STAY = { isPlanned: true, leaves: 'serving', isInterrupted: false } 
 
 /** Each disruption is a fault or a piece of maintenance, and then the host's return if it was away. */
 const DISRUPTION_ACTS = {
-  'power-cut': host => [powerCut(host), boot(host)],
+  'power-loss': host => [powerLoss(host), boot(host)],
   freeze: host => [freeze(host), comeback(host, 'thaws', ({ tier }) => tier.thaw(host))],
   split: host => [
     split(host),
@@ -68,10 +68,10 @@ export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }:
 
 /** One fault and one planned act. No host returns, so there must be three. */
 export function quickActsOf([first, second]: readonly Machine[]): Act[] {
-  return [powerCut(first as Machine), drain(second as Machine)]
+  return [powerLoss(first as Machine), drain(second as Machine)]
 }
 
-function powerCut(host: Machine): Act {
+function powerLoss(host: Machine): Act {
   return fault(host, 'loses power', stage => duringKill(stage, host, () => stage.tier.cutPower(host)))
 }
 

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers'
 import { parseStatistics, statRows } from '../../../src/balancer/haproxy/runtime/statistics.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 
-const ANSWER_MS_MAX = 10_000
+const RESPONSE_MS_MAX = 10_000
 
 /** A line of HAProxy's log, and the number of servers that it names. */
 export interface Change {
@@ -55,7 +55,7 @@ export function changesIn(log: string): Change[] {
 
 function askHaproxy({ agent }: Machine, command: string): Promise<string> {
   const socket = connect(join(agent.directory, 'r/haproxy.sock'))
-  socket.setTimeout(ANSWER_MS_MAX, () => socket.destroy(new Error('HAProxy does not answer')))
+  socket.setTimeout(RESPONSE_MS_MAX, () => socket.destroy(new Error('HAProxy does not answer')))
   socket.write(`${command}\n`)
   return text(socket)
 }

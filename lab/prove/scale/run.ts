@@ -49,7 +49,7 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
   const progress = scope.use(showProgress(load, clock))
   const stage = { tier, load, clock, options, entrance: tier.balancers[0] as Machine }
   const results = await performAll(stage, signal)
-  // After Ctrl-C, requests on a frozen host would get no answer. They are not counted.
+  // After Ctrl-C, requests on a frozen host would get no response. They are not counted.
   if (!signal.aborted) await load.stop()
   progress[Symbol.dispose]()
   return conclude(stage, results, signal)

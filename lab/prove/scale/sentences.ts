@@ -5,7 +5,7 @@ export interface ActWatched extends Watched {
   readonly isPlanned: boolean
 }
 
-/** Says what happened in an act. @param number of replicas that the ring must have */
+/** Says what happened in an act. @param number of replicas that the cluster must have */
 export function sentenceOf(act: ActWatched, number: number): string {
   const { name, isPlanned, enoughMs, settledMs, lowest, highest, problem } = act
   const isBack = !isPlanned && enoughMs !== undefined

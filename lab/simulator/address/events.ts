@@ -27,7 +27,7 @@ export const FAULTS = {
     return () => undefined
   },
   'loses HAProxy': host => setHaproxy(host, 'down'),
-  'gets no answer from HAProxy': host => setHaproxy(host, 'unresponsive'),
+  'gets no response from HAProxy': host => setHaproxy(host, 'unresponsive'),
   'loses a pool': host => setLivePools(host, POOLS - 1),
   'loses all servers': host => setLivePools(host, 0),
   'is drained': host => {

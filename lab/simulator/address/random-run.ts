@@ -25,7 +25,7 @@ const NAMES = Object.keys(FAULTS) as (keyof typeof FAULTS)[]
 const LASTING = [
   'loses power',
   'loses HAProxy',
-  'gets no answer from HAProxy',
+  'gets no response from HAProxy',
   'loses a pool',
   'loses all servers',
   'is drained',

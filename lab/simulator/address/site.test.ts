@@ -23,7 +23,7 @@ function problemsOf({ agent }: Host, site: Site) {
   return agent?.balancer.problemsOf(agent.election, [], site.clock.nowMs())
 }
 
-test('after a power cut, keepalived moves the address without any agent', () => {
+test('after a power loss, keepalived moves the address without any agent', () => {
   const { site, first, second } = start(2)
   second.killAgent()
   first.cutPower()
@@ -34,7 +34,7 @@ test('after a power cut, keepalived moves the address without any agent', () => 
 test.each([
   'loses power',
   'loses HAProxy',
-  'gets no answer from HAProxy',
+  'gets no response from HAProxy',
   'loses a pool',
   'loses all servers',
   'is drained',

@@ -1,4 +1,4 @@
-/** Balancers in one LAN, the ring that they see, and visitors with connections. */
+/** Balancers in one LAN, the cluster that they see, and visitors with connections. */
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import type { Election, Report } from '../../../src/balancer/vip/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
@@ -13,7 +13,7 @@ interface Connection {
   isBroken: boolean
 }
 
-/** The ring calls a silent member failed after this time. */
+/** The cluster calls a silent member failed after this time. */
 const FAILED_AFTER_MS = 4_000
 const LOOK_EVERY_MS = 10
 const CONNECTION_MS_MAX = 6_000

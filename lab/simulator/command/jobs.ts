@@ -2,9 +2,9 @@ import { type AddressOutcome, type AddressRun, runAddress } from '../address/ran
 import { type Outcome, type Swarm, swarm } from '../index.ts'
 import { type PlacementOutcome, type PlacementRun, runPlacement } from '../placement/random-run.ts'
 
-/** One ring to simulate. A process simulates one ring at a time. */
+/** One cluster to simulate. A process simulates one cluster at a time. */
 export type Job =
-  | { readonly kind: 'swarm'; readonly ring: Swarm }
+  | { readonly kind: 'swarm'; readonly cluster: Swarm }
   | { readonly kind: 'placement'; readonly run: PlacementRun }
   | { readonly kind: 'address'; readonly run: AddressRun }
 
@@ -15,11 +15,11 @@ export interface Results {
   address: AddressOutcome
 }
 
-/** Simulates one ring. @param onStep is called many times meanwhile */
+/** Simulates one cluster. @param onStep is called many times meanwhile */
 export function perform(job: Job, onStep: () => void): Results[Job['kind']] {
   switch (job.kind) {
     case 'swarm':
-      return swarm(job.ring, onStep)
+      return swarm(job.cluster, onStep)
     case 'placement':
       return runPlacement(job.run, onStep)
     case 'address':

@@ -32,8 +32,8 @@ function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
 test('Ctrl-C ends it with a summary of what was through, and 130', async () => {
   const long = ['--members=1000', '--seeds=1', '--jobs=1']
   const ended = await sim(long, ' at a time')
-  expect(ended).toMatchObject({ code: 130, out: '0 of 0 rings of 1000 always agreed again\n' })
-  expect(ended.told).toContain('interrupted: 0 of 1 rings were through')
+  expect(ended).toMatchObject({ code: 130, out: '0 of 0 clusters of 1000 always agreed again\n' })
+  expect(ended.told).toContain('interrupted: 0 of 1 clusters were through')
 })
 
 test('the random tests name their seeds', async () => {

@@ -1,4 +1,4 @@
-/** `npm run sim`: runs rings of the real protocol code in virtual time (docs/internals/simulation.md). */
+/** `npm run sim`: runs clusters of the real protocol code in virtual time (docs/internals/simulation.md). */
 import { CommanderError } from 'commander'
 import { EXIT, fail } from '../../../src/cli/output/exit.ts'
 import { runAddressTests } from './address-run.ts'

@@ -21,17 +21,17 @@ test('without arguments, the simulator runs random tests of 100 members', async 
   expect(await read()).toMatchObject({ kind: 'random', members: 100 })
 })
 
-test('small rings have Serf above memberlist, large ones memberlist alone, unless told otherwise', async () => {
+test('small clusters have Serf above memberlist, large ones memberlist alone, unless told otherwise', async () => {
   expect(await read('--members=100')).toMatchObject({ core: 'serf' })
   expect(await read('--members=1000')).toMatchObject({ core: 'memberlist' })
   expect(await read('--members=1000', '--core=serf')).toMatchObject({ core: 'serf' })
 })
 
-test('the command that replays a ring names only what is not the usual, and is understood', async () => {
+test('the command that replays a cluster names only what is not the usual, and is understood', async () => {
   expect(replayOf({ members: 100, core: 'serf', seed: 9041 })).toBe('npm run sim -- --seed=9041')
-  const ring = { members: 1000, core: 'serf', seed: 9041 } as const
-  const [, args = ''] = replayOf(ring).split(' -- ')
-  expect(await read(...args.split(' '))).toMatchObject(ring)
+  const cluster = { members: 1000, core: 'serf', seed: 9041 } as const
+  const [, args = ''] = replayOf(cluster).split(' -- ')
+  expect(await read(...args.split(' '))).toMatchObject(cluster)
 })
 
 test.each([

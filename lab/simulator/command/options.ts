@@ -17,7 +17,7 @@ interface RunOptions extends OutputOptions {
   readonly seed?: number
 }
 
-/** Options of the random tests: rings with joins, crashes, partitions and more, in random order. */
+/** Options of the random tests: clusters with joins, crashes, partitions and more, in random order. */
 export interface SwarmOptions extends RunOptions {
   readonly members: number
   readonly core: Core
@@ -49,7 +49,7 @@ export interface Runs {
 }
 
 const MEMBERS = 100
-/** Larger rings run memberlist alone by default. With Serf, a ring of 1000 takes too long. */
+/** Larger clusters run memberlist alone by default. With Serf, a cluster of 1000 takes too long. */
 const SERF_MEMBERS_MAX = 200
 /** A push/pull with all members must fit into the size that a peer accepts. */
 const MEMBERS_MAX = 10_000
@@ -60,13 +60,13 @@ const SEED_MAX = 2 ** 32 - 1
 export function simProgram(runs: Runs): Command {
   const sim = new Command('npm run sim --')
     .description(
-      'Simulates rings of thousands of members in virtual time, with the protocol code of the real agent.',
+      'Simulates clusters of thousands of members in virtual time, with the protocol code of the real agent.',
     )
     .exitOverride()
     .addHelpText(
       'after',
       `
-The same seed gives the same run, whatever the number of jobs. A ring of 1000 members takes minutes.
+The same seed gives the same run, whatever the number of jobs. A cluster of 1000 members takes minutes.
 Exit status: 0 all members agreed; 1 some members did not agree; 2 wrong usage; 130 interrupted.
 More: docs/internals/simulation.md`,
     )
@@ -77,7 +77,7 @@ More: docs/internals/simulation.md`,
   return sim
 }
 
-/** Returns the command that runs this ring again. */
+/** Returns the command that runs this cluster again. */
 export function replayOf({ members, core, seed }: Swarm): string {
   const size = members === MEMBERS ? '' : `--members=${members} `
   const kind = core === usualCore(members) ? '' : `--core=${core} `

@@ -3,14 +3,14 @@ import { type Outcome, swarm } from '../index.ts'
 import { ProcessPool } from './process-pool.ts'
 
 const swarmJob = (members: number, seed: number) =>
-  ({ kind: 'swarm', ring: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
+  ({ kind: 'swarm', cluster: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
 
 test('a seed gives the same steps in any process, however many there are', async () => {
   const outcomes = new Map<number, Outcome | undefined>()
   const jobs = [1, 2, 3].map(seed => swarmJob(5, seed))
-  await new ProcessPool(jobs, ({ ring }, outcome) => void outcomes.set(ring.seed, outcome)).run(2)
+  await new ProcessPool(jobs, ({ cluster }, outcome) => void outcomes.set(cluster.seed, outcome)).run(2)
   expect([...outcomes.keys()].toSorted((a, b) => a - b)).toEqual([1, 2, 3])
-  for (const { ring } of jobs) expect(outcomes.get(ring.seed)).toEqual(swarm(ring))
+  for (const { cluster } of jobs) expect(outcomes.get(cluster.seed)).toEqual(swarm(cluster))
 })
 
 test('a killed pool starts no further job', async () => {

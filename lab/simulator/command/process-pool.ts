@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import type { Job, Results } from './jobs.ts'
 
 /**
- * Most objects of a ring live long. With a larger young generation, V8 copies fewer of them
- * twice, which saves a tenth of the time. A ring of thousands of members also needs a larger
+ * Most objects of a cluster live long. With a larger young generation, V8 copies fewer of them
+ * twice, which saves a tenth of the time. A cluster of thousands of members also needs a larger
  * heap than the default.
  */
 const HEAP_OPTIONS = ['--max-semi-space-size=128', '--max-old-space-size=16384']
@@ -21,7 +21,7 @@ export type OnDone<J extends Job> = (
   why: string,
 ) => void
 
-/** Runs rings in several processes. Each process runs one ring at a time. */
+/** Runs clusters in several processes. Each process runs one cluster at a time. */
 export class ProcessPool<J extends Job> {
   readonly #children = new Set<ChildProcess>()
   readonly #jobs: J[]
@@ -39,7 +39,7 @@ export class ProcessPool<J extends Job> {
     )
   }
 
-  /** Ends all processes at once. Unfinished rings have no result. */
+  /** Ends all processes at once. Unfinished clusters have no result. */
   kill(): void {
     this.#jobs.length = 0
     for (const child of this.#children) child.kill('SIGKILL')

@@ -22,7 +22,7 @@ export async function runJobs<J extends Job>(
   const pool = new ProcessPool(jobs, (job, result, why) => {
     if (isInterrupted) return
     if (result === undefined) {
-      printMessage(`a ring was lost because its process ended: ${why}`)
+      printMessage(`a cluster was lost because its process ended: ${why}`)
       process.exitCode = EXIT.failed
     } else results.set(job, result)
     onDone?.(job, result, why)
@@ -34,10 +34,10 @@ export async function runJobs<J extends Job>(
   // With npm, one Ctrl-C arrives twice: from the terminal and from npm. So the second signal
   // must not end the program.
   process.on('SIGINT', interrupt).on('SIGTERM', interrupt)
-  printMessage(`${formatCount(jobs.length, 'ring')}, ${Math.min(processes, jobs.length)} at a time`)
+  printMessage(`${formatCount(jobs.length, 'cluster')}, ${Math.min(processes, jobs.length)} at a time`)
   await pool.run(processes)
   if (isInterrupted) {
-    printMessage(`interrupted: ${results.size} of ${jobs.length} rings were through`)
+    printMessage(`interrupted: ${results.size} of ${jobs.length} clusters were through`)
     process.exitCode = INTERRUPTED
   }
   return jobs.flatMap(job => {

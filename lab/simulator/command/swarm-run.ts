@@ -11,35 +11,35 @@ interface Run {
   readonly failure: string | undefined
 }
 
-/** Runs the random tests. The exit code is 1 if the members of a ring did not agree. */
+/** Runs the random tests. The exit code is 1 if the members of a cluster did not agree. */
 export async function runSwarm(options: SwarmOptions): Promise<void> {
   const { members, core, seed } = options
   const runs = seed === undefined ? await runMany(options) : [runWithSteps({ members, core, seed })]
   const agreed = runs.filter(({ failure }) => failure === undefined).length
   if (formatOf(options) === 'json') printJson({ members, core, runs })
-  else print(`${agreed} of ${runs.length} rings of ${members} always agreed again`)
+  else print(`${agreed} of ${runs.length} clusters of ${members} always agreed again`)
   if (agreed < runs.length) process.exitCode ??= EXIT.failed
 }
 
-function runWithSteps(ring: Swarm): Run {
-  const { failure } = swarm(ring, ({ step, tookMs }) =>
+function runWithSteps(cluster: Swarm): Run {
+  const { failure } = swarm(cluster, ({ step, tookMs }) =>
     printMessage(`${String(tookMs).padStart(7)} ms  ${step}`),
   )
-  if (failure !== undefined) printMessage(`seed ${ring.seed} failed ${failure}`)
-  return { seed: ring.seed, failure }
+  if (failure !== undefined) printMessage(`seed ${cluster.seed} failed ${failure}`)
+  return { seed: cluster.seed, failure }
 }
 
 async function runMany({ members, core, seeds = 5, from, jobs }: SwarmOptions): Promise<Run[]> {
-  const rings = Array.from({ length: seeds }, (_, index) => {
+  const clusters = Array.from({ length: seeds }, (_, index) => {
     const seed = from === undefined ? systemRandom.below(2 ** 31) : from + index
-    return { kind: 'swarm', ring: { members, core, seed } } as const
+    return { kind: 'swarm', cluster: { members, core, seed } } as const
   })
   const runs: Run[] = []
-  await runJobs(rings, jobs, ({ ring }, outcome, why) => {
+  await runJobs(clusters, jobs, ({ cluster }, outcome, why) => {
     const failure = outcome === undefined ? `because its process ended: ${why}` : outcome.failure
-    runs.push({ seed: ring.seed, failure })
+    runs.push({ seed: cluster.seed, failure })
     if (failure !== undefined)
-      printMessage(`seed ${ring.seed} failed ${failure}\n  replay: ${replayOf(ring)}`)
+      printMessage(`seed ${cluster.seed} failed ${failure}\n  replay: ${replayOf(cluster)}`)
   })
   return runs.toSorted((a, b) => a.seed - b.seed)
 }

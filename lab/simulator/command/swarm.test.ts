@@ -9,9 +9,9 @@ test.each([
   { members: 60, core: 'serf' },
   { members: 100, core: 'memberlist' },
 ] as const)(
-  'a ring of $members ($core), drawn from a new seed, agrees again after whatever happens to it',
-  rings => {
-    const ring = { ...rings, seed: systemRandom.below(2 ** 31) }
-    expect(swarm(ring).failure, `replay: ${replayOf(ring)}`).toBeUndefined()
+  'a cluster of $members ($core), drawn from a new seed, agrees again after whatever happens to it',
+  clusters => {
+    const cluster = { ...clusters, seed: systemRandom.below(2 ** 31) }
+    expect(swarm(cluster).failure, `replay: ${replayOf(cluster)}`).toBeUndefined()
   },
 )

@@ -3,7 +3,7 @@ import { type Clock, type Random, sleep } from '../../../src/base/tools/index.ts
 import { PeerUnreachableError, RefusedError } from '../../../src/cluster/api/index.ts'
 import { collectReplies } from '../../../src/cluster/peers/index.ts'
 import { withBalancerRole } from '../../../src/cluster/tags/tags.ts'
-import type { DeployId, TrialRequest } from '../../../src/replicas/applications/application.ts'
+import type { DeployId, LeaseRequest } from '../../../src/replicas/applications/application.ts'
 import {
   Application,
   CompleteReleases,
@@ -14,7 +14,7 @@ import {
 import type { Deploy, Release, SavedApplication } from '../../../src/replicas/applications/schema.ts'
 import { DeployRecord } from '../../../src/replicas/deploy/record.ts'
 import { ReleaseDeploy, type ReleaseRequest } from '../../../src/replicas/deploy/release-deploy.ts'
-import type { StateNode, StateRing } from '../state/ring.ts'
+import type { StateNode, StateCluster } from '../state/cluster.ts'
 
 export const APP = 'shop'
 /** The first letter of a release's id says what is wrong with it. */
@@ -22,7 +22,7 @@ export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd' }
 const START_MS = 1_000
 
 export interface Fleet {
-  readonly ring: StateRing
+  readonly cluster: StateCluster
   readonly random: Random
   /** The first host is the balancer. */
   readonly hosts: Host[]
@@ -61,7 +61,7 @@ export class Host {
   /** Stands for the file that a reboot deletes. */
   hasWorkers = false
   migration: { readonly job: Job; readonly epoch: number; endMs: number } | undefined
-  agent: { application: Application; inRing: CompleteReleases; clock: Clock } | undefined
+  agent: { application: Application; inCluster: CompleteReleases; clock: Clock } | undefined
   readonly #fleet: Fleet
 
   constructor(node: StateNode, fleet: Fleet) {
@@ -72,15 +72,15 @@ export class Host {
 
   kill(): void {
     this.agent = undefined
-    this.#fleet.ring.crash(this.node)
+    this.#fleet.cluster.crash(this.node)
   }
 
   async start(): Promise<void> {
-    const { ring, hosts, step, completed } = this.#fleet
-    await ring.boot(this.node)
+    const { cluster, hosts, step, completed } = this.#fleet
+    await cluster.boot(this.node)
     const { state, members } = this.node.agent as NonNullable<StateNode['agent']>
     const clock = this.#clock()
-    const inRing = new CompleteReleases({ state, clock })
+    const inCluster = new CompleteReleases({ state, clock })
     const { complete, databases } = this.saved
     const { hasWorkers } = this
     const layer = complete[0] && {
@@ -95,10 +95,10 @@ export class Host {
     const alive = () => hosts.filter(({ name }) => members.get(name)?.status === 'alive')
     const application = new Application(APP, this.saved, layer, {
       clock,
-      completeInRing: () => inRing.get(APP),
-      setCompleteInRing: deploy => inRing.set(APP, deploy),
+      completeInCluster: () => inCluster.get(APP),
+      setCompleteInCluster: deploy => inCluster.set(APP, deploy),
       numbersOfOthers: () => [...numbers.values()].filter(number => number > 0),
-      knowsRing: () => alive().length > 0 && !state.isBehind(),
+      knowsCluster: () => alive().length > 0 && !state.isBehind(),
       hasOldServers: () => clock.nowMs() < (this.services['web']?.readyAtMs ?? 0),
       save: async saved => {
         step(`${this.name} saves ${JSON.stringify(saved)}`)
@@ -113,7 +113,7 @@ export class Host {
       announce: () => undefined,
       onComplete: () => undefined,
     })
-    this.agent = { application, inRing, clock }
+    this.agent = { application, inCluster, clock }
     const pass = () => {
       for (const host of alive()) if (host.agent) numbers.set(host, host.saved.complete[0]?.number ?? 0)
       application.pass().catch(() => undefined)
@@ -142,10 +142,10 @@ export class Host {
       )
       if (
         endpoint === 'GET /internal/pre-deploy' &&
-        !agent.application.isOnTrial &&
+        !agent.application.hasLease &&
         !struck.has('frozen')
       )
-        problems.add('a trial expires while its job waits for the migration')
+        problems.add('a lease expires while its job waits for the migration')
       const to = hosts.find(({ name }) => name === node) as Host
       return this.#ask(to, agent.clock, options, () => to.#answer(endpoint, body, job))
     }
@@ -167,7 +167,7 @@ export class Host {
 
   /** Sends a request. It may be lost, or arrive twice, also after its sender has given up. */
   #ask(to: Host, clock: Clock, options: AskOptions, answer: () => Promise<unknown>) {
-    const { ring, random } = this.#fleet
+    const { cluster, random } = this.#fleet
     const { timeoutMs = 5_000, signal } = options
     const travel = (from: Host, target: Host, arrive: () => void) => {
       if (from === target) return arrive()
@@ -175,7 +175,7 @@ export class Host {
       if (out.cut + out.mute + into.cut + into.deaf > 0) return
       const isLossy = out.lossy + into.lossy > 0
       for (let copies = isLossy ? random.below(3) : 1; copies > 0; copies--)
-        ring.clock.after(random.below(isLossy && random.below(3) === 0 ? 40_000 : 20), arrive)
+        cluster.clock.after(random.below(isLossy && random.below(3) === 0 ? 40_000 : 20), arrive)
     }
     return new Promise((resolve, reject) => {
       const giveUp = () => {
@@ -198,17 +198,17 @@ export class Host {
     })
   }
 
-  async #answer(endpoint: string, request: TrialRequest & { service: string }, job: Job) {
-    const { ring, hosts, migrationMs, problems } = this.#fleet
-    const nowMs = ring.clock.nowMs()
+  async #answer(endpoint: string, request: LeaseRequest & { service: string }, job: Job) {
+    const { cluster, hosts, migrationMs, problems } = this.#fleet
+    const nowMs = cluster.clock.nowMs()
     const { migration } = this
     switch (endpoint) {
-      case 'POST /internal/trial': {
+      case 'POST /internal/lease': {
         const application = this.agent?.application
         await application?.follow(request)
         if (request.stage === 'closed') this.offered.delete(keyOf(request))
-        const trial = application?.report().trial
-        if (trial && !this.offered.has(keyOf(trial)))
+        const lease = application?.report().lease
+        if (lease && !this.offered.has(keyOf(lease)))
           problems.add(`${this.name} tries a withdrawn release`)
         const [old] = this.saved.complete
         return { services: servicesOf(releaseOf(request.release), old && releaseOf(old.release)) }
@@ -232,7 +232,7 @@ export class Host {
         if (nowMs < (migration?.endMs ?? 0)) throw new RefusedError('a migration still runs')
         if (!this.saved.offers.some(({ number }) => number === job.deploy.number))
           throw new RefusedError('it is not offered here')
-        // A job that is frozen, or has lost a host, cannot keep its trial there.
+        // A job that is frozen, or has lost a host, cannot keep its lease there.
         const isWell = ({ lives, record, host }: Job) =>
           lives() && !record.state.error && !host.faults.frozen
         const isRival = ({ migration: other }: Host) =>
@@ -251,7 +251,7 @@ export class Host {
   }
 
   #apply(layer: Layer | undefined): void {
-    const { ring, problems, completed } = this.#fleet
+    const { cluster, problems, completed } = this.#fleet
     const own = this.saved.complete[0]?.number ?? 0
     const hasMissed = completed.some(({ number }) => number > own)
     if (this.hasWorkers && layer?.hasWorkers === false && !hasMissed)
@@ -261,7 +261,7 @@ export class Host {
     const services = wanted.map(([name, { command }]) => {
       const release = String(command)
       if (!this.releases.has(release)) problems.add(`${this.name} runs ${release} without an offer`)
-      const fresh = { release, readyAtMs: ring.clock.nowMs() + START_MS, requests: 0 }
+      const fresh = { release, readyAtMs: cluster.clock.nowMs() + START_MS, requests: 0 }
       return [name, this.services[name]?.release === release ? this.services[name] : fresh]
     })
     this.services = Object.fromEntries(services)
@@ -269,7 +269,7 @@ export class Host {
 
   /** Returns the clock of one agent. Its timers wait while the host is frozen, and end with the agent. */
   #clock(): Clock {
-    const { clock } = this.#fleet.ring
+    const { clock } = this.#fleet.cluster
     const { epoch } = this.node
     const after = (delayMs: number, fn: () => void) => {
       const fire = () => {

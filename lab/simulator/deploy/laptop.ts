@@ -42,12 +42,12 @@ export class Laptop {
   }
 
   async #memberOf(host: Host) {
-    const { ring, hosts } = this.#fleet
+    const { cluster, hosts } = this.#fleet
     const application = (await this.#reach(host)).report()
     const agent = {
       node: host.name,
       isBalancer: host === hosts[0],
-      wallMs: ring.clock.wallMs(),
+      wallMs: cluster.clock.wallMs(),
       application,
     }
     const stage = (_: string, verb: string, request: never) => this.#stage(host, verb, request)
@@ -55,7 +55,7 @@ export class Laptop {
   }
 
   async #stage(host: Host, verb: string, request: Job['deploy'] & Parameters<Host['begin']>[0]) {
-    const { ring, jobs, step } = this.#fleet
+    const { cluster, jobs, step } = this.#fleet
     step(`the laptop asks ${host.name}: ${verb}`)
     const application = await this.#reach(host)
     const job = jobs.find(({ record }) => record.state.id === request.id)
@@ -64,14 +64,14 @@ export class Laptop {
         return { databases: [] }
       case 'offer':
         host.releases.add(request.release)
-        await application.offer({ ...request, atMs: ring.clock.wallMs() })
+        await application.offer({ ...request, atMs: cluster.clock.wallMs() })
         return host.offered.add(keyOf(request))
       case 'begin':
         return host.begin(request)
       case 'interrupt':
         return job?.interrupt.abort()
       case 'follow':
-        while (job?.lives()) await sleep(ring.clock, 1_000)
+        while (job?.lives()) await sleep(cluster.clock, 1_000)
         return { end: 'agent-killed', ...job?.record.report() }
       default:
         return []
@@ -79,8 +79,8 @@ export class Laptop {
   }
 
   async #reach(host: Host) {
-    const { ring, random } = this.#fleet
-    await sleep(ring.clock, random.below(200))
+    const { cluster, random } = this.#fleet
+    await sleep(cluster.clock, random.below(200))
     if (!this.hasSsh || host.agent === undefined || host.faults.frozen > 0)
       throw new Error('SSH has failed')
     return host.agent.application

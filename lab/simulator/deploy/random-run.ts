@@ -1,6 +1,6 @@
 /** Runs one deploy with faults at random steps, and checks how it ends (docs/internals/simulation.md). */
 import { seededRandom } from '../../../src/base/tools/index.ts'
-import { StateRing } from '../state/ring.ts'
+import { StateCluster } from '../state/cluster.ts'
 import { APP, FLAWS, Host, keyOf, type Fleet } from './host.ts'
 import { Laptop } from './laptop.ts'
 
@@ -26,11 +26,11 @@ class DeployRun {
   /** The hosts that a deploy in this run may skip. Deploys without a common host cannot exclude each other. */
   readonly #skippable: readonly Host[]
 
-  private constructor(ring: StateRing, random: Fleet['random'], log: (line: string) => void) {
-    this.#log = line => log(`${ring.clock.nowMs()} ms: ${line}`)
+  private constructor(cluster: StateCluster, random: Fleet['random'], log: (line: string) => void) {
+    this.#log = line => log(`${cluster.clock.nowMs()} ms: ${line}`)
     const step = (what: string) => this.#step(what)
     const fleet: Fleet = {
-      ring,
+      cluster,
       random,
       hosts: [],
       jobs: [],
@@ -40,7 +40,7 @@ class DeployRun {
       migrationMs: 2_000,
       step,
     }
-    fleet.hosts.push(...ring.nodes.map(node => new Host(node, fleet)))
+    fleet.hosts.push(...cluster.nodes.map(node => new Host(node, fleet)))
     this.#fleet = fleet
     this.#laptop = new Laptop(fleet)
     this.#skippable = fleet.hosts.toSpliced(random.below(fleet.hosts.length), 1)
@@ -48,11 +48,11 @@ class DeployRun {
 
   static async start(seed: number, log: (line: string) => void): Promise<DeployRun> {
     const random = seededRandom(seed)
-    return new DeployRun(await StateRing.start(2 + random.below(3), random), random, log)
+    return new DeployRun(await StateCluster.start(2 + random.below(3), random), random, log)
   }
 
   async run(): Promise<string[]> {
-    const { hosts, random, problems, ring } = this.#fleet
+    const { hosts, random, problems, cluster } = this.#fleet
     for (const host of hosts) await host.start()
     for (let count = random.below(3); count > 0; count--)
       await this.#expectDeploy(this.#newRelease(), hosts)
@@ -64,12 +64,12 @@ class DeployRun {
     ]
     if (random.below(4) === 0) this.#fleet.migrationMs = LONG_MIGRATION_MS
     this.#deployAny(this.#laptop)
-    await ring.run(SETTLE_MS / 4)
+    await cluster.run(SETTLE_MS / 4)
     await this.#waitForJobs()
     this.#faultSteps = []
-    await ring.run(5_000) // a laptop may be about to start a job
+    await cluster.run(5_000) // a laptop may be about to start a job
     await this.#waitForJobs()
-    await ring.run(SETTLE_MS)
+    await cluster.run(SETTLE_MS)
     this.#fleet.migrationMs = 2_000
     const alive = hosts.filter(({ agent }) => agent !== undefined)
     this.#check(alive)
@@ -80,26 +80,27 @@ class DeployRun {
   }
 
   async #waitForJobs(): Promise<void> {
-    const { jobs, ring } = this.#fleet
-    while (jobs.some(job => job.lives()) && ring.clock.nowMs() < 10 * SETTLE_MS) await ring.run(5_000)
+    const { jobs, cluster } = this.#fleet
+    while (jobs.some(job => job.lives()) && cluster.clock.nowMs() < 10 * SETTLE_MS)
+      await cluster.run(5_000)
   }
 
   #check(alive: readonly Host[]): void {
     const { jobs, completed, problems, struck } = this.#fleet
     const newest = Math.max(0, ...alive.map(({ saved }) => saved.complete[0]?.number ?? 0))
     for (const { name, agent, services, offered } of alive) {
-      const { complete, trial, isOutdated, inRing } = agent?.application.report() ?? { complete: [] }
+      const { complete, lease, isOutdated, inCluster } = agent?.application.report() ?? { complete: [] }
       const [own] = complete
       const isBehind = (own?.number ?? 0) < newest
-      if (trial !== undefined) problems.add(`${name} still has a trial`)
+      if (lease !== undefined) problems.add(`${name} still has a lease`)
       if (Object.values(services).some(({ release }) => release !== own?.release))
         problems.add(`${name} runs a release that is not its complete one`)
       if (isBehind && !isOutdated) problems.add(`${name} is behind, but not outdated`)
       if (own !== undefined && !isOutdated && services['worker'] === undefined)
         problems.add(`${name} runs no worker`)
       // A forged entry hides the true one until the next deploy.
-      if (!isBehind || struck.has('forged entry') || inRing?.number !== newest) continue
-      if (offered.has(keyOf(inRing))) problems.add(`${name} has the offer, but has not switched`)
+      if (!isBehind || struck.has('forged entry') || inCluster?.number !== newest) continue
+      if (offered.has(keyOf(inCluster))) problems.add(`${name} has the offer, but has not switched`)
       if (services['worker'] !== undefined) problems.add(`${name} is outdated, but runs a worker`)
     }
     for (const { deploy, record, lives } of jobs) {
@@ -118,12 +119,12 @@ class DeployRun {
   }
 
   async #expectDeploy(release: string, hosts: readonly Host[]): Promise<void> {
-    const { ring, problems } = this.#fleet
+    const { cluster, problems } = this.#fleet
     let outcome: string | undefined
     this.#log(`deploy of ${release} without faults`)
     void new Laptop(this.#fleet).deploy(release, hosts).then(text => (outcome = text))
-    for (let ms = 0; outcome === undefined && ms < SETTLE_MS; ms += 1_000) await ring.run(1_000)
-    await ring.run(5_000)
+    for (let ms = 0; outcome === undefined && ms < SETTLE_MS; ms += 1_000) await cluster.run(1_000)
+    await cluster.run(5_000)
     const runsIt = ({ services, agent }: Host) =>
       services['web']?.release === release &&
       services['worker']?.release === release &&
@@ -150,17 +151,17 @@ class DeployRun {
     this.#steps.add(what)
     this.#log(what)
     for (const step of this.#faultSteps)
-      if (step === this.#steps.size) this.#fleet.ring.clock.after(0, () => this.#strike())
+      if (step === this.#steps.size) this.#fleet.cluster.clock.after(0, () => this.#strike())
   }
 
   #strike(): void {
-    const { ring, hosts, random } = this.#fleet
+    const { cluster, hosts, random } = this.#fleet
     const host = this.#pick(hosts) as Host
     const forMs = this.#pick(DURATIONS_MS) as number
     const kill = (victim: Host, backInMs: number | undefined) => {
       if (victim.agent === undefined) return
       victim.kill()
-      if (backInMs !== undefined) ring.clock.after(backInMs, () => void victim.start())
+      if (backInMs !== undefined) cluster.clock.after(backInMs, () => void victim.start())
     }
     const lasting = (fault: keyof Host['faults']) => () => {
       const change = (by: number) => {
@@ -168,10 +169,10 @@ class DeployRun {
         const sides = hosts.map(({ faults: { frozen, cut, mute, deaf } }, index) =>
           frozen + cut + mute + deaf > 0 ? index + 1 : 0,
         )
-        ring.split(node => sides[ring.nodes.indexOf(node)] ?? 0)
+        cluster.split(node => sides[cluster.nodes.indexOf(node)] ?? 0)
       }
       change(1)
-      ring.clock.after(forMs, () => change(-1))
+      cluster.clock.after(forMs, () => change(-1))
     }
     const faults = {
       ...Object.fromEntries(Object.keys(host.faults).map(name => [name, lasting(name as never)])),
@@ -179,7 +180,7 @@ class DeployRun {
       'Ctrl-C': () => this.#laptop.ctrlC.abort(),
       'second deploy': () => this.#deployAny(new Laptop(this.#fleet)),
       'late second deploy': () =>
-        ring.clock.after(
+        cluster.clock.after(
           forMs,
           () => this.#faultSteps.length > 0 && this.#deployAny(new Laptop(this.#fleet)),
         ),
@@ -191,14 +192,17 @@ class DeployRun {
       },
       'new key': () => {
         for (const each of hosts) kill(each, random.below(2_000))
-        for (const node of ring.nodes) node.disk = undefined
+        for (const node of cluster.nodes) node.disk = undefined
       },
       'deleted entry': () =>
         void host.node.agent?.state.table('release', undefined as never).delete(APP),
       'forged entry': () => {
         const known = [...host.saved.offers, ...host.saved.complete].map(({ number }) => number)
-        const number = this.#pick([...known, Math.floor(ring.clock.wallMs() / 1_000) + 600]) as number
-        void host.agent?.inRing.set(APP, { number, release: 'f'.repeat(12) })
+        const number = this.#pick([
+          ...known,
+          Math.floor(cluster.clock.wallMs() / 1_000) + 600,
+        ]) as number
+        void host.agent?.inCluster.set(APP, { number, release: 'f'.repeat(12) })
       },
     }
     const [name, strike] = this.#pick(Object.entries(faults)) as [string, () => void]

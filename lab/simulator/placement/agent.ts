@@ -44,7 +44,7 @@ export class Agent {
   readonly #peers = new Map<string, Peer>()
   /** The members that have changed since the last pass. */
   readonly #changed = new Set<string>()
-  /** Maps a host to the time of the first ask since its last answer. */
+  /** Maps a host to the time of the first ask since its last response. */
   readonly #unansweredSinceMs = new Map<string, number>()
   #balancerTags: Tags = {}
   #balancer: World['balancer']
@@ -57,8 +57,8 @@ export class Agent {
   constructor(fleet: FleetPart, machine: MachinePart) {
     this.#fleet = fleet
     this.#machine = machine
-    this.#member = fleet.ring.start(machine.name)
-    assert(this.#member.serf !== undefined, 'the ring runs Serf')
+    this.#member = fleet.cluster.start(machine.name)
+    assert(this.#member.serf !== undefined, 'the cluster runs Serf')
     this.#member.serf.onChange = member => {
       this.#changed.add(member)
       this.wake()
@@ -98,7 +98,7 @@ export class Agent {
   stop(): void {
     this.#isStopped = true
     this.#timer?.cancel()
-    this.#fleet.ring.stop(this.#machine.name)
+    this.#fleet.cluster.stop(this.#machine.name)
   }
 
   #after(delayMs: number, action: () => void): void {
@@ -106,8 +106,8 @@ export class Agent {
   }
 
   #join(): void {
-    const { ring, random } = this.#fleet
-    const unknownMembers = ring.running.filter(
+    const { cluster, random } = this.#fleet
+    const unknownMembers = cluster.running.filter(
       ({ name }) => name !== this.#machine.name && !this.#peers.has(name),
     )
     const member = unknownMembers[random.below(Math.max(1, unknownMembers.length))]
@@ -200,7 +200,7 @@ export class Agent {
   }
 
   #ask(id: number, service: string, host: string): void {
-    const { ring, clock, config } = this.#fleet
+    const { cluster, clock, config } = this.#fleet
     const asked = this.#fleet.machine(host)
     if (!this.#unansweredSinceMs.has(host)) this.#unansweredSinceMs.set(host, clock.nowMs())
     const take = (local: LocalReplicas | undefined) => {
@@ -215,9 +215,9 @@ export class Agent {
     }
     const answer = () => {
       const local = asked.agent?.answer(service)
-      ring.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(local)))
+      cluster.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(local)))
     }
-    ring.network.packet(this.#machine.name, host, () => asked.run(answer))
+    cluster.network.packet(this.#machine.name, host, () => asked.run(answer))
   }
 
   answer(service: string): LocalReplicas | undefined {
@@ -238,6 +238,6 @@ export class Agent {
     this.#fleet.counts.tagChanges++
     const living = [...this.#peers.values()].filter(({ status }) => status === 'alive')
     const directTo = this.#fleet.config.sendsDirectly ? living.map(({ name }) => name) : []
-    this.#fleet.ring.setTags(this.#machine.name, tags, directTo)
+    this.#fleet.cluster.setTags(this.#machine.name, tags, directTo)
   }
 }

@@ -18,25 +18,25 @@ interface Event {
 const HAND_OVER_MS = 60_000
 
 export const EVENTS = {
-  'power cut': {
+  'power loss': {
     isPlanned: false,
     takes: 'host',
-    script: (fleet, hosts) => powerCut(fleet, hosts, 40_000),
+    script: (fleet, hosts) => powerLoss(fleet, hosts, 40_000),
   },
-  'power cut, disk lost': {
+  'power loss, disk lost': {
     isPlanned: false,
     takes: 'host',
-    script: (fleet, hosts) => powerCut(fleet, hosts, 40_000, true),
+    script: (fleet, hosts) => powerLoss(fleet, hosts, 40_000, true),
   },
-  'power cut everywhere': {
+  'power loss everywhere': {
     isPlanned: false,
     takes: 'all',
-    script: (fleet, all) => powerCut(fleet, all, 12_000),
+    script: (fleet, all) => powerLoss(fleet, all, 12_000),
   },
   'all balancers dead': {
     isPlanned: false,
     takes: 'balancers',
-    script: (fleet, balancers) => powerCut(fleet, balancers, 60_000),
+    script: (fleet, balancers) => powerLoss(fleet, balancers, 60_000),
   },
   freeze: { isPlanned: false, takes: 'host', script: freeze },
   split: { isPlanned: false, takes: 'none', script: fleet => cut(fleet, false) },
@@ -113,7 +113,7 @@ export class Director {
   }
 }
 
-function* powerCut(
+function* powerLoss(
   fleet: Fleet,
   machines: readonly Machine[],
   msMax: number,
@@ -143,7 +143,7 @@ function* cut(fleet: Fleet, isOneWay: boolean): Script {
   )
   const inside = names.slice(0, 1 + fleet.random.below(names.length - 1))
   fleet.say(`  cut off: ${inside.join(' ')}`)
-  const heal = fleet.ring.network.sever(inside, isOneWay)
+  const heal = fleet.cluster.network.sever(inside, isOneWay)
   yield fleet.between(1_000, 45_000)
   heal()
 }
@@ -151,7 +151,7 @@ function* cut(fleet: Fleet, isOneWay: boolean): Script {
 function* flap(fleet: Fleet, hosts: readonly Machine[]): Script {
   const losesDisk = fleet.random.float() < 0.5
   for (let i = 0; i < 4; i++) {
-    yield* powerCut(fleet, hosts, 15_000, losesDisk)
+    yield* powerLoss(fleet, hosts, 15_000, losesDisk)
     yield 7_000
   }
 }
@@ -180,7 +180,7 @@ function* flag(fleet: Fleet, hosts: readonly Machine[], key: 'isDrained' | 'isOu
 function* drainUnheard(fleet: Fleet, hosts: readonly Machine[]): Script {
   yield* changeNumbers(fleet)
   yield fleet.between(0, 1_000)
-  for (const host of hosts) fleet.ring.member(host.name).slow(fleet.between(1_000, 4_000))
+  for (const host of hosts) fleet.cluster.member(host.name).slow(fleet.between(1_000, 4_000))
   yield* flag(fleet, hosts, 'isDrained')
 }
 
@@ -189,7 +189,7 @@ function* reboot(fleet: Fleet, hosts: readonly Machine[]): Script {
   const hasReplicas = () =>
     hosts.some(host => fleet.config.services.some(({ name }) => host.replicas.of(name).length > 0))
   for (let ms = 0; ms < HAND_OVER_MS && hasReplicas(); ms += 100) yield 100
-  for (const host of hosts) fleet.ring.leave(host.name)
+  for (const host of hosts) fleet.cluster.leave(host.name)
   yield 1_000
   // Replicas that had no other place are lost. That can only happen among other faults.
   for (const host of hosts) host.switchOff()

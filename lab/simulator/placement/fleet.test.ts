@@ -1,4 +1,4 @@
-/** Single events on whole rings. All times are virtual. */
+/** Single events on whole clusters. All times are virtual. */
 import { expect, test } from 'vitest'
 import { Fleet } from './fleet.ts'
 import type { FleetConfig, Service } from './parts.ts'
@@ -29,7 +29,7 @@ function fleetOf(hosts: number, web: Partial<Service>, config: Partial<FleetConf
 }
 
 const spreadOf = (fleet: Fleet) => fleet.hosts.map(host => host.replicas.of('web').length)
-const msUntilExact = (fleet: Fleet) => fleet.ring.runUntil(() => fleet.isExact(), 120_000, 10)
+const msUntilExact = (fleet: Fleet) => fleet.cluster.runUntil(() => fleet.isExact(), 120_000, 10)
 
 /** Runs the fleet, and returns how much each count has grown. */
 function countsDuring(fleet: Fleet, forMs: number): Fleet['counts'] {
@@ -58,7 +58,7 @@ test('replicas are spread over the hosts, and at rest nothing changes', () => {
 test.each([
   { hosts: 3, balancers: 1, hasBalancersOnHosts: false },
   { hosts: 2, balancers: 2, hasBalancersOnHosts: true },
-])('after a power cut, the replacements start within 2 s: %o', ({ hosts, ...config }) => {
+])('after a power loss, the replacements start within 2 s: %o', ({ hosts, ...config }) => {
   const fleet = fleetOf(hosts, { min: 6 }, config)
 
   fleet.machine('m1').switchOff()
@@ -98,7 +98,7 @@ test('all replicas of a drained host are replaced at once, and come back one at 
   host.isDrained = false
   host.agent?.wake()
   const counts = new Set<number>()
-  fleet.ring.runUntil(() => counts.add(fleet.serving('web')).size === 0, 60_000)
+  fleet.cluster.runUntil(() => counts.add(fleet.serving('web')).size === 0, 60_000)
 
   expect([...counts]).toEqual([12, 13])
   expect(spreadOf(fleet)).toEqual([4, 4, 4])
@@ -201,7 +201,7 @@ test('if N does not fit, as many replicas run as fit, and those of a drained hos
   expect(countsDuring(fleet, 120_000)).toMatchObject({ starts: 0, stops: 0 })
 })
 
-test('the number stays while all balancers are dead, also through a power cut of all hosts', () => {
+test('the number stays while all balancers are dead, also through a power loss of all hosts', () => {
   const fleet = fleetOf(3, {})
   fleet.wanted.set('web', 9)
   fleet.clock.advance(30_000)

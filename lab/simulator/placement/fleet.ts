@@ -3,7 +3,7 @@ import { peerOf } from '../../../src/cluster/tags/index.ts'
 import type { PlacementEffect } from '../../../src/replicas/placement/index.ts'
 import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
-import { SimulatedRing } from '../simulated-ring.ts'
+import { SimulatedCluster } from '../simulated-cluster.ts'
 import { sum } from '../statistics.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { Machine } from './machine.ts'
@@ -14,10 +14,10 @@ const BOOT_MS = 1_000
 /** A drain cannot know of a crash that has just happened. A silent host is trusted after 10 s. */
 const UNKNOWN_LOSS_MS = 15_000
 
-/** Hosts and balancers on a simulated ring. It knows the truth, and checks each drain against it. */
+/** Hosts and balancers on a simulated cluster. It knows the truth, and checks each drain against it. */
 export class Fleet implements FleetPart {
   readonly config: FleetConfig
-  readonly ring: SimulatedRing
+  readonly cluster: SimulatedCluster
   readonly clock: VirtualClock
   readonly random: Random
   readonly machines: readonly Machine[]
@@ -35,9 +35,9 @@ export class Fleet implements FleetPart {
   constructor(config: FleetConfig) {
     const { seed, hosts, balancers, hasBalancersOnHosts, loss } = config
     this.config = config
-    this.ring = new SimulatedRing({ members: 0, seed, loss, serf: true })
-    this.clock = this.ring.clock
-    this.random = this.ring.random
+    this.cluster = new SimulatedCluster({ members: 0, seed, loss, serf: true })
+    this.clock = this.cluster.clock
+    this.random = this.cluster.random
     const length = hasBalancersOnHosts ? hosts : hosts + balancers
     this.machines = Array.from({ length }, (_, i) => {
       const isBalancer = hasBalancersOnHosts ? i < balancers : i >= hosts

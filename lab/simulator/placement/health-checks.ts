@@ -18,7 +18,7 @@ export class HealthChecks {
 
   /** Checks all hosts that announce servers, and returns the living ones that are down. */
   run(peers: Iterable<Peer>): string[] {
-    const { clock, ring, config } = this.#fleet
+    const { clock, cluster, config } = this.#fleet
     const pooled = config.services.filter(service => service.pool !== undefined)
     const down: string[] = []
     for (const { name, status, locals } of peers) {
@@ -30,8 +30,8 @@ export class HealthChecks {
       const passes =
         machine.isRunning &&
         pooled.some(service => machine.replicas.serving(service.name) > 0) &&
-        ring.network.connected(this.#balancer, name) &&
-        ring.network.connected(name, this.#balancer)
+        cluster.network.connected(this.#balancer, name) &&
+        cluster.network.connected(name, this.#balancer)
       const host = this.#hosts.get(name) ?? { isDown: false, confirmedAtMs: clock.nowMs() }
       this.#hosts.set(name, host)
       if (clock.nowMs() - host.confirmedAtMs >= (host.isDown ? RISE_MS : FALL_MS)) host.isDown = !passes

@@ -15,7 +15,7 @@ export class Machine implements MachinePart {
   isDrained = false
   isOutdated = false
   readonly #fleet: FleetPart
-  /** Counts the power cuts. A timer of an earlier life does nothing. */
+  /** Counts the power losses. A timer of an earlier life does nothing. */
   #life = 0
   /** The timers that wait for the end of a freeze. Undefined if the machine runs. */
   #frozen: (() => void)[] | undefined
@@ -54,7 +54,7 @@ export class Machine implements MachinePart {
   freeze(forMs: number): void {
     const waiting: (() => void)[] = []
     this.#frozen = waiting
-    this.#fleet.ring.member(this.name).suspend(forMs)
+    this.#fleet.cluster.member(this.name).suspend(forMs)
     this.#fleet.clock.after(forMs, () => {
       this.#frozen = undefined
       this.agent?.noteSleep(forMs)

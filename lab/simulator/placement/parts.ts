@@ -8,7 +8,7 @@ import type {
 } from '../../../src/replicas/placement/index.ts'
 import type { Peer, LocalReplicas } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
-import type { SimulatedRing } from '../simulated-ring.ts'
+import type { SimulatedCluster } from '../simulated-cluster.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 
 /** A service with `scale`, which all hosts have. */
@@ -33,14 +33,14 @@ export interface FleetConfig {
   readonly loss: number
   /** False: new tags travel only by gossip, so news are often late. */
   readonly sendsDirectly: boolean
-  /** Switches off the asks before a drain: a host takes the last announcement for the answer. */
+  /** Switches off the asks before a drain: a host takes the last announcement for the response. */
   readonly trustsGossip: boolean
 }
 
 /** `Fleet`, as its machines use it. */
 export interface FleetPart {
   readonly config: FleetConfig
-  readonly ring: SimulatedRing
+  readonly cluster: SimulatedCluster
   readonly clock: VirtualClock
   readonly random: Random
   readonly wanted: ReadonlyMap<string, number>

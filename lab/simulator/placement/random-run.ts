@@ -48,7 +48,7 @@ export function runPlacement(run: PlacementRun, onNews?: (line: string) => void)
       begin(ALL)
       fleet.clock.advance(fleet.between(0, 10_000))
     }
-    fleet.ring.runUntil(() => director.running === 0, Infinity)
+    fleet.cluster.runUntil(() => director.running === 0, Infinity)
     recoveryMs = untilExact(fleet)
     if (recoveryMs === undefined) return `after the storm, ${describe(fleet)}`
     for (let i = 0; i < SINGLE_EVENTS; i++) {
@@ -58,7 +58,7 @@ export function runPlacement(run: PlacementRun, onNews?: (line: string) => void)
       const check = floorCheck(fleet)
       begin(PLANNED)
       const isOver = () => check(begun.at(-1)) && director.running === 0 && fleet.isExact()
-      if (fleet.ring.runUntil(isOver, EXACT_WITHIN_MS) === undefined)
+      if (fleet.cluster.runUntil(isOver, EXACT_WITHIN_MS) === undefined)
         return `after "${begun.at(-1)}", ${describe(fleet)}`
     }
     return comesToRest(fleet) ? undefined : `replicas keep moving, and ${describe(fleet)}`
@@ -107,7 +107,7 @@ export function randomFleet({ seed, trustsGossip }: PlacementRun): FleetConfig {
 }
 
 function untilExact(fleet: Fleet): number | undefined {
-  return fleet.ring.runUntil(() => fleet.isExact(), EXACT_WITHIN_MS)
+  return fleet.cluster.runUntil(() => fleet.isExact(), EXACT_WITHIN_MS)
 }
 
 /** Waits until all members agree, and exactly N replicas have run for a while without a change. */
@@ -118,7 +118,7 @@ function comesToRest(fleet: Fleet): boolean {
     if (changes !== last.changes) last = { changes, atMs: fleet.clock.nowMs() }
     return fleet.clock.nowMs() - last.atMs >= REST_MS && fleet.isExact() && seeEachOther(fleet)
   }
-  return fleet.ring.runUntil(isAtRest, REST_WITHIN_MS, 1_000) !== undefined
+  return fleet.cluster.runUntil(isAtRest, REST_WITHIN_MS, 1_000) !== undefined
 }
 
 /** True if one host has all replicas of a pool, although another host could start one. */
@@ -131,7 +131,7 @@ function isOnOneHost(fleet: Fleet, { name, pool }: Service): boolean {
 }
 
 function seeEachOther(fleet: Fleet): boolean {
-  return fleet.ring.running.every(({ serf }) => {
+  return fleet.cluster.running.every(({ serf }) => {
     const members = serf?.core.members() ?? []
     return (
       members.filter(member => fleet.peerOf(member).status === 'alive').length === fleet.machines.length
@@ -158,7 +158,7 @@ function describe(fleet: Fleet): string {
     service =>
       `${service.name} has ${fleet.serving(service.name)} of ${fleet.desiredOf(service)} replicas`,
   )
-  return [...services, fleet.ring.discord() ?? []].flat().join('; ')
+  return [...services, fleet.cluster.discord() ?? []].flat().join('; ')
 }
 
 function pick<T>(random: Random, items: readonly T[]): T {

@@ -7,8 +7,8 @@ const DOWN_AFTER_MS = 600_000
 const CPU_PERIOD_SECONDS = 5
 
 /**
- * Runs the product's rule on each balancer. The highest number is in force. Each message takes a second:
- * the other balancer's counts, the hosts' processor time, and the number on its way to the hosts.
+ * Runs the product's rule on each balancer. The highest number counts. Each message takes a second:
+ * the other balancer's counts, the hosts' CPU time, and the number on its way to the hosts.
  * Only an application with worker slots has `concurrency`.
  */
 export function musterScaler({ slots }: Application, first: number): Scaler {
@@ -32,9 +32,9 @@ export function musterScaler({ slots }: Application, first: number): Scaler {
       }
       return rule.step({ ...traffic, ready: serving.length, cpu }, settings)
     })
-    const inForce = wanted
+    const active = wanted
     wanted = Math.max(...advices.map(advice => advice.wanted))
     earlier = balancers
-    return inForce
+    return active
   }
 }

@@ -111,7 +111,7 @@ class Replica {
     return sum(this.open)
   }
 
-  /** The mean use of processors from one second up to another. */
+  /** The mean use of CPUs from one second up to another. */
   cores(from: number, to: number): number {
     let cpuMs = 0
     for (let second = from; second < to; second++) cpuMs += this.cpuMsBySecond.get(second) ?? 0

@@ -1,7 +1,7 @@
 /** Writes to the shared state on random nodes, during random faults. Then it checks that all nodes agree. */
 import { isDeepStrictEqual } from 'node:util'
 import { seededRandom } from '../../../src/base/tools/index.ts'
-import { type StateNode, StateRing } from './ring.ts'
+import { type StateNode, StateCluster } from './cluster.ts'
 
 const STEPS = 60
 const STEP_MS_MAX = 1_500
@@ -13,7 +13,7 @@ const HEALING_MS = 45_000
 /** @returns a sentence for each thing that is wrong at the end. The same seed gives the same run */
 export async function runSharedState(seed: number): Promise<string[]> {
   const random = seededRandom(seed)
-  const ring = await StateRing.start(2 + random.below(11), random)
+  const cluster = await StateCluster.start(2 + random.below(11), random)
   const pick = <T>(items: readonly T[]) => items[random.below(items.length)] as T
   /** Each of these keys is written once, and its writer has confirmed that. */
   const confirmed: string[] = []
@@ -23,40 +23,41 @@ export async function runSharedState(seed: number): Promise<string[]> {
     node => void node.agent?.numbers.delete(contestedKey()),
     (node, step) =>
       void node.agent?.numbers.set(`once-${step}`, step).then(() => confirmed.push(`once-${step}`)),
-    node => (node.agent === undefined ? ring.boot(node) : ring.crash(node)),
-    () => ring.split(() => random.below(pick([1, 2, 3]))),
-    () => (ring.loss = pick([0, 0.2, 0.6])),
-    node => (node.clockOffsetMs = pick([0, -ring.clock.wallMs(), -DAY_MS, 6 * DAY_MS, 9_000 * DAY_MS])),
+    node => (node.agent === undefined ? cluster.boot(node) : cluster.crash(node)),
+    () => cluster.split(() => random.below(pick([1, 2, 3]))),
+    () => (cluster.loss = pick([0, 0.2, 0.6])),
+    node =>
+      (node.clockOffsetMs = pick([0, -cluster.clock.wallMs(), -DAY_MS, 6 * DAY_MS, 9_000 * DAY_MS])),
   ]
   for (let step = 0; step < STEPS; step++) {
-    await pick(acts)(pick(ring.nodes), step)
-    await ring.run(random.below(STEP_MS_MAX))
+    await pick(acts)(pick(cluster.nodes), step)
+    await cluster.run(random.below(STEP_MS_MAX))
   }
 
   // The clocks stay wrong.
-  ring.loss = 0
-  ring.split(() => 0)
-  for (const node of ring.nodes) if (node.agent === undefined) await ring.boot(node)
-  await ring.run(HEALING_MS)
-  const last = pick(ring.nodes)
+  cluster.loss = 0
+  cluster.split(() => 0)
+  for (const node of cluster.nodes) if (node.agent === undefined) await cluster.boot(node)
+  await cluster.run(HEALING_MS)
+  const last = pick(cluster.nodes)
   const agreed = last.values()
   const problems = [
-    ...differing(ring, agreed).map(name => `${name} and ${last.name} differ after the faults`),
+    ...differing(cluster, agreed).map(name => `${name} and ${last.name} differ after the faults`),
     ...confirmed.filter(key => !(key in agreed)).map(key => `the confirmed write of ${key} is lost`),
   ]
 
   void last.agent?.numbers.set('contested-0', -1)
-  await ring.run(HEALING_MS)
-  const late = differing(ring, { ...agreed, 'contested-0': -1 })
-  const requests = ring.requests
-  await ring.run(HEALING_MS)
+  await cluster.run(HEALING_MS)
+  const late = differing(cluster, { ...agreed, 'contested-0': -1 })
+  const requests = cluster.requests
+  await cluster.run(HEALING_MS)
   return [
     ...problems,
     ...late.map(name => `the last write of ${last.name} has not won on ${name}`),
-    ...(ring.requests > requests ? ['the nodes agree, but still send requests'] : []),
+    ...(cluster.requests > requests ? ['the nodes agree, but still send requests'] : []),
   ]
 }
 
-function differing(ring: StateRing, values: Record<string, number>): string[] {
-  return ring.nodes.filter(node => !isDeepStrictEqual(node.values(), values)).map(({ name }) => name)
+function differing(cluster: StateCluster, values: Record<string, number>): string[] {
+  return cluster.nodes.filter(node => !isDeepStrictEqual(node.values(), values)).map(({ name }) => name)
 }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import * as z from 'zod'
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { runSharedState } from './random-run.ts'
-import { type StateNode, StateRing } from './ring.ts'
+import { type StateNode, StateCluster } from './cluster.ts'
 
 async function problemsOf(firstSeed: number, runs: number): Promise<string[]> {
   const problems: string[] = []
@@ -12,11 +12,11 @@ async function problemsOf(firstSeed: number, runs: number): Promise<string[]> {
 }
 
 async function startPair() {
-  const ring = await StateRing.start(2, seededRandom(1))
-  const [a, b] = ring.nodes as [StateNode, StateNode]
+  const cluster = await StateCluster.start(2, seededRandom(1))
+  const [a, b] = cluster.nodes as [StateNode, StateNode]
   void a.agent?.numbers.set('web', 8)
-  await ring.run(2_000)
-  return { ring, a, b }
+  await cluster.run(2_000)
+  return { cluster, a, b }
 }
 
 test('all nodes agree after loss, splits, crashes and wrong clocks, and no confirmed write is lost', async () => {
@@ -28,37 +28,37 @@ test('the same holds in 500 more runs', { tags: 'long' }, async () => {
 })
 
 test('a write reaches 200 members within 2 s, and few of them change their tags', async () => {
-  const ring = await StateRing.start(200, seededRandom(1))
-  for (const [value, writer] of ring.nodes.slice(100, 103).entries()) {
-    ring.tagChanges = ring.requests = 0
+  const cluster = await StateCluster.start(200, seededRandom(1))
+  for (const [value, writer] of cluster.nodes.slice(100, 103).entries()) {
+    cluster.tagChanges = cluster.requests = 0
     void writer.agent?.numbers.set('web', value)
-    await ring.run(2_000)
-    expect(ring.nodes.filter(node => node.values()['web'] !== value)).toEqual([])
-    await ring.run(60_000)
-    expect(ring.tagChanges).toBeLessThan(30)
-    expect(ring.requests).toBeLessThan(220)
-    expect(ring.nodes.filter(({ tags }) => 'muster.state' in tags)).toHaveLength(3)
+    await cluster.run(2_000)
+    expect(cluster.nodes.filter(node => node.values()['web'] !== value)).toEqual([])
+    await cluster.run(60_000)
+    expect(cluster.tagChanges).toBeLessThan(30)
+    expect(cluster.requests).toBeLessThan(220)
+    expect(cluster.nodes.filter(({ tags }) => 'muster.state' in tags)).toHaveLength(3)
   }
 })
 
 test('a member that announces a digest without new entries is asked more and more seldom', async () => {
-  const { ring, b } = await startPair()
+  const { cluster, b } = await startPair()
   b.tags = { 'muster.state': 'invented' }
-  ring.split(() => 0) // gossips the tag
-  ring.requests = 0
-  await ring.run(300_000)
-  expect(ring.requests).toBeGreaterThan(5)
-  expect(ring.requests).toBeLessThan(20)
+  cluster.split(() => 0) // gossips the tag
+  cluster.requests = 0
+  await cluster.run(300_000)
+  expect(cluster.requests).toBeGreaterThan(5)
+  expect(cluster.requests).toBeLessThan(20)
 })
 
 test('a table shows no value that does not fit its schema, and says who has written the others', async () => {
-  const { ring, a, b } = await startPair()
+  const { cluster, a, b } = await startPair()
   const changes: unknown[] = []
   b.agent?.numbers.onChange(rows => changes.push(...rows))
   expect(b.agent?.numbers.get('web')).toEqual({ name: 'web', value: 8, writer: a.name })
   void a.agent?.state.table('numbers', z.string()).set('web', 'eight')
   void a.agent?.state.table('others', z.number()).set('api', 1)
-  await ring.run(2_000)
+  await cluster.run(2_000)
   expect(b.values()).toEqual({})
   expect(changes).toEqual([{ name: 'web', before: 8, after: undefined, writer: a.name }])
   await expect(b.agent?.numbers.set('web', Number.NaN)).rejects.toMatchObject({ code: 'API_REFUSED' })

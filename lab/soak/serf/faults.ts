@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/tools/index.ts'
-import { type Host, newKey, type SoakRing } from './ring.ts'
+import { type Host, newKey, type SoakCluster } from './cluster.ts'
 
-/** Something that happens to the ring, and how it ends. */
+/** Something that happens to the cluster, and how it ends. */
 export interface Fault {
   readonly what: string
   /** Resolves when it has happened. */
@@ -13,27 +13,27 @@ export interface Fault {
 /** Long enough for each member to be probed once or twice. */
 const LOSS_MS = 20_000
 
-type Draw = (ring: SoakRing, random: Random) => Fault
+type Draw = (cluster: SoakCluster, random: Random) => Fault
 
 /** The next one, drawn. */
-export function drawFault(ring: SoakRing, random: Random): Fault {
+export function drawFault(cluster: SoakCluster, random: Random): Fault {
   const draw = FAULTS[random.below(FAULTS.length)] as Draw
-  return draw(ring, random)
+  return draw(cluster, random)
 }
 
-function anyHost(ring: SoakRing, random: Random): Host {
-  return ring.hosts[random.below(ring.hosts.length)] as Host
+function anyHost(cluster: SoakCluster, random: Random): Host {
+  return cluster.hosts[random.below(cluster.hosts.length)] as Host
 }
 
-const kill: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const kill: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   return {
     what: `kill ${host.name}`,
     async begin() {
-      await ring.signal(host, 'KILL')
+      await cluster.signal(host, 'KILL')
       host.condition = 'killed'
     },
-    end: () => ring.start(host),
+    end: () => cluster.start(host),
   }
 }
 
@@ -41,19 +41,19 @@ const kill: Draw = (ring, random) => {
 function disorder(
   what: (name: string) => string,
   condition: Host['condition'],
-  begin: (ring: SoakRing, host: Host) => Promise<unknown>,
-  end: (ring: SoakRing, host: Host) => Promise<unknown>,
+  begin: (cluster: SoakCluster, host: Host) => Promise<unknown>,
+  end: (cluster: SoakCluster, host: Host) => Promise<unknown>,
 ): Draw {
-  return (ring, random) => {
-    const host = anyHost(ring, random)
+  return (cluster, random) => {
+    const host = anyHost(cluster, random)
     return {
       what: what(host.name),
       async begin() {
-        await begin(ring, host)
+        await begin(cluster, host)
         host.condition = condition
       },
       async end() {
-        await end(ring, host)
+        await end(cluster, host)
         host.condition = 'up'
       },
     }
@@ -63,8 +63,8 @@ function disorder(
 const freeze = disorder(
   name => `freeze ${name}`,
   'frozen',
-  (ring, host) => ring.signal(host, 'STOP'),
-  (ring, host) => ring.signal(host, 'CONT'),
+  (cluster, host) => cluster.signal(host, 'STOP'),
+  (cluster, host) => cluster.signal(host, 'CONT'),
 )
 
 const cut = disorder(
@@ -82,8 +82,8 @@ const deafen = disorder(
 )
 
 /** A fifth of what one host is sent is lost; it stays a member. */
-const lose: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const lose: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   const rule = [
     'INPUT',
     '-i',
@@ -100,60 +100,60 @@ const lose: Draw = (ring, random) => {
   return {
     what: `lose a fifth of what ${host.name} is sent`,
     async begin() {
-      await ring.network.exec(host.number, 'iptables', '-A', ...rule, '-j', 'DROP')
+      await cluster.network.exec(host.number, 'iptables', '-A', ...rule, '-j', 'DROP')
       await new Promise(done => setTimeout(done, LOSS_MS))
     },
     end: async () =>
-      void (await ring.network.exec(host.number, 'iptables', '-D', ...rule, '-j', 'DROP')),
+      void (await cluster.network.exec(host.number, 'iptables', '-D', ...rule, '-j', 'DROP')),
   }
 }
 
-const leaveAndReturn: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const leaveAndReturn: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   return {
     what: `${host.name} leaves`,
     async begin() {
-      await ring.ask(host, 'leave')
+      await cluster.ask(host, 'leave')
       host.condition = 'left'
     },
-    end: () => ring.start(host),
+    end: () => cluster.start(host),
   }
 }
 
-const rotate: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const rotate: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   return {
     what: `rotate the key at ${host.name}`,
     async begin() {
-      const [old, next] = [ring.key, newKey()]
-      await ring.ask(host, 'keys', '-install', next)
-      await ring.ask(host, 'keys', '-use', next)
-      await ring.ask(host, 'keys', '-remove', old)
-      ring.key = next
+      const [old, next] = [cluster.key, newKey()]
+      await cluster.ask(host, 'keys', '-install', next)
+      await cluster.ask(host, 'keys', '-use', next)
+      await cluster.ask(host, 'keys', '-remove', old)
+      cluster.key = next
     },
   }
 }
 
-const retag: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const retag: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   const value = String(random.below(1_000_000))
   return {
     what: `tag ${host.name} with release=${value}`,
     async begin() {
-      await ring.ask(host, 'tags', '-set', `release=${value}`)
+      await cluster.ask(host, 'tags', '-set', `release=${value}`)
       host.tags.set('release', value)
     },
   }
 }
 
-const ask: Draw = (ring, random) => {
-  const host = anyHost(ring, random)
+const ask: Draw = (cluster, random) => {
+  const host = anyHost(cluster, random)
   return {
     what: `ask everybody from ${host.name}`,
     async begin() {
-      const out = await ring.ask(host, 'query', '-format=json', '-timeout=5s', 'anybody')
+      const out = await cluster.ask(host, 'query', '-format=json', '-timeout=5s', 'anybody')
       const { Acks = [] } = JSON.parse(out) as { Acks?: string[] | null }
-      const silent = ring.hosts
+      const silent = cluster.hosts
         .filter(({ name }) => !(Acks ?? []).includes(name))
         .map(({ name }) => name)
       if (silent.length > 0) throw new Error(`the query was not acked by ${silent.join(', ')}`)

@@ -5,13 +5,13 @@
  */
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { drawFault, type Fault } from './faults.ts'
-import { SoakRing } from './ring.ts'
+import { SoakCluster } from './cluster.ts'
 import { discord, unheard } from './truth.ts'
 
 const AGREE_MS = 60_000
 const LOOK_MS = 1_000
 
-interface RingConfig {
+interface ClusterConfig {
   readonly minutes: number
   readonly seed: number
   readonly each: number
@@ -21,10 +21,10 @@ interface RingConfig {
 const pause = (ms: number) => new Promise(done => setTimeout(done, ms))
 
 /** @returns how long it took, ms @throws what still differs after a minute */
-async function agreed(ring: SoakRing, after: string): Promise<number> {
+async function agreed(cluster: SoakCluster, after: string): Promise<number> {
   const startedAtMs = performance.now()
   for (;;) {
-    const found = await discord(ring).catch((failure: Error) => failure.message)
+    const found = await discord(cluster).catch((failure: Error) => failure.message)
     const tookMs = performance.now() - startedAtMs
     if (found === undefined) return tookMs
     if (tookMs > AGREE_MS) throw new Error(`a minute after "${after}": ${found}`)
@@ -32,12 +32,12 @@ async function agreed(ring: SoakRing, after: string): Promise<number> {
   }
 }
 
-async function tell(ring: SoakRing, event: string): Promise<void> {
-  const from = ring.hosts.find(({ condition }) => condition === 'up')
+async function tell(cluster: SoakCluster, event: string): Promise<void> {
+  const from = cluster.hosts.find(({ condition }) => condition === 'up')
   if (from === undefined) throw new Error('nobody is up')
-  await ring.ask(from, 'event', '-coalesce=false', event)
+  await cluster.ask(from, 'event', '-coalesce=false', event)
   const deadlineMs = performance.now() + AGREE_MS
-  for (let missing = unheard(ring, event); missing.length > 0; missing = unheard(ring, event)) {
+  for (let missing = unheard(cluster, event); missing.length > 0; missing = unheard(cluster, event)) {
     if (performance.now() > deadlineMs)
       throw new Error(`the event ${event} has not reached ${missing.join(', ')}`)
     await pause(LOOK_MS / 4)
@@ -45,26 +45,26 @@ async function tell(ring: SoakRing, event: string): Promise<void> {
 }
 
 async function suffer(
-  ring: SoakRing,
+  cluster: SoakCluster,
   { what, begin, end }: Fault,
   number: number,
-  say: RingConfig['say'],
+  say: ClusterConfig['say'],
 ): Promise<void> {
   await begin()
-  const seenMs = await agreed(ring, what)
-  await tell(ring, `e${number}`)
+  const seenMs = await agreed(cluster, what)
+  await tell(cluster, `e${number}`)
   await end?.()
-  const overMs = await agreed(ring, `${what}, ended`)
+  const overMs = await agreed(cluster, `${what}, ended`)
   say(
     `${what}: seen by all after ${(seenMs / 1000).toFixed(1)} s${end === undefined ? '' : `, over after ${(overMs / 1000).toFixed(1)} s`}`,
   )
 }
 
 /** @returns the exit status */
-export async function soakRing({ minutes, seed, each, say }: RingConfig): Promise<number> {
+export async function soakCluster({ minutes, seed, each, say }: ClusterConfig): Promise<number> {
   const random = seededRandom(seed)
   say(`${each} Serf and ${each} Muster agents, ${minutes} minutes, seed ${seed}`)
-  await using ring = await SoakRing.open(each)
+  await using cluster = await SoakCluster.open(each)
   const interrupted = new Promise<never>((_, reject) =>
     process.once('SIGINT', () => reject(new Error('interrupted'))),
   )
@@ -72,9 +72,9 @@ export async function soakRing({ minutes, seed, each, say }: RingConfig): Promis
   const untilMs = performance.now() + minutes * 60_000
   let faults = 0
   try {
-    await Promise.race([agreed(ring, 'the start'), interrupted])
+    await Promise.race([agreed(cluster, 'the start'), interrupted])
     for (; performance.now() < untilMs; faults++)
-      await Promise.race([suffer(ring, drawFault(ring, random), faults, say), interrupted])
+      await Promise.race([suffer(cluster, drawFault(cluster, random), faults, say), interrupted])
   } catch (failure) {
     say(
       `failed after ${faults} faults: ${failure instanceof Error ? failure.message : String(failure)}`,

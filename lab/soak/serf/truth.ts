@@ -1,5 +1,5 @@
 import type { MemberRow } from '../../harness/members.ts'
-import type { Condition, Host, SoakRing } from './ring.ts'
+import type { Condition, Host, SoakCluster } from './cluster.ts'
 
 /** The status that everybody who can be reached has to report for a host in this condition. */
 const STATUS: Readonly<Record<Condition, string>> = {
@@ -12,10 +12,10 @@ const STATUS: Readonly<Record<Condition, string>> = {
 }
 
 /** Where the first view differs from the truth, in words; undefined: all agree. Whoever is cut off is not asked. */
-export async function discord(ring: SoakRing): Promise<string | undefined> {
-  const asked = ring.hosts.filter(({ condition }) => condition === 'up')
+export async function discord(cluster: SoakCluster): Promise<string | undefined> {
+  const asked = cluster.hosts.filter(({ condition }) => condition === 'up')
   const found = await Promise.all(
-    asked.map(async host => discordOf(host, await ring.members(host), ring.hosts)),
+    asked.map(async host => discordOf(host, await cluster.members(host), cluster.hosts)),
   )
   return found.find(difference => difference !== undefined)
 }
@@ -39,7 +39,7 @@ function discordOf(
 }
 
 /** Names the hosts that could be reached and were not told of the event. */
-export function unheard(ring: SoakRing, event: string): string[] {
-  const reachable = ring.hosts.filter(({ condition }) => condition === 'up')
-  return reachable.filter(host => !ring.heardBy(host).has(event)).map(({ name }) => name)
+export function unheard(cluster: SoakCluster, event: string): string[] {
+  const reachable = cluster.hosts.filter(({ condition }) => condition === 'up')
+  return reachable.filter(host => !cluster.heardBy(host).has(event)).map(({ name }) => name)
 }

@@ -14,7 +14,7 @@ export interface Request extends Span {
   readonly openedMs: number
   /** The balancer that had the shared address at that time. */
   readonly balancer: string | undefined
-  /** The status of a complete answer, or the error of the connection. 0: the answer to another request. */
+  /** The status of a complete response, or the error of the connection. 0: the response to another request. */
   readonly result: number | string
 }
 
@@ -29,7 +29,7 @@ export interface Execution {
 /** A fault, or an operator's command. */
 export interface Act extends Span {
   readonly kind:
-    | 'power-cut'
+    | 'power-loss'
     | 'split'
     | 'freeze'
     | 'packet-loss'

@@ -20,7 +20,7 @@ Environment=NODE_EXTRA_CA_CERTS=/mnt/trusted.crt LD_PRELOAD=$(echo /usr/lib/*/fa
 Environment=FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0 FAKETIME_CACHE_DURATION=1 NO_FAKE_STAT=1
 END`
 
-/** A booted Debian with systemd. Its disk outlasts a power cut. */
+/** A booted Debian with systemd. Its disk outlasts a power loss. */
 export class Host {
   readonly name: string
   readonly ip: string

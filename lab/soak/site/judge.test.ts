@@ -58,7 +58,7 @@ const GOOD: History = {
 
 const failure = (request: Partial<Request>, fault: Partial<Act> = {}): Partial<History> => ({
   requests: [{ ...REQUEST, result: 502, ...request }],
-  acts: [DEPLOY, { kind: 'power-cut', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
+  acts: [DEPLOY, { kind: 'power-loss', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
 })
 const ending = (...changes: Partial<HostState>[]) => ({
   after: HOSTS.map((host, index) => ({ ...host, ...changes[index] })),
@@ -66,7 +66,7 @@ const ending = (...changes: Partial<HostState>[]) => ({
 
 test.each<[string, Partial<History>]>([
   ['a run without a fault', {}],
-  ['a POST that was open at a power cut', failure({})],
+  ['a POST that was open at a power loss', failure({})],
   ['a 504 from a frozen host', failure({ method: 'GET', result: 504 }, { kind: 'freeze' })],
   ['a connection to a balancer without power', failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] })],
 ])('the judge accepts %s', (_, change) => {
@@ -74,9 +74,9 @@ test.each<[string, Partial<History>]>([
 })
 
 test.each<[string, Partial<History>, string]>([
-  ['a GET that fails at a power cut', failure({ method: 'GET' }), 'lost'],
+  ['a GET that fails at a power loss', failure({ method: 'GET' }), 'lost'],
   ['a failure on another host than the fault', failure({}, { hosts: ['web-2'] }), 'lost'],
-  ['a failure long after the power cut', failure({}, { startMs: 10_000 }), 'lost'],
+  ['a failure long after the power loss', failure({}, { startMs: 10_000 }), 'lost'],
   ['a broken connection to a healthy balancer', failure({ result: 'ECONNRESET' }), 'lost'],
   [
     'a 503 from a balancer that was cut off long ago',

@@ -9,13 +9,13 @@ const FAILOVER_MS = 3_000
 const ANNOUNCED_MS = 10_000
 /** The status is about the last 10 s, and a balancer needs up to 3 s to count a request. */
 const STATUS_WINDOW_MS = { min: 3_000, max: 8_000 }
-/** A power cut can cost the log lines of this time. */
+/** A power loss can cost the log lines of this time. */
 const UNSYNCED_MS = 5_000
 /** An agent reports dropped lines at most each 10 s. */
 const DROP_REPORT_MS = 15_000
 /** The median of the last third of the run may exceed that of the middle third by this much. */
 const GROWTH_MAX = { memoryMib: 20, descriptors: 15, diskMib: 5 } as const
-const CUTS: readonly Act['kind'][] = ['power-cut', 'split', 'freeze']
+const CUTS: readonly Act['kind'][] = ['power-loss', 'split', 'freeze']
 
 export interface Verdict {
   /** Each broken promise, in words. */
@@ -40,7 +40,7 @@ export function judge(history: History): Verdict {
       if (wasCalledOk(request, history)) object('the status was ok after a failure')
       continue
     }
-    if (runs.length === 0) object('an answer came from no application')
+    if (runs.length === 0) object('a response came from no application')
     const writers = { service: runs.at(-1)?.host, access: request.balancer }
     for (const [dataset, host = ''] of Object.entries(writers))
       if (!records.some(record => record.dataset === dataset) && !mayLackLine(request, host, history))
@@ -186,7 +186,8 @@ function wasCalledOk({ result, endMs, balancer }: Request, { statuses }: History
  */
 function mayLackLine(request: Request, host: string, { acts, logs }: History): boolean {
   const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
-  if (acts.some(act => act.kind === 'power-cut' && act.hosts.includes(host) && isNear(act))) return true
+  if (acts.some(act => act.kind === 'power-loss' && act.hosts.includes(host) && isNear(act)))
+    return true
   const isSoonAfter = (atMs: number) => atMs > request.startMs && atMs < request.endMs + DROP_REPORT_MS
   if (
     logs.some(

@@ -18,7 +18,7 @@ export interface Site {
   readonly servers: readonly Host[]
   readonly logUrl: string
   /** Takes a protection out, to show that the judge can fail. */
-  readonly repeatsPosts: boolean
+  readonly retriesPosts: boolean
 }
 
 export async function setUpLaptop(site: Site): Promise<void> {
@@ -53,7 +53,7 @@ export function muster(application: string, ...args: string[]) {
   return run('env', '-C', `${HOME}/${application}`, ...env, `${HOME}/muster/bin/muster`, ...args)
 }
 
-function applicationFile(name: string, { balancers, servers, logUrl, repeatsPosts }: Site): object {
+function applicationFile(name: string, { balancers, servers, logUrl, retriesPosts }: Site): object {
   const ipsOf = (hosts: readonly Host[]) => hosts.map(({ ip }) => ip)
   const services = SERVICES.filter(({ application }) => application === name).map(
     ({ service, replicas }) => [
@@ -77,7 +77,7 @@ function applicationFile(name: string, { balancers, servers, logUrl, repeatsPost
     services: Object.fromEntries(services),
     balancer: {
       address: ADDRESS,
-      ...(repeatsPosts && { pools: { web: { retries: { unsafe: true } } } }),
+      ...(retriesPosts && { pools: { web: { retries: { unsafe: true } } } }),
     },
     log: { ship: { syslog: logUrl } },
   }

@@ -97,7 +97,7 @@ export class Nemesis {
   async #cutPower(random: Random): Promise<void> {
     const host = chosen(this.#hosts, random)
     this.away.add(host)
-    await this.#fault('power-cut', [host], async () => {
+    await this.#fault('power-loss', [host], async () => {
       await host.cutPower()
       await someTime(random)
       await host.boot()

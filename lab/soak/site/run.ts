@@ -23,17 +23,17 @@ const SHOWN_OF_EACH_KIND = 12
 interface SoakConfig {
   readonly seed: number
   readonly minutes: number
-  readonly repeatsPosts: boolean
+  readonly retriesPosts: boolean
   readonly say: (line: string) => void
 }
 
 /** Needs the network of `prepare.sh`. @returns the exit status */
-export async function soakSite({ seed, minutes, repeatsPosts, say }: SoakConfig): Promise<number> {
+export async function soakSite({ seed, minutes, retriesPosts, say }: SoakConfig): Promise<number> {
   const balancers = [1, 2].map(number => new Host(`lb-${number}`, 10 + number))
   const servers = [1, 2, 3].map(number => new Host(`web-${number}`, 20 + number))
   const hosts = [...balancers, ...servers]
   await using logServer = await new Rsyslog('10.0.0.100').start()
-  const site = { balancers, servers, logUrl: logServer.url('relp'), repeatsPosts }
+  const site = { balancers, servers, logUrl: logServer.url('relp'), retriesPosts }
   const history: History = {
     balancers: balancers.map(({ name }) => name),
     services: SERVICES,
@@ -76,7 +76,7 @@ export async function soakSite({ seed, minutes, repeatsPosts, say }: SoakConfig)
       ),
       repeat(async () => save(), 60_000, ending.signal),
     ])
-    if (repeatsPosts) await nemesis.crashReplicas()
+    if (retriesPosts) await nemesis.crashReplicas()
     await nemesis.run(seed, visitors, AbortSignal.timeout(minutes * 60_000))
     say('the faults are over')
     await settle(hosts, history, say)

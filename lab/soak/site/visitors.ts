@@ -6,10 +6,10 @@ import type { History, Request } from './history.ts'
 import { ADDRESS, type Host } from './host.ts'
 
 export const USUAL_RATE = 20
-/** Longer than two of the balancer's own waits, so a visitor sees each answer. */
+/** Longer than two of the balancer's own waits, so a visitor sees each response. */
 const PATIENCE_MS = 70_000
 
-/** Sends requests by HTTPS, whether or not earlier ones are answered. It repeats none. */
+/** Sends requests by HTTPS, whether or not earlier ones are answered. It retries none. */
 export class Visitors {
   /** Requests a second. */
   rate = USUAL_RATE

@@ -40,7 +40,7 @@ test('the run objects to a pager that stays silent, and to one that gets no all-
 
 test('a fault that is over does not shorten the time to notice the next one', () => {
   const failsAgain = (request: Request) =>
-    request.sinceMs >= 141_000 ? { ...request, error: 'no answer in time' } : request
+    request.sinceMs >= 141_000 ? { ...request, error: 'no response in time' } : request
   const faults = [{ sinceMs: 137_000, untilMs: 300_000 }]
   const truth = { ...TRUTH, requests: TRUTH.requests.map(failsAgain), faults }
   const summary = { status: 'degraded', title: '', impact: 'That is over.', detail: '' } as const

@@ -11,7 +11,7 @@ export interface Span {
 export interface Request extends Span {
   readonly balancer: string
   readonly pool: string
-  /** Undefined if the answer was good. */
+  /** Undefined if the response was good. */
   readonly error?: string | undefined
   readonly server?: string | undefined
 }
@@ -28,14 +28,14 @@ export interface Statement {
 export interface Truth {
   readonly requests: readonly Request[]
   readonly faults: readonly Span[]
-  /** Times without an agent. `untilMs`: a new one was started. `answersMs`: it has answered. */
-  readonly gaps: readonly (Span & { readonly balancer: string; readonly answersMs?: number })[]
+  /** Times without an agent. `untilMs`: a new one was started. `responsesMs`: it has answered. */
+  readonly gaps: readonly (Span & { readonly balancer: string; readonly responsesMs?: number })[]
 }
 
 /** A balancer reads HAProxy each second. Of another balancer that is lost, it learns only by gossip. */
 const NOTICE_MS = { own: 3_000, other: 12_000 }
 const USERS_MS_MAX = 20_000
-/** An answer that takes longer during a fault has waited. At other times, the machine was busy. */
+/** A response that takes longer during a fault has waited. At other times, the machine was busy. */
 const WAIT_MS = 100
 /** If all requests of a pool are hurt for this long, the status must be `outage`. Clients give up after 4 s. */
 const ALL_HURT_MS = 10_000
@@ -50,7 +50,7 @@ export function objectionTo(statement: Statement, truth: Truth): string | undefi
   const gaps = truth.gaps.filter(gap => gap.balancer === balancer)
   const isNearGap = (afterMs: number) =>
     gaps.some(
-      gap => atMs >= gap.sinceMs - GAP_MARGIN_MS && atMs <= (gap.answersMs ?? gap.untilMs) + afterMs,
+      gap => atMs >= gap.sinceMs - GAP_MARGIN_MS && atMs <= (gap.responsesMs ?? gap.untilMs) + afterMs,
     )
   if (summary === undefined) return source === 'history' ? 'history has no summary' : undefined
   if (summary.status === 'unknown')
@@ -90,7 +90,7 @@ export function objectionToPager(
     gap =>
       gap.balancer === balancer &&
       atMs >= gap.sinceMs &&
-      atMs <= (gap.answersMs ?? gap.untilMs) + windowMs,
+      atMs <= (gap.responsesMs ?? gap.untilMs) + windowMs,
   )
   if (isNearGap) return undefined
   const near = truth.requests.filter(

@@ -92,7 +92,7 @@ async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']):
     for (let last = ''; !signal.aborted; await sleep(systemClock, 1_000)) {
       const summary = await site.summaryOn(machine)
       statements.push({ atMs: Date.now(), balancer: machine.name, source: 'live', summary })
-      const line = summary === undefined ? 'no answer' : `${summary.status}: ${summaryLine(summary)}`
+      const line = summary === undefined ? 'no response' : `${summary.status}: ${summaryLine(summary)}`
       const words = line.replaceAll(/ \d+|^\w+: \d+/g, '')
       if (words !== last) say?.(`    ${machine.name}  ${line}  [${summary?.detail ?? ''}]`)
       last = words
@@ -102,7 +102,7 @@ async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']):
   return statements.sort((a, b) => a.atMs - b.atMs)
 }
 
-/** Asks about the same moments again. Before the last start of an agent, its event log gives the answer. */
+/** Asks about the same moments again. Before the last start of an agent, its event log gives the response. */
 async function askHistory(site: Site, live: readonly Statement[]): Promise<Statement[]> {
   const statements: Statement[] = []
   for (const machine of site.tier.balancers)

@@ -70,7 +70,7 @@ export class Site implements AsyncDisposable {
       else this.startAgent(balancer)
       gap.untilMs = Date.now()
       await eventually(() => this.summaryOn(balancer), Boolean, 100, RECOVERY_MS_MAX)
-      Object.assign(gap, { answersMs: Date.now() })
+      Object.assign(gap, { responsesMs: Date.now() })
     }
   }
 
@@ -80,14 +80,14 @@ export class Site implements AsyncDisposable {
 
   /** Returns what `muster status` says now. Undefined if the agent does not answer. */
   async summaryOn({ agent }: Machine): Promise<Summary | undefined> {
-    const answer = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
-    return (await answer.catch(() => undefined))?.summary
+    const response = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
+    return (await response.catch(() => undefined))?.summary
   }
 
   /** Returns what `muster history --at` says. */
   async historyOn({ agent }: Machine, at: number): Promise<Summary | undefined> {
-    const answer = await apiRequest(agent.socket, 'GET /v1/history', { at })
-    return 'summary' in answer ? answer.summary : undefined
+    const response = await apiRequest(agent.socket, 'GET /v1/history', { at })
+    return 'summary' in response ? response.summary : undefined
   }
 
   /** Lists the messages of `notify`. Both balancers send to one pager. */
@@ -125,7 +125,7 @@ export class Site implements AsyncDisposable {
     const { tier } = this
     tier.addBalancer()
     tier.addBalancer()
-    const cluster = { encrypt: tier.ringKey, join: [tier.gossip(1), tier.gossip(2)] }
+    const cluster = { encrypt: tier.clusterKey, join: [tier.gossip(1), tier.gossip(2)] }
     for (const [index, host] of SERVER_HOSTS.entries()) {
       const name = `web-${index + 1}`
       const blog = index === 0 && { blog: this.#service('blog', 'blog', host) }

@@ -69,36 +69,36 @@ const EMPTY_BALANCER_PLAN = {
 const SETTINGS_IN_RECEIPT_MAX = 32
 const LONGEST_NUMBER = 9_999_999_999
 
-/** Owns the configuration in force. Applies the files, and rolls a failed change back. */
+/** Owns the active configuration. Applies the files, and rolls a failed change back. */
 export class Configuring {
   readonly #deps: ConfiguringDeps
   /** The configuration at the agent's start. Some settings keep these values until a restart. */
   readonly #atStart: AgentConfig
-  #inForce: AgentConfig
+  #active: AgentConfig
   #fallback: Fallback | undefined
   #lastProblem: BalancerProblem | undefined
   readonly #queue = new JobQueue()
 
   constructor(atStart: AgentConfig, deps: ConfiguringDeps) {
     this.#atStart = atStart
-    this.#inForce = atStart
+    this.#active = atStart
     this.#deps = deps
   }
 
   /** The last configuration that was applied. Some of its settings may still need a restart. */
-  get inForce(): AgentConfig {
-    return this.#inForce
+  get active(): AgentConfig {
+    return this.#active
   }
 
-  /** Reads the operator's files again, with the releases that are in force. @throws ConfigError */
+  /** Reads the operator's files again, with the releases that are active. @throws ConfigError */
   readFiles(): AgentConfig {
-    return this.#deps.readConfig(this.#inForce.layers)
+    return this.#deps.readConfig(this.#active.layers)
   }
 
-  /** Returns the configuration in force with another release of one application. @throws ConfigError */
+  /** Returns the active configuration with another release of one application. @throws ConfigError */
   withLayer(application: string, layer: Layer | undefined): AgentConfig {
-    const { [application]: _, ...others } = this.#inForce.layers
-    return this.#deps.withLayers(this.#inForce, { ...others, ...(layer && { [application]: layer }) })
+    const { [application]: _, ...others } = this.#active.layers
+    return this.#deps.withLayers(this.#active, { ...others, ...(layer && { [application]: layer }) })
   }
 
   /** Checks that `setLayer` would work. @throws ConfigError, TagsTooLargeError, RefusedError */
@@ -117,7 +117,7 @@ export class Configuring {
   }
 
   /**
-   * Puts a release of one application in force, or removes the application. The services change in the
+   * Activates a release of one application, or removes the application. The services change in the
    * background. Nothing is undone if they fail: the deploy's job decides that.
    * @throws ConfigError, TagsTooLargeError, RefusedError, the errors of `Balancing.apply`
    */
@@ -133,7 +133,7 @@ export class Configuring {
       const next = { ...all, services: [...others, ...own] }
       services.assertApplicable(next.services, this.#tagsAfter(next))
       const { balancer } = next
-      const { balancer: before, acme } = this.#inForce
+      const { balancer: before, acme } = this.#active
       if (balancer && !isDeepStrictEqual([balancer, next.acme], [before, acme])) {
         const causes = [{ what: 'muster deploy', configuration: application }]
         await this.#applyBalancer({ settings: balancer }, next, { actor, causes })
@@ -148,7 +148,7 @@ export class Configuring {
     const next = this.readFiles()
     const plan = this.#planFor(next, await this.#planBalancer(balancerSettingsIn(next)))
     const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
-    // The files have the configuration in force again. But meanwhile, newer files may have failed.
+    // The files have the active configuration again. But meanwhile, newer files may have failed.
     if (!hasChanges && this.#lastProblem === problem) this.#lastProblem = undefined
     return plan
   }
@@ -168,7 +168,7 @@ export class Configuring {
       services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
       // A configuration whose instances are not ready yet is nothing to return to.
       const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
-        config: { ...this.#inForce, services: services.wanted },
+        config: { ...this.#active, services: services.wanted },
         balancer: balancing?.applied,
       }
       const nextBalancer = balancerSettingsIn(next)
@@ -222,11 +222,11 @@ export class Configuring {
 
   /**
    * Returns an alert if the keys in the files differ from the keys that this agent uses.
-   * @param ringKey the current primary key of gossip
+   * @param clusterKey the current primary key of gossip
    */
-  keyAlerts(ringKey: Uint8Array | undefined): RaisedAlert[] {
+  keyAlerts(clusterKey: Uint8Array | undefined): RaisedAlert[] {
     try {
-      return keyAlerts(this.#atStart, ringKey, this.readFiles())
+      return keyAlerts(this.#atStart, clusterKey, this.readFiles())
     } catch {
       return [] // `fileProblem` reports that
     }
@@ -258,7 +258,7 @@ export class Configuring {
   #planFor(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
     return {
       ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
-      settings: settingChanges(this.#inForce.origin.settings, next),
+      settings: settingChanges(this.#active.origin.settings, next),
       ...this.#deps.services.preview(next.services),
       restart: restartKeys(this.#atStart, next),
     }
@@ -294,9 +294,9 @@ export class Configuring {
     const { services, handlers, tags, saveFiles } = this.#deps
     const ownTags = this.#tagsAfter(next)
     services.change(next.services, ownTags, undo)
-    const { balancer } = this.#inForce // adding or removing a balancer needs a restart
-    this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
-    this.#deps.overrides?.configure(scaledNamesIn(this.#inForce))
+    const { balancer } = this.#active // adding or removing a balancer needs a restart
+    this.#active = { ...next, balancer: balancer && (next.balancer ?? balancer) }
+    this.#deps.overrides?.configure(scaledNamesIn(this.#active))
     handlers.replace(next.event_handlers.map(parseHandler))
     await this.#deps.shipping?.configure({ log: next.log })
     await tags.set(ownTags)
@@ -305,7 +305,7 @@ export class Configuring {
 
   #tagsAfter(next: AgentConfig): Record<string, string> {
     const { ownTags } = this.#deps.tags
-    const tags = tagsAfterReload(ownTags, this.#inForce.node.tags, next.node.tags)
+    const tags = tagsAfterReload(ownTags, this.#active.node.tags, next.node.tags)
     const hasBalancer = this.#deps.balancing !== undefined
     const willHaveBalancer = next.balancer !== undefined // the role changes at the restart
     return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
@@ -326,7 +326,7 @@ export class Configuring {
         this.#lastProblem = undefined // in this turn, because the next one can be the undo of this change
         return made
       })
-      const settings = settingsInForceBy(report.plan)
+      const settings = settingsActivatedBy(report.plan)
       eventLog.append({
         kind: 'command',
         actor,
@@ -399,7 +399,7 @@ function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
 /**
  * Returns the paths of the changed settings that take effect at once, without a restart of the agent.
  */
-function settingsInForceBy({ settings, restart }: PlanReport): string[] {
+function settingsActivatedBy({ settings, restart }: PlanReport): string[] {
   const paths = settings.map(({ path }) => path)
   return paths.filter(path => !restart.some(key => `${path}.`.startsWith(`${key}.`)))
 }

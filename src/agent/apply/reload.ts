@@ -51,17 +51,17 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
 }
 
 /**
- * Returns an alert if a restart would change the ring key or the balancer key, because the files
+ * Returns an alert if a restart would change the cluster key or the balancer key, because the files
  * contain a different key than the running agent uses.
- * @param ringKey the current primary key of gossip
+ * @param clusterKey the current primary key of gossip
  */
 export function keyAlerts(
   running: AgentConfig,
-  ringKey: Uint8Array | undefined,
+  clusterKey: Uint8Array | undefined,
   { cluster: next }: AgentConfig,
 ): RaisedAlert[] {
   const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined) => a?.join() === b?.join()
-  if (!isSame(ringKey, next.keys?.[0])) return [{ code: 'next-ring-key' }]
+  if (!isSame(clusterKey, next.keys?.[0])) return [{ code: 'next-cluster-key' }]
   const isSameBalancerKey = isSame(running.cluster.balancer_key, next.balancer_key)
   return isSameBalancerKey ? [] : [{ code: 'next-balancer-key' }]
 }

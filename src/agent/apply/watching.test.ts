@@ -23,7 +23,7 @@ test('after a change of the configuration, the agent watches the new template in
   let applied = 0
   let looks = 0
   const watched = {
-    get inForce() {
+    get active() {
       return config
     },
     apply: async () => {
@@ -55,7 +55,7 @@ test('after a change of the configuration, the agent watches the new template in
   await rm(directory, { recursive: true })
 })
 
-test('the agent applies changed files only while `balancer.watch` is in force', async () => {
+test('the agent applies changed files only while `balancer.watch` is active', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'wa-'))
   const yaml = join(directory, 'm.yaml')
   await writeFile(yaml, '1')
@@ -70,7 +70,7 @@ test('the agent applies changed files only while `balancer.watch` is in force', 
     await until(() => looks > from + 5)
   }
   const watched = {
-    get inForce() {
+    get active() {
       return config
     },
     apply: async () => {

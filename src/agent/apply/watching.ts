@@ -5,7 +5,7 @@ import { type FileVersions, readVersions } from './drivers/file-versions.ts'
 
 const POLL_MS = 1_000
 
-type Configurable = Pick<Configuring, 'inForce' | 'apply'>
+type Configurable = Pick<Configuring, 'active' | 'apply'>
 
 /**
  * Implements `balancer.watch`: applies the configuration again when a configuration file, the
@@ -17,7 +17,7 @@ export function startWatching(
   deps: Omit<Deps, 'random'>,
   scope: Scope,
 ): void {
-  if (configuring.inForce.balancer === undefined) return // adding a balancer needs a restart
+  if (configuring.active.balancer === undefined) return // adding a balancer needs a restart
   scope.run(signal => watch(configuring, deps, signal))
 }
 
@@ -30,13 +30,13 @@ async function watch(
   let applied: FileVersions | undefined
   let previous: FileVersions = new Map()
   const poll = async () => {
-    const { inForce } = configuring
-    if (!inForce.balancer?.watch) {
+    const { active } = configuring
+    if (!active.balancer?.watch) {
       if (applied !== undefined) log.info({}, 'no longer watching the configuration')
       applied = undefined
       return
     }
-    const paths = watchedPaths(inForce)
+    const paths = watchedPaths(active)
     const current = await readVersions(paths)
     if (applied === undefined) log.info({ paths }, 'watching the configuration')
     // An editor may still be writing, so the files must be the same in two polls.

@@ -84,7 +84,7 @@ export class Balancing implements BalancerForDrains {
   readonly #routes: LabelRoutes<CompleteBalancerSettings>
   #applied: SettingsWithTemplate
   #invalidTagCount = 0
-  /** The members whose servers leave, unless the member is in the ring. */
+  /** The members whose servers leave, unless the member is in the cluster. */
   #expelled: readonly string[] = []
 
   constructor(
@@ -116,15 +116,15 @@ export class Balancing implements BalancerForDrains {
    * @param causes why the servers may have changed, for the receipt
    */
   updateServers(causes: readonly PassCause[] = []): void {
-    const { servers, ring, lists } = this.#deps.providers.list()
-    const members = new Map(ring?.members)
-    // A server that no member announces can stay for ever, in case the ring is split. An operator knows better.
+    const { servers, cluster, lists } = this.#deps.providers.list()
+    const members = new Map(cluster?.members)
+    // A server that no member announces can stay for ever, in case the cluster is split. An operator knows better.
     const forced = this.drains.active().filter(({ pool, forced }) => forced && pool === undefined)
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
       if (!members.has(name)) members.set(name, 'left')
-    this.#invalidTagCount = ring?.invalidTagCount ?? 0
+    this.#invalidTagCount = cluster?.invalidTagCount ?? 0
     const concurrencies = concurrenciesIn(this.#deps.allowed.members())
-    const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
+    const options = { members, lists, causes, concurrencies, joinedAtMs: cluster?.joinedAtMs }
     const admitted = this.#routes.admitServers(servers, this.balancer.frontendTest())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
     this.#routes.rememberUsedPools(admitted, () =>
@@ -132,7 +132,7 @@ export class Balancing implements BalancerForDrains {
     )
   }
 
-  /** Takes out the servers whose members are not in the ring now, even if they are the last ones. */
+  /** Takes out the servers whose members are not in the cluster now, even if they are the last ones. */
   expelAbsentMembers(): void {
     const present = new Set(this.#deps.serf.members().map(({ name }) => name))
     const servers = this.balancer.status().pools.flatMap(pool => pool.servers)
@@ -198,7 +198,7 @@ export class Balancing implements BalancerForDrains {
 
   /** The default pools that answer 404, because they have never been used. */
   unusedPools(): readonly string[] {
-    return this.#routes.inForce.unusedPools
+    return this.#routes.active.unusedPools
   }
 
   /**
@@ -222,7 +222,7 @@ export class Balancing implements BalancerForDrains {
    * refuses some label routes, applies the configuration without these routes.
    * @param access the new section `providers`. If undefined, the section stays unchanged
    * @returns undefined if nothing had to be done
-   * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
+   * @throws the errors of `Balancer.apply`. Then the previous configuration stays active
    */
   async apply(
     given: SettingsWithTemplate,
@@ -231,19 +231,19 @@ export class Balancing implements BalancerForDrains {
   ): Promise<Receipt | undefined> {
     const { balancer, providers } = this.#deps
     const next = await withTemplateText(given)
-    const putInForce = (plan: RoutePlan<CompleteBalancerSettings>) =>
-      this.#routes.putInForce(plan, settings => balancer.apply(this.#configOf(next, settings), order))
+    const activate = (plan: RoutePlan<CompleteBalancerSettings>) =>
+      this.#routes.activate(plan, settings => balancer.apply(this.#configOf(next, settings), order))
     const plan = this.#routes.plan(next.settings)
-    const receipt = await putInForce(plan).catch(async (failure: unknown) => {
+    const receipt = await activate(plan).catch(async (failure: unknown) => {
       const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
       const reduced = isRefused ? await this.#withoutRefusedRoutes(next, plan) : undefined
       if (reduced === undefined) throw failure
-      return await putInForce(reduced)
+      return await activate(reduced)
     })
     this.#applied = next
     this.#settingsChanges.notify()
     const configured = providers.configure(this.settings(), access)
-    this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
+    this.updateServers() // at once, so that no member enters a new pool that is closed to the cluster
     await configured
     this.updateServers()
     return receipt
@@ -260,9 +260,9 @@ export class Balancing implements BalancerForDrains {
     return this.balancer.plan(this.#configOf(next, settings))
   }
 
-  /** Returns the settings in force, including the label routes. */
+  /** Returns the active settings, including the label routes. */
   settings(): CompleteBalancerSettings {
-    return this.#routes.inForce.settings
+    return this.#routes.active.settings
   }
 
   /** Returns the display names of the pools that were created from container labels. */
@@ -361,7 +361,7 @@ export async function startBalancing(
     source: docker.routes,
     containers: () => docker.containers(),
   })
-  const { settings } = routes.inForce
+  const { settings } = routes.active
   await providers.configure(settings)
   const ip = serf.local().ip
   let balancer: Balancer | undefined // undefined when HAProxy prints its first lines

@@ -97,7 +97,7 @@ export class StickTables {
   #update(): void {
     const { serf, balancer } = this.#deps
     if (!balancer.hasSharedTables()) return this.#setPartners([])
-    // A link stays while it works, whatever the ring says about its member.
+    // A link stays while it works, whatever the cluster says about its member.
     const linked = [...this.#partners].filter(([, { link }]) => link !== undefined)
     this.#setPartners([...otherBalancers(serf), ...linked.map(([name]) => name)])
   }

@@ -10,7 +10,7 @@ export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> 
 
 /**
  * Returns all values that a template can use with this configuration, except secrets. A sample member
- * named `example` replaces the real members of the ring.
+ * named `example` replaces the real members of the cluster.
  */
 export async function templateValues(config: AgentConfig): Promise<unknown> {
   const { exampleData, findWorkerUser } = await import('../../balancer/haproxy/index.ts')

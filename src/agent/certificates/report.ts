@@ -13,7 +13,7 @@ interface ReportDeps {
   readonly clock: Clock
   readonly serf: Serf
   /**
-   * True if this node can exchange certificates with other balancers. That needs a ring key and a
+   * True if this node can exchange certificates with other balancers. That needs a cluster key and a
    * balancer key.
    */
   readonly canShare: boolean
@@ -26,7 +26,7 @@ interface ReportDeps {
 const WARN_BEFORE_MS = 14 * 86_400_000
 /**
  * The smallest difference between two balancers' clocks that is reported. A smaller difference does not
- * matter for certificates, and it may be caused only by a slow answer.
+ * matter for certificates, and it may be caused only by a slow response.
  */
 const CLOCK_DIFFERENCE_MS_MIN = 5 * 60_000
 
@@ -95,7 +95,7 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
       }
       if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
       const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
-      // An answer takes a moment. Without rounding, 365 days would be 364 on one of the two.
+      // A response takes a moment. Without rounding, 365 days would be 364 on one of the two.
       const differenceMs = Math.round(Math.abs(aheadMs) / 60_000) * 60_000
       return [{ code: 'clock-differs', ahead, behind, differenceMs }]
     },
@@ -114,7 +114,7 @@ function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
 
 /**
  * Returns the last known state of the other balancers that are alive or have failed. A balancer that
- * has left the ring is omitted, because it has stopped its HAProxy.
+ * has left the cluster is omitted, because it has stopped its HAProxy.
  */
 function otherBalancersKnown({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
   const mayServe = (balancer: string) =>

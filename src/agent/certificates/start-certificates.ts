@@ -1,4 +1,4 @@
-/** Connects the module `acme` with the ring. */
+/** Connects the module `acme` with the cluster. */
 import { CertificateFiles, Certificates } from '../../balancer/acme/index.ts'
 import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
@@ -16,7 +16,7 @@ interface CertificatesDeps extends Deps {
   readonly peers: PeerRequests
 }
 
-const ANSWER_MS_MAX = 5_000
+const RESPONSE_MS_MAX = 5_000
 /**
  * The time limit for an ACME hook. It is long, because a DNS hook waits until all name servers have its
  * record.
@@ -29,7 +29,7 @@ export function acmeHosts({ frontends }: Pick<BalancerSettings, 'frontends'>): s
 }
 
 /**
- * Creates the certificate files that HAProxy needs to start. A new balancer first joins the ring, and
+ * Creates the certificate files that HAProxy needs to start. A new balancer first joins the cluster, and
  * copies the certificates from the other balancers. No certificate is ordered before
  * `Certificates.run`.
  * @throws the system's error if a file cannot be read
@@ -56,10 +56,10 @@ export async function startCertificates(
     askOthers: async () => {
       if (!canShare) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)
-      const options = { timeoutMs: ANSWER_MS_MAX, signal: stopped.signal }
-      const { answers } = await peers.askEach(names, 'GET /internal/certificates', {}, options)
+      const options = { timeoutMs: RESPONSE_MS_MAX, signal: stopped.signal }
+      const { responses } = await peers.askEach(names, 'GET /internal/certificates', {}, options)
       const ipOf = (name: string) => serf.members().find(member => member.name === name)?.ip ?? '?'
-      const asked = names.map(name => ({ name, ip: ipOf(name), answer: answers.get(name) }))
+      const asked = names.map(name => ({ name, ip: ipOf(name), response: responses.get(name) }))
       return { asked, isJoining: wantsToJoin && isAlone(serf) }
     },
     runCommand: (command, signal) => runHook({ command, signal, timeoutMs: HOOK_MS_MAX }, clock),

@@ -20,7 +20,7 @@ import type { NodeContext } from './context.ts'
 
 /**
  * The time limit for another balancer's address report, which usually takes under 250 ms. After a
- * timeout, the request is repeated on a new connection.
+ * timeout, the request is retried on a new connection.
  */
 const REPORT_MS_MAX = 1_500
 
@@ -31,13 +31,13 @@ interface Claim {
 
 /**
  * An active balancer sends this gossip query to the balancers that it cannot reach directly. The query
- * tells them which shared addresses the sender has. They send no answer, because it would need the
+ * tells them which shared addresses the sender has. They send no response, because it would need the
  * broken direct connection.
  */
 const CLAIM_CALL: Call<Claim, never> = {
   name: 'address-claim',
   request: z.object({ balancer: z.string(), ips: z.array(z.string()) }),
-  answer: z.never(),
+  response: z.never(),
   timeoutMs: GOSSIP_CLAIM_EVERY_MS,
 }
 
@@ -69,7 +69,7 @@ export async function shareAddresses(
       supervisor,
       node: serf.local(),
       directory,
-      ring: {
+      cluster: {
         balancers: () => balancerStatesOf(serf),
         isJoining,
         ask: (other, since, signal) =>
@@ -144,7 +144,7 @@ function healthOf(
       .some(({ server, pool }) => server === node && pool === undefined),
     livePools: pools.filter(pool => pool.servers.some(isLive) || pool.staticServers.some(isLive))
       .length,
-    // In a ring of two, the other member is no better off.
+    // In a cluster of two, the other member is no better off.
     isAlone: isJoining || (others.length > 1 && others.every(({ status }) => status === 'failed')),
   }
 }

@@ -1,8 +1,8 @@
 import { formatAddress } from '../../base/tools/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
 import { NotFoundError } from '../../cluster/api/index.ts'
-import type { PoolErrors } from '../../replicas/deploy/answers.ts'
-import type { ServiceContext } from '../../replicas/applications/answers.ts'
+import type { PoolErrors } from '../../replicas/deploy/responses.ts'
+import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { Applications } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -42,7 +42,7 @@ export function followReleases(
         isBalancer: balancing !== undefined,
         ...(balancing && portsOf(balancing)),
         stateDir: config.state_dir,
-        ringKey: base64(keyring?.primary),
+        clusterKey: base64(keyring?.primary),
         balancerKey: base64(config.cluster.balancer_key),
       }),
       'POST /internal/offer': async ({ application, number, user = 'operator', ...deploy }) => {
@@ -51,7 +51,7 @@ export function followReleases(
         if (number !== undefined) await applications.offer(application, { ...deploy, number, user })
         return { databases }
       },
-      'POST /internal/trial': request => applications.trial(request),
+      'POST /internal/lease': request => applications.lease(request),
       'GET /internal/service-context': ({ service }) => contextOf(node, service),
       ...(balancing && { 'GET /internal/pool-errors': ({ pool }) => errorsOf(node, balancing, pool) }),
     },

@@ -30,12 +30,12 @@ export async function startBalancer(
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
   const { dashboard, docker, providers } = parts
-  const inForce = config.balancer && (await withTemplateText({ settings: config.balancer }))
-  const certificates = inForce && (await startCertificates(config, inForce.settings, node, scope))
+  const active = config.balancer && (await withTemplateText({ settings: config.balancer }))
+  const certificates = active && (await startCertificates(config, active.settings, node, scope))
   const balancing =
-    inForce &&
+    active &&
     providers &&
-    (await startBalancing(config, inForce, { ...node, docker, providers }, scope, signal))
+    (await startBalancing(config, active, { ...node, docker, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   await balancing?.metrics.start(scope)
   const reportDeps = {

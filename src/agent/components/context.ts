@@ -37,7 +37,7 @@ export interface HostContext extends AgentDeps {
   readonly components: Components
 }
 
-/** The context for the components that start after gossip, when this host is a node of the ring. */
+/** The context for the components that start after gossip, when this host is a node of the cluster. */
 export interface NodeContext extends HostContext {
   /** The name of this node. */
   readonly node: string
@@ -49,6 +49,6 @@ export interface NodeContext extends HostContext {
   readonly state: SharedState
   /** The members as they count for replicas and deploys. Parts that count replicas use it instead of `serf`. */
   readonly allowed: AllowedMembers
-  /** The current ring keys. Undefined without encryption. */
+  /** The current cluster keys. Undefined without encryption. */
   readonly keyring: Keyring | undefined
 }

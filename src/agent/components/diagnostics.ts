@@ -112,10 +112,10 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   const { config, clock, serf, peers, supervisor, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
-  const { Hosts, Reporter, RingTraffic, TrafficStore } = await loadReport()
+  const { Hosts, Reporter, ClusterTraffic, TrafficStore } = await loadReport()
   const store = scope.use(new TrafficStore(join(config.state_dir, 'traffic'), node))
   await store.load()
-  const traffic = new RingTraffic({
+  const traffic = new ClusterTraffic({
     clock,
     serf,
     peers,
@@ -130,7 +130,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     traffic,
     supervisor,
     eventLog,
-    config: () => configuring.inForce,
+    config: () => configuring.active,
     peers,
     deploys: () => deploys.jobs(),
     releases: () => {

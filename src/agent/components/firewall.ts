@@ -15,11 +15,11 @@ export function prepareFirewall(host: HostContext): Promise<Firewall> {
   return Firewall.open(config, firewall, { ...host, log: componentLog(host.log, 'agent') })
 }
 
-/** Lets the firewall follow the ring and the configuration. A stop deletes its table; a handover does not. */
+/** Lets the firewall follow the cluster and the configuration. A stop deletes its table; a handover does not. */
 export function updateFirewall(node: NodeContext, firewall: Firewall, configuring: Configuring): void {
   const { serf, supervisor, components } = node
   const { sources } = firewall
-  sources.settings = () => configuring.inForce.firewall
+  sources.settings = () => configuring.active.firewall
   sources.members = () => serf.members().filter(({ name }) => name !== node.node)
   const update = () => void firewall.update()
   // This scope ends before the supervisor, which lists no services after its end.

@@ -48,7 +48,7 @@ export function createTags({ config, log }: HostContext, supervisor: Supervisor)
 }
 
 /**
- * Starts gossip, which makes this host a node. `joinRing` later connects the node to the other members.
+ * Starts gossip, which makes this host a node. `joinCluster` later connects the node to the other members.
  */
 export async function startGossip(
   host: HostContext,
@@ -73,7 +73,7 @@ export async function startGossip(
   const earlyEvents = collectEarlyEvents(serf)
   await keyHistory.follow(() => keyring?.keys ?? [], host, scope)
   const backend = () => components.backend()
-  const peerDeps = { ...host, serf, ring: keyring, routes: ALL_ROUTES, backend }
+  const peerDeps = { ...host, serf, cluster: keyring, routes: ALL_ROUTES, backend }
   const peers = await startPeers(config, peerDeps, scope)
   components.add({
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
@@ -103,7 +103,7 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
   scope.defer(supervisor.onChange(() => void tags.announce()))
 }
 
-/** Passes the ring's events to the event handler scripts. */
+/** Passes the cluster's events to the event handler scripts. */
 export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope } = node
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
@@ -116,8 +116,8 @@ export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
   await startRpc(config, { ...node, agent }, scope, signal)
 }
 
-/** Joins the ring in the background. If the host's address changes, restarts the agent to join again. */
-export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
+/** Joins the cluster in the background. If the host's address changes, restarts the agent to join again. */
+export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
   const { config, serf, scope, components } = node
   startJoining(
     config,

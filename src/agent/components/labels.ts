@@ -58,7 +58,7 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   if (containers === undefined) return
   const announce = () => {
     const told = containers.forOtherHosts()
-    // Without a ring key, other balancers cannot ask. The tag then only tells them that they miss something.
+    // Without a cluster key, other balancers cannot ask. The tag then only tells them that they miss something.
     const hasNews = (keyring === undefined ? told?.routes : told?.containers)?.length !== 0
     const unannounced = tags.setContainers(
       containers.publishedServers(),

@@ -16,7 +16,7 @@ export function createAgent(
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
   const handover = () => {
     if (isMainOfContainer()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
-    void agent.handover() // the client gets its answer before the API ends
+    void agent.handover() // the client gets its response before the API ends
     return { handover: 'begun' } as const
   }
   node.components.add({ api: { 'POST /v1/handover': handover } })

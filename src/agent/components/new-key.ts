@@ -1,4 +1,4 @@
-/** A new ring key is a clean start, because a thief may have had the old one (docs/guides/keys.md). */
+/** A new cluster key is a clean start, because a thief may have had the old one (docs/guides/keys.md). */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { poll, sleep, StateFile } from '../../base/tools/index.ts'
@@ -19,7 +19,7 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
     {},
-    'the ring key is new, so drains, numbers of muster scale, deploy numbers and the clocks of gossip are discarded',
+    'the cluster key is new, so drains, numbers of muster scale, deploy numbers and the clocks of gossip are discarded',
   )
 }
 
@@ -44,9 +44,9 @@ export function expelAbsentMembers(
     if ((await pending.read().catch(() => true)) === undefined) return
     // A host that stays alone may be the only one with a wrong key. The site must go on then.
     // The balancers get the key last, and must reach the servers until then.
-    const isRingBack = async () =>
-      serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInRing())
-    await poll(isRingBack, { pauseMs: 1_000, clock, signal })
+    const isClusterBack = async () =>
+      serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInCluster())
+    await poll(isClusterBack, { pauseMs: 1_000, clock, signal })
     await sleep(clock, RETURN_MS, signal).catch(() => undefined) // the agent is stopping
     if (signal.aborted) return
     balancing?.expelAbsentMembers()

@@ -62,7 +62,7 @@ async function createRegistrations(node: NewNode, configuring: Configuring) {
     log: componentLog(node.log, 'agent'),
     ip: serf.local().ip,
     registrars: REGISTRARS,
-    access: () => registryAccessOf(configuring.inForce),
+    access: () => registryAccessOf(configuring.active),
     isDrained,
   })
 }

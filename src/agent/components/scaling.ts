@@ -21,7 +21,7 @@ interface ScalingParts {
 export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {
   const { scope, components } = node
   const { balancing, configuring, overrides, deploys } = parts
-  const usage = new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses })
+  const usage = new HostUsage({ ...node, specs: () => configuring.active.services, findProcesses })
   components.add({ api: { 'GET /internal/usage': request => usage.answer(request) } })
   if (balancing === undefined) return undefined
   const { balancer, metrics } = balancing

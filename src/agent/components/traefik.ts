@@ -8,7 +8,7 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Serves the list of the ring's servers to Traefik. Also tells a stopping service whether Traefik still
+ * Serves the list of the cluster's servers to Traefik. Also tells a stopping service whether Traefik still
  * uses it.
  */
 export async function feedTraefik(node: NodeContext, balancing: Balancing | undefined): Promise<void> {

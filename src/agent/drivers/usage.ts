@@ -24,7 +24,7 @@ export interface ProcessUsage {
   readonly cgroup: string
 }
 
-/** /proc counts in ticks of 1/100 s on all processors that Node supports. */
+/** /proc counts in ticks of 1/100 s on all CPUs that Node supports. */
 const TICK_MS = 10
 /**
  * How many processes are read in one batch, which takes about 5 ms. Between batches, other work such as

@@ -40,7 +40,7 @@ function memberOf(
 }
 
 /** A cluster that says what it is told to. */
-function ringOf(...members: SerfMember[]) {
+function clusterOf(...members: SerfMember[]) {
   let tell: (event: SerfEvent) => void = () => undefined
   const engine = {
     local: () => members[0],
@@ -73,7 +73,7 @@ function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatu
 
 test('the event log has every change of a member, with its previous state and the node that saw it', async () => {
   const writer = await started()
-  const { serf, tell } = ringOf(memberOf('lb', 'alive'))
+  const { serf, tell } = clusterOf(memberOf('lb', 'alive'))
   writer.followMembers(serf, scope)
   tell({ kind: 'member-join', members: [memberOf('web-2', 'alive')] })
   tell({ kind: 'member-update', members: [memberOf('web-2', 'alive', { 'pool.web': '3000' })] })
@@ -97,7 +97,7 @@ test('the event log has every change of a member, with its previous state and th
 })
 
 test('the event log shows whether an agent was stopped, handed over, was killed or failed to start', async () => {
-  const { serf } = ringOf(memberOf('a', 'alive'))
+  const { serf } = clusterOf(memberOf('a', 'alive'))
   const run = async (how: (writer: EventLogWriter, own: Scope) => Promise<void> | void) => {
     const own = new Scope()
     const writer = await started(own)
@@ -190,9 +190,9 @@ test('the event log knows the pools at any time, and a new agent records changes
   const after = await started()
   after.recordMissedChanges(foundWith('down'))
   const serversAt = async (at: number) => {
-    const answer = await historyOf(after.eventLog, { at })
-    return 'servers' in answer
-      ? answer.servers.map(({ server, state }) => `${server} ${state}`)
+    const response = await historyOf(after.eventLog, { at })
+    return 'servers' in response
+      ? response.servers.map(({ server, state }) => `${server} ${state}`)
       : undefined
   }
   expect(await serversAt(found)).toEqual(['web-2 ready'])

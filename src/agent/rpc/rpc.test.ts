@@ -7,13 +7,13 @@ import { rpcBackend } from './rpc.ts'
 
 test('the event log has each RPC command that changes something, with its outcome but without secrets', async () => {
   const records: CommandEntry[] = []
-  const answers = { error: '1/2 nodes reported failure' }
+  const responses = { error: '1/2 nodes reported failure' }
   const serf = {
     members: () => [],
     join: async () => ({ contacted: 1, errors: [] }),
     forceLeave: () => Promise.reject(new Error('no such member')),
     userEvent: async () => undefined,
-    keys: async () => answers,
+    keys: async () => responses,
   } as unknown as Serf
   const config = { node: { name: 'web-1', isNamed: true, tags: {} }, event_handlers: [] }
   const backend = rpcBackend(config, {
@@ -30,7 +30,7 @@ test('the event log has each RPC command that changes something, with its outcom
   await backend.userEvent('deploy', Buffer.from('password'), false)
   await backend.setTags({ role: 'web' })
   await backend.keys('list', '')
-  expect(await backend.keys('install', 'c2VjcmV0')).toBe(answers)
+  expect(await backend.keys('install', 'c2VjcmV0')).toBe(responses)
   expect(records.map(({ command, outcome }) => [command, outcome])).toEqual([
     ['join 10.0.0.1 10.0.0.2', 'contacted 1 of 2'],
     ['force-leave -prune web-9', 'failed: no such member'],

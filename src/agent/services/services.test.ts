@@ -19,7 +19,7 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import { HostServices } from './services.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 
-// Real processes under a real supervisor; the ring is one balancer that says how many requests
+// Real processes under a real supervisor; the cluster is one balancer that says how many requests
 // are left.
 
 const LONG_TIMEOUT = { timeout: 50_000, interval: 20 }
@@ -65,9 +65,9 @@ const log: Log = {
   child: () => log,
 }
 
-function fakeRing(): { serf: Serf; peers: PeerQueries } {
+function fakeCluster(): { serf: Serf; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
-  const answerTo = (call: { name: string }, { phase }: { phase?: string }) => {
+  const responseTo = (call: { name: string }, { phase }: { phase?: string }) => {
     if (call === POOL_CALL)
       return { hasPool: true, isInTraffic: !isEjected, isEjected, isDrained: false }
     if (call.name !== SERVICE_CALL.name)
@@ -80,7 +80,7 @@ function fakeRing(): { serf: Serf; peers: PeerQueries } {
     members: () => [local, { ...local, name: 'lb', tags: { role: 'balancer' } }],
   }
   const askBalancers = async (call: { name: string }, request: object) =>
-    new Map([['lb', answerTo(call, request)]])
+    new Map([['lb', responseTo(call, request)]])
   return { serf, peers: { askBalancers } } as never
 }
 
@@ -124,7 +124,7 @@ async function host(
   await started.setServices('configuration', services)
   const eventLog = { append: () => 0 } as unknown as EventLog
   const tags = new NodeTags({}, services, { log, supervisor: started, file: undefined })
-  const parts = { ...deps, ...fakeRing(), supervisor: started, tags, eventLog }
+  const parts = { ...deps, ...fakeCluster(), supervisor: started, tags, eventLog }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
   await vi.waitFor(
     () => expect([lines().length, unready()]).toEqual([services.length, []]),

@@ -137,15 +137,15 @@ export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
   /**
-   * Additional drains, for example from registries. They run in parallel with the drain on the ring's
+   * Additional drains, for example from registries. They run in parallel with the drain on the cluster's
    * balancers.
    */
   readonly #otherDrains: Drainer['drain'][] = []
   readonly #drainer: Drainer = {
     waitForBudget: (service, signal) => this.#leavingServices.waitForBudget(service, signal),
     drain: async (service, signal) => {
-      const inRing = this.#leavingServices.drain(service, signal)
-      await Promise.all([inRing, ...this.#otherDrains.map(drain => drain(service, signal))])
+      const inCluster = this.#leavingServices.drain(service, signal)
+      await Promise.all([inCluster, ...this.#otherDrains.map(drain => drain(service, signal))])
     },
   }
   readonly #restarts: Restarts
@@ -211,7 +211,7 @@ export class HostServices {
         byHand === undefined
           ? 'If other hosts have higher limits, those count'
           : `The number stays ${byHand}, because it is set by hand; to end that: ${shell`muster scale ${name} --auto`}`
-      return `${name}: has new settings for scale (${number} in the ring). ${limit}`
+      return `${name}: has new settings for scale (${number} in the cluster). ${limit}`
     })
   }
 
@@ -328,7 +328,7 @@ export class HostServices {
   }
 
   /**
-   * True if a restart stops the old replica before it starts the new one. The ring then has one replica
+   * True if a restart stops the old replica before it starts the new one. The cluster then has one replica
    * less for a moment.
    */
   stopsFirst(service: string): boolean {
@@ -410,7 +410,7 @@ export class HostServices {
 
   /**
    * Adds a drain that each planned stop must also wait for. Use it if a service also gets requests from
-   * outside the ring's balancers, for example through a registry.
+   * outside the cluster's balancers, for example through a registry.
    */
   addDrain(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)
@@ -506,7 +506,7 @@ const JOIN_WAIT_MS = 20_000
  */
 const NO_JOIN_WAIT_MS = 3_000
 /**
- * The extra wait after a balancer was found, so that the rest of the ring can join. All members must
+ * The extra wait after a balancer was found, so that the rest of the cluster can join. All members must
  * know the balancer that decides which service may stop first.
  */
 const SETTLE_MS = 3_000
@@ -514,7 +514,7 @@ const SETTLE_MS = 3_000
 /**
  * Allows the supervisor to replace or stop the outdated services of an earlier agent. First waits until
  * the new services have started. If adopted services are in traffic, also waits some seconds for a
- * balancer to appear in the ring, because that balancer must drain them.
+ * balancer to appear in the cluster, because that balancer must drain them.
  */
 export function replaceOutdated(
   { join }: AgentConfig['cluster'],
@@ -527,7 +527,7 @@ export function replaceOutdated(
   scope.run(async signal => {
     await untilStarted(supervisor, signal)
     const isInTraffic = supervisor.services().some(({ adopted, endpoint }) => adopted && endpoint)
-    if (isInTraffic) await untilRingIsBack(deps, waitMs, signal)
+    if (isInTraffic) await untilClusterIsBack(deps, waitMs, signal)
     if (!signal.aborted) services.allowReplacing()
   })
 }
@@ -536,7 +536,7 @@ export function replaceOutdated(
  * Waits up to `waitMs` until this node knows another member and a balancer. If it finds them, waits
  * `SETTLE_MS` more. Never throws.
  */
-async function untilRingIsBack(
+async function untilClusterIsBack(
   { serf, clock }: Pick<HostServicesDeps, 'serf' | 'clock'>,
   waitMs: number,
   signal: AbortSignal,

@@ -4,7 +4,7 @@ import { createECDH, createHash, createPrivateKey, hkdfSync } from 'node:crypto'
 export interface AcmeAccount {
   /** The private key, as PEM. */
   readonly key: string
-  /** The hash of the public key (RFC 7638). The answer to each challenge ends with it. */
+  /** The hash of the public key (RFC 7638). The response to each challenge ends with it. */
   readonly thumbprint: string
 }
 

@@ -23,7 +23,7 @@ const mostInOneHour = (times: readonly number[]) =>
 const pauseOf = (state: HostState, node = 'other') =>
   state.nextOrderMs(node) - (state.attempt?.atMs ?? 0)
 
-test.for(['crash', 'acme-refused', 'acme-challenge', 'acme-bad-answer', 'acme-hook'] as const)(
+test.for(['crash', 'acme-refused', 'acme-challenge', 'acme-bad-response', 'acme-hook'] as const)(
   'after each %s, the pause grows, until there is one order a day',
   code => {
     const state = newState()

@@ -38,7 +38,7 @@ export class HostState {
    * The certificate that HAProxy serves now. It differs from `certificate` until HAProxy has loaded the
    * newest one.
    */
-  inForce: Certificate | undefined
+  active: Certificate | undefined
   readonly #addedAtMs: number
   /** True if an operator has run `muster apply` since the last attempt. */
   #isRetryRequested = false
@@ -58,7 +58,7 @@ export class HostState {
     this.host = host
     this.authority = authority
     this.certificate = certificate
-    this.inForce = certificate
+    this.active = certificate
     this.#attempt = attempt
   }
 
@@ -75,7 +75,7 @@ export class HostState {
   isNew(nowMs: number): boolean {
     const { count = 0, problem } = this.attempt ?? {}
     const isRecent = Math.abs(nowMs - this.#addedAtMs) < FIRST_CERTIFICATE_MS
-    return this.inForce === undefined && isRecent && count <= 1 && problem === undefined
+    return this.active === undefined && isRecent && count <= 1 && problem === undefined
   }
 
   isDue(nowMs: number): boolean {
@@ -139,7 +139,7 @@ export class HostState {
   }
 
   recordFailure(attempt: OrderAttempt, { problem, retryAfterMs }: OrderError, nowMs: number): void {
-    const order = problem.code === 'acme-bad-answer' ? undefined : attempt.order
+    const order = problem.code === 'acme-bad-response' ? undefined : attempt.order
     this.#attempt = { ...attempt, order, problem, retryAfterMs, atMs: nowMs }
   }
 

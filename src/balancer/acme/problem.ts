@@ -8,14 +8,14 @@ export const problemSchema = z.object({
   code: z.enum([
     // The self-check has failed.
     'acme-no-address',
-    'acme-no-answer',
-    'acme-wrong-answer',
+    'acme-no-response',
+    'acme-wrong-response',
     // The order has failed.
     'acme-unreachable',
     'acme-refused',
     'acme-challenge',
     'acme-blocked',
-    'acme-bad-answer',
+    'acme-bad-response',
     'acme-ca-file',
     'acme-hook',
     'acme-clock',
@@ -30,7 +30,7 @@ export const problemSchema = z.object({
 })
 export type OrderProblem = z.output<typeof problemSchema>
 
-/** The result of a self-check. `ip`: the address that has given the right answer. */
+/** The result of a self-check. `ip`: the address that has given the right response. */
 export interface SelfCheck {
   readonly problem?: OrderProblem | undefined
   readonly ip?: string | undefined

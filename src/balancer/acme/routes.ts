@@ -3,8 +3,8 @@ import { type InternalRoutes, MIB } from '../../cluster/api/server.ts'
 export const ACME_ROUTES = {
   'GET /internal/certificates': {
     rights: ['balancer'],
-    answer: async () => (await import('./shared-state.ts')).SharedCertificates,
-    answerBytesMax: 8 * MIB, // 1000 certificates with their private keys
+    response: async () => (await import('./shared-state.ts')).SharedCertificates,
+    responseBytesMax: 8 * MIB, // 1000 certificates with their private keys
     showsSecrets: true,
   },
 } as const satisfies InternalRoutes

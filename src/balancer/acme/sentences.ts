@@ -40,7 +40,7 @@ export interface CertificateMessage {
 /** An alert about the state of a certificate, or about a fault that stops balancers from sharing it. */
 export type CertificateAlert =
   | CertificateMessage
-  /** A ring key or balancer key is missing, so other balancers cannot copy this agent's certificates. */
+  /** A cluster key or balancer key is missing, so other balancers cannot copy this agent's certificates. */
   | { readonly code: 'certificates-without-key' }
   /** No other balancer has the certificates, and the state directory is on temporary storage. */
   | {
@@ -90,20 +90,20 @@ export const CERTIFICATE_SENTENCES: Sentences<
   'certificate-own': 'renew the file, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
     say`${name} has no address in DNS (${detail}). Add a record for each balancer${nextOrder(retryInMs)}`,
-  'acme-no-answer': ({ name, ip, detail, retryInMs }) =>
-    say`${name} points to ${ip}, where no balancer of this ring answers on port 80 (${detail}). Check DNS and the firewall${nextOrder(retryInMs)}`,
-  'acme-wrong-answer': ({ name, ip, detail, retryInMs }) =>
-    say`${name} points to ${ip}, not to a balancer of this ring: the challenge gets ${detail} there. Correct DNS. If that is a balancer, it needs the name in tls.hosts, and acme.lines in a template of your own${nextOrder(retryInMs)}`,
+  'acme-no-response': ({ name, ip, detail, retryInMs }) =>
+    say`${name} points to ${ip}, where no balancer of this cluster answers on port 80 (${detail}). Check DNS and the firewall${nextOrder(retryInMs)}`,
+  'acme-wrong-response': ({ name, ip, detail, retryInMs }) =>
+    say`${name} points to ${ip}, not to a balancer of this cluster: the challenge gets ${detail} there. Correct DNS. If that is a balancer, it needs the name in tls.hosts, and acme.lines in a template of your own${nextOrder(retryInMs)}`,
   'acme-unreachable': ({ by, detail, retryInMs }) =>
-    say`${by} gets no answer from the certificate authority: ${detail}${nextOrder(retryInMs)}`,
+    say`${by} gets no response from the certificate authority: ${detail}${nextOrder(retryInMs)}`,
   'acme-refused': ({ detail, retryInMs }) =>
     say`the certificate authority has refused the order: ${detail}${nextOrder(retryInMs)}`,
   'acme-challenge': ({ detail, retryInMs }) =>
     say`the certificate authority could not check the name: ${detail}${nextOrder(retryInMs)}`,
   'acme-blocked': ({ name, ip, detail, retryInMs }) =>
     say`the certificate authority cannot connect to ${ip ?? name}, port 80, although this balancer can. Look at the firewall: port 80 must be open to all addresses. The authority says: ${detail}${nextOrder(retryInMs)}`,
-  'acme-bad-answer': ({ detail, retryInMs }) =>
-    say`the answer of the certificate authority cannot be used: ${detail}. Check acme.directory${nextOrder(retryInMs)}`,
+  'acme-bad-response': ({ detail, retryInMs }) =>
+    say`the response of the certificate authority cannot be used: ${detail}. Check acme.directory${nextOrder(retryInMs)}`,
   'acme-ca-file': ({ by, detail, retryInMs }) =>
     say`${by} cannot read acme.ca: ${detail}${nextOrder(retryInMs)}`,
   'acme-hook': ({ by, detail, retryInMs }) =>
@@ -151,7 +151,7 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     topic: 'host',
     level: 'error',
     sentence:
-      'certificates stay on this balancer, and orders can fail, because balancers share them only with a ring key and a balancer key. Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one: muster keygen',
+      'certificates stay on this balancer, and orders can fail, because balancers share them only with a cluster key and a balancer key. Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one: muster keygen',
   },
   'certificates-not-kept': {
     topic: 'host',

@@ -30,7 +30,7 @@ const sharedHostSchema = z.object({
   host: z.string(),
   pem: z.string().max(PEM_BYTES_MAX).optional(),
   /** The fingerprint of the certificate that the sender's HAProxy has. */
-  inForce: z.string().max(100).optional(),
+  active: z.string().max(100).optional(),
   // A newer version can have other problems. Its certificates are still good.
   attempt: attemptSchema.optional().catch(undefined),
 })

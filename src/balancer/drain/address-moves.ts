@@ -30,7 +30,7 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
     .slice(0, BALANCERS_ASKED_MAX)
     .map(async node => {
       const list = await peers.ask(node, 'GET /v1/addresses', {}).catch((failure: unknown) => {
-        // Without a ring key, nobody can be asked, and nobody shares an address.
+        // Without a cluster key, nobody can be asked, and nobody shares an address.
         if (!(failure instanceof KeyNeededError)) failures.push(messageOf(failure))
       })
       if (!list?.addresses.length) throw new NotFoundError(`${node} tells no address`)

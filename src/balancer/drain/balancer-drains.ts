@@ -1,5 +1,5 @@
 import { type Handlers, NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
-import type { OwnDrain } from './answers.ts'
+import type { OwnDrain } from './responses.ts'
 import {
   type Address,
   type Clock,
@@ -29,12 +29,12 @@ import type { SharedState } from '../../cluster/state/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
 import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
 import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
-import { type BalancerForDrains, PoolAnswers, type NamedServerStatus } from './pool-answers.ts'
+import { type BalancerForDrains, PoolResponses, type NamedServerStatus } from './pool-responses.ts'
 import {
   LEAVE_CALL,
   POOL_CALL,
   SERVICE_CALL,
-  type ServiceDrainAnswer,
+  type ServiceDrainResponse,
   type ServiceDrainRequest,
 } from './queries.ts'
 import { remainingReplicas } from './replaced-first.ts'
@@ -63,7 +63,7 @@ const STICKY_CLIENTS_MS = 5_000
 const REFRESH_MS = 1_000
 
 type ServerUse = Pick<OwnDrain, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
-  Pick<ServiceDrainAnswer, 'quietMs' | 'tunnels'>
+  Pick<ServiceDrainResponse, 'quietMs' | 'tunnels'>
 
 /** Applies the operators' drains on this balancer, and reports their progress. */
 export class BalancerDrains {
@@ -71,7 +71,7 @@ export class BalancerDrains {
   readonly #balancer: BalancerForDrains
   readonly #drains: Drains
   readonly #expiry: DrainExpiry
-  readonly #poolAnswers: PoolAnswers
+  readonly #poolResponses: PoolResponses
   /** Pool → clock time since which all its live servers have been drained. */
   #allDrainedSinceMs = new Map<string, number>()
   /** Pools in which drained servers take traffic, because all live servers are drained. */
@@ -85,7 +85,7 @@ export class BalancerDrains {
     this.#drains = new Drains(deps)
     this.#expiry = new DrainExpiry(this.#drains, deps)
     const isAvailable = (server: NamedServerStatus) => this.#isAvailable(server)
-    this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
+    this.#poolResponses = new PoolResponses(balancer, isAvailable, deps)
   }
 
   /** Follows the drains, and answers queries. @returns a function that stops both */
@@ -96,7 +96,7 @@ export class BalancerDrains {
       peers.answer(LEAVE_CALL, async server => ({
         poolBelowMinimum: this.#findPoolBelowMinimumWithout({ server }),
       })),
-      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(this.#asInHaproxy(request))),
+      peers.answer(POOL_CALL, request => this.#poolResponses.answer(this.#asInHaproxy(request))),
       peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
     ]
     this.#scheduleRefresh()
@@ -127,10 +127,10 @@ export class BalancerDrains {
    * itself stops.
    */
   stopEnforcingBudget(): void {
-    this.#poolAnswers.stopEnforcingBudget()
+    this.#poolResponses.stopEnforcingBudget()
   }
 
-  /** Returns the drains in force, also those of servers that are gone. */
+  /** Returns the active drains, also those of servers that are gone. */
   active(): readonly DrainRecord[] {
     return this.#drains.all()
   }
@@ -226,7 +226,7 @@ export class BalancerDrains {
       drainedAtMs: record?.atMs,
       suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
       poolBelowMinimum,
-      ...this.#addressAnswer(target, record === undefined),
+      ...this.#addressResponse(target, record === undefined),
     }
   }
 
@@ -240,7 +240,7 @@ export class BalancerDrains {
     )
   }
 
-  #addressAnswer({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
+  #addressResponse({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
     if (this.#addresses === undefined || pool !== undefined) return {}
     const isOwn = server === this.#deps.serf.local().name
     return {
@@ -257,7 +257,7 @@ export class BalancerDrains {
     phase,
     withTunnels,
     ...address
-  }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
+  }: ServiceDrainRequest): Promise<ServiceDrainResponse> {
     const matches = ({ ip, port }: NamedServerStatus) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.

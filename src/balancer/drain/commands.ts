@@ -10,7 +10,7 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'
 import { askForAddresses, moveAddress } from './address-moves.ts'
 import { type AddressesForDrains, findMoveRefusal, moveRefusalText } from './held-addresses.ts'
-import type { BalancerForDrains } from './pool-answers.ts'
+import type { BalancerForDrains } from './pool-responses.ts'
 import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
 interface CommandDeps {

@@ -22,7 +22,7 @@ test('a server whose member has left is expected back for a minute', () => {
 test('the only server of a pool may stop, because no other server is expected', () => {
   const budget = new DisruptionBudget()
   expect(budget.ask('web', 'web-1', [], 1, 0)).toBeUndefined()
-  expect(budget.ask('web', 'web-1', [], 1, 1)).toBeUndefined() // the answer was lost
+  expect(budget.ask('web', 'web-1', [], 1, 1)).toBeUndefined() // the response was lost
 })
 
 test('servers of a large pool may stop together as long as the minimum remains', () => {

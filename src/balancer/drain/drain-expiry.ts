@@ -43,7 +43,7 @@ export class DrainExpiry {
   }
 
   /**
-   * True if no other balancer has the server either. Ending a drain affects the whole ring. So this
+   * True if no other balancer has the server either. Ending a drain affects the whole cluster. So this
    * balancer must not decide alone: it may be cut off, or have other pools than the rest.
    */
   async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
@@ -52,10 +52,10 @@ export class DrainExpiry {
     const others = serf.members().filter(({ name, status }) => name !== self && status !== 'left')
     if (others.length === 0) return this.#drains.writerOf({ server, pool }) === self
     const balancers = others.filter(({ tags }) => isBalancer(tags)).map(({ name }) => name)
-    const { answers, failures } = await peers.askEach(balancers, 'GET /internal/own-drain', {
+    const { responses, failures } = await peers.askEach(balancers, 'GET /internal/own-drain', {
       server,
       pool,
     })
-    return failures.size === 0 && [...answers.values()].every(({ servers }) => servers === 0)
+    return failures.size === 0 && [...responses.values()].every(({ servers }) => servers === 0)
   }
 }

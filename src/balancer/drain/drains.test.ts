@@ -7,7 +7,7 @@ import { until } from '../../../lab/harness/wait.ts'
 import type { BalancerStatus, RemainingRequests } from '../haproxy/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { type ApiBackend, toRawRequest } from '../../cluster/api/index.ts'
-import { checkAnswer, respondToSelf } from '../../cluster/api/server.ts'
+import { checkResponse, respondToSelf } from '../../cluster/api/server.ts'
 import {
   type Clock,
   Scope,
@@ -16,7 +16,13 @@ import {
   systemClock,
   systemRandom,
 } from '../../base/tools/index.ts'
-import type { Serf, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
+import type {
+  Serf,
+  ReceivedResponse,
+  QueryEvent,
+  SerfEvent,
+  SerfMember,
+} from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { BalancerDrains } from './balancer-drains.ts'
 import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
@@ -26,7 +32,7 @@ import { Drains } from './drains.ts'
 import { collectReplies, type Peers, peerQueries } from '../../cluster/peers/index.ts'
 import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import { SERVICE_CALL } from './queries.ts'
-import type { BalancerForDrains } from './pool-answers.ts'
+import type { BalancerForDrains } from './pool-responses.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
 let folder = ''
@@ -41,7 +47,7 @@ afterEach(async () => {
 })
 
 /** A cluster whose queries and requests reach every balancer that is not frozen. Its tags do not change. */
-class FakeRing {
+class FakeCluster {
   readonly names: string[]
   /** Balancers that are alive and answer nothing. */
   readonly frozen = new Set<string>()
@@ -61,11 +67,11 @@ class FakeRing {
   async node(self: string, clock: Clock = systemClock, fileName = `${self}-${this.#nodes++}`) {
     const serf = this.#engine(self)
     const ask = async (node: string, endpoint: 'POST /internal/state', request: never) => {
-      if (this.frozen.has(node)) throw new Error('no answer')
+      if (this.frozen.has(node)) throw new Error('no response')
       const backend = { node, handlers: this.handlers.get(node) ?? {} } as ApiBackend
       const raw = toRawRequest(endpoint, request)
       const body = await respondToSelf(ALL_ROUTES[endpoint], raw, backend, silentLog)
-      return await checkAnswer(ALL_ROUTES[endpoint], { status: 200, body }, node)
+      return await checkResponse(ALL_ROUTES[endpoint], { status: 200, body }, node)
     }
     const peers = {
       ...peerQueries({ serf, log: silentLog }),
@@ -108,7 +114,7 @@ class FakeRing {
     return engine as unknown as Serf & { members(): SerfMember[] }
   }
 
-  async *#ask(params: Parameters<Serf['query']>[0]): AsyncIterable<QueryAnswer> {
+  async *#ask(params: Parameters<Serf['query']>[0]): AsyncIterable<ReceivedResponse> {
     this.queries++
     if (this.queries <= this.lostQueries) return
     const asked = this.names.filter(
@@ -118,7 +124,7 @@ class FakeRing {
       const listeners = this.#listeners.filter(({ name }) => name === from)
       if (listeners.length === 0) continue
       const payload = await new Promise<Uint8Array>(answered => {
-        const respond = async (answer: Uint8Array) => answered(answer)
+        const respond = async (response: Uint8Array) => answered(response)
         const query = {
           kind: 'query',
           name: params.name,
@@ -178,14 +184,14 @@ const servers: WantedServer[] = ['web-1', 'web-2'].map(name => ({
 }))
 
 async function hold(
-  fakeRing: FakeRing,
+  fakeCluster: FakeCluster,
   name: string,
   balancer = new FakeBalancer(),
   clock: Clock = systemClock,
 ) {
-  const node = await fakeRing.node(name, clock, name)
+  const node = await fakeCluster.node(name, clock, name)
   const held = new BalancerDrains(balancer, node)
-  fakeRing.handlers.set(name, {
+  fakeCluster.handlers.set(name, {
     ...held.handlers(),
     'POST /internal/state': request => node.state.answer(request),
   })
@@ -199,22 +205,22 @@ async function hold(
 }
 
 /** Sends a drain as any member can, without the checks of the command. */
-async function forgeDrain(fakeRing: FakeRing, balancer: string, server: string) {
-  const { peers } = await fakeRing.node('x')
+async function forgeDrain(fakeCluster: FakeCluster, balancer: string, server: string) {
+  const { peers } = await fakeCluster.node('x')
   return await peers.ask(balancer, 'POST /internal/own-drain', { server, by: 'x' })
 }
 
-async function operator(fakeRing: FakeRing, at = 'op-9', clock: Clock = systemClock) {
-  return new OperatorDrains(await fakeRing.node(at, clock))
+async function operator(fakeCluster: FakeCluster, at = 'op-9', clock: Clock = systemClock) {
+  return new OperatorDrains(await fakeCluster.node(at, clock))
 }
 
 const ORDER = { server: 'web-2', user: 'root', reason: 'new disk', force: false }
 
-test('a drain is in force on every balancer, survives their restarts, and is cancelled on all of them', async () => {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
-  const first = await hold(fakeRing, 'lb-1')
-  using second = await hold(fakeRing, 'lb-2')
-  const drains = await operator(fakeRing)
+test('a drain is active on every balancer, survives their restarts, and is cancelled on all of them', async () => {
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
+  const first = await hold(fakeCluster, 'lb-1')
+  using second = await hold(fakeCluster, 'lb-2')
+  const drains = await operator(fakeCluster)
   expect(await drains.drain(ORDER)).toMatchObject({ by: 'root@op-9', takenBack: false, silent: [] })
   expect([first.drained(), second.drained()]).toEqual([['web-2'], ['web-2']])
   expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
@@ -227,7 +233,7 @@ test('a drain is in force on every balancer, survives their restarts, and is can
     drain: { by: 'root@op-9', note: 'new disk' },
   })
   first.stop()
-  using again = await hold(fakeRing, 'lb-1')
+  using again = await hold(fakeCluster, 'lb-1')
   expect(again.drained()).toEqual(['web-2'])
   expect((await drains.list()).drains).toMatchObject([{ server: 'web-2', takenBack: false }])
   expect((await drains.undo({ server: 'web-2' })).drains).toMatchObject([{ takenBack: true }])
@@ -236,9 +242,9 @@ test('a drain is in force on every balancer, survives their restarts, and is can
 })
 
 test('a drain with any user name is valid for balancers, and one with an invalid reason is refused', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _one = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _one = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   const user = `\u001b[31mroot\n${'x'.repeat(100)}`
   const shown = `[31mroot${'x'.repeat(100)}`.slice(0, 64)
   expect((await drains.drain({ ...ORDER, user, wait: 1 })).by).toBe(`${shown}@op-9`)
@@ -248,22 +254,22 @@ test('a drain with any user name is valid for balancers, and one with an invalid
 })
 
 test('a server that is drained twice keeps the first drain, with the name of its operator', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _one = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _one = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   const first = await drains.drain(ORDER)
   expect(await drains.drain({ server: 'web-2', user: 'eve', force: false })).toEqual(first)
 })
 
 test('a silent balancer is listed, and drains the server when somebody asks for the progress', async () => {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
-  using _one = await hold(fakeRing, 'lb-1')
-  using late = await hold(fakeRing, 'lb-2')
-  fakeRing.frozen.add('lb-2')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
+  using _one = await hold(fakeCluster, 'lb-1')
+  using late = await hold(fakeCluster, 'lb-2')
+  fakeCluster.frozen.add('lb-2')
+  const drains = await operator(fakeCluster)
   expect(await drains.drain(ORDER)).toMatchObject({ done: false, silent: ['lb-2'] })
   expect(late.drained()).toEqual([])
-  fakeRing.frozen.delete('lb-2')
+  fakeCluster.frozen.delete('lb-2')
   expect((await drains.list()).drains).toMatchObject([
     { silent: [], balancers: [{ confirmed: true }, { confirmed: true }] },
   ])
@@ -271,40 +277,40 @@ test('a silent balancer is listed, and drains the server when somebody asks for 
 })
 
 test('an undo also brings back the servers that a balancer has kept out', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using first = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using first = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   await drains.drain(ORDER)
   expect(first.balancer.readmitted).toEqual([])
   await drains.undo({ server: 'web-2' })
   expect(first.balancer.readmitted).toEqual(['10.0.0.2:3000'])
 })
 
-test('without a ring key, a drain says that it needs the key, and a leave is still checked', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  fakeRing.hasKey = false
-  using first = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing, 'web-2')
+test('without a cluster key, a drain says that it needs the key, and a leave is still checked', async () => {
+  const fakeCluster = new FakeCluster(['lb-1'])
+  fakeCluster.hasKey = false
+  using first = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster, 'web-2')
   await expect(drains.drain(ORDER)).rejects.toMatchObject({ code: 'API_KEY_NEEDED' })
   first.balancer.min = 2
   await expect(drains.assertMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
 })
 
 test('a drain ends an hour after its server is gone, but not while another balancer has the server or is silent', async () => {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   const clock = new VirtualClock()
-  using first = await hold(fakeRing, 'lb-1', new FakeBalancer(), clock)
-  using second = await hold(fakeRing, 'lb-2')
+  using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), clock)
+  using second = await hold(fakeCluster, 'lb-2')
   second.balancer.states.set('web-4', 'ready')
   const drainedAfter = async (minutes: number) => {
     clock.advance(minutes * 60_000)
     await second.drains.delete({ server: 'none' }) // waits for the disk, which is slower than the requests
     return first.drains.all().map(({ server }) => server)
   }
-  for (const server of ['web-2', 'web-3', 'web-4']) await forgeDrain(fakeRing, 'lb-1', server)
-  fakeRing.frozen.add('lb-2')
+  for (const server of ['web-2', 'web-3', 'web-4']) await forgeDrain(fakeCluster, 'lb-1', server)
+  fakeCluster.frozen.add('lb-2')
   expect(await drainedAfter(61)).toEqual(['web-2', 'web-3', 'web-4'])
-  fakeRing.frozen.clear()
+  fakeCluster.frozen.clear()
   expect(await drainedAfter(58)).toEqual(['web-2', 'web-3', 'web-4'])
   await drainedAfter(3)
   await until(() => first.drains.find({ server: 'web-3' }) === undefined)
@@ -312,27 +318,27 @@ test('a drain ends an hour after its server is gone, but not while another balan
 })
 
 test('a drain is refused if too few servers would be left, even if the balancer was not asked before', async () => {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
-  using first = await hold(fakeRing, 'lb-1')
-  using two = await hold(fakeRing, 'lb-2')
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
+  using first = await hold(fakeCluster, 'lb-1')
+  using two = await hold(fakeCluster, 'lb-2')
   two.balancer.min = 2
-  const drains = await operator(fakeRing)
+  const drains = await operator(fakeCluster)
   const words =
     'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
   await expect(drains.drain(ORDER)).rejects.toThrow(words)
   expect([first.drained(), two.drained()]).toEqual([[], []])
-  await forgeDrain(fakeRing, 'lb-2', 'web-2')
+  await forgeDrain(fakeCluster, 'lb-2', 'web-2')
   expect(two.drained()).toEqual([])
   expect((await drains.drain({ ...ORDER, force: true })).forced).toBe(true)
   expect(two.drained()).toEqual(['web-2'])
 })
 
 test('when both servers of a pool are drained at once, one drain is refused, although HAProxy still has both in traffic', async () => {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
-  using first = await hold(fakeRing, 'lb-1')
-  using two = await hold(fakeRing, 'lb-2')
-  const drains = await operator(fakeRing)
-  const elsewhere = await operator(fakeRing, 'op-8')
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
+  using first = await hold(fakeCluster, 'lb-1')
+  using two = await hold(fakeCluster, 'lb-2')
+  const drains = await operator(fakeCluster)
+  const elsewhere = await operator(fakeCluster, 'op-8')
   const both = await Promise.allSettled([
     drains.drain({ ...ORDER, server: 'web-1' }),
     elsewhere.drain({ ...ORDER, server: 'web-2' }),
@@ -344,30 +350,30 @@ test('when both servers of a pool are drained at once, one drain is refused, alt
 
 test('a balancer may leave unless it is the only one and its pools have servers', async () => {
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
-  const alone = await operator(new FakeRing(['lb-1']), 'lb-1')
+  const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
-    'lb-1 does not leave: no other balancer is alive in the ring, and pool web has 2 servers; no balancer would send requests to them; ' +
+    'lb-1 does not leave: no other balancer is alive in the cluster, and pool web has 2 servers; no balancer would send requests to them; ' +
       'to continue anyway: --force --reason "why"',
   )
   await alone.assertMayLeave([{ name: 'web', servers: [] }])
-  const oneOfTwo = await operator(new FakeRing(['lb-1', 'lb-2']), 'lb-1')
+  const oneOfTwo = await operator(new FakeCluster(['lb-1', 'lb-2']), 'lb-1')
   await oneOfTwo.assertMayLeave(pools)
 })
 
-test('a server that its pool needs may not leave, even if the first answer of the balancer is lost', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using first = await hold(fakeRing, 'lb-1')
+test('a server that its pool needs may not leave, even if the first response of the balancer is lost', async () => {
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using first = await hold(fakeCluster, 'lb-1')
   first.balancer.min = 2
-  fakeRing.lostQueries = fakeRing.queries + 1
-  const leaving = await operator(fakeRing, 'web-2')
+  fakeCluster.lostQueries = fakeCluster.queries + 1
+  const leaving = await operator(fakeCluster, 'web-2')
   await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 does not leave')
 })
 
 test('a list of more than 64 drains says that it is incomplete, and each drain can be listed by name', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _one = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
-  const drain = (server: string) => forgeDrain(fakeRing, 'lb-1', server)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _one = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
+  const drain = (server: string) => forgeDrain(fakeCluster, 'lb-1', server)
   for (let at = 0; at < 64; at++) await drain(`db-${at}`)
   expect(await drains.list()).not.toHaveProperty('more')
   await drain('zoe')
@@ -377,18 +383,18 @@ test('a list of more than 64 drains says that it is incomplete, and each drain c
 })
 
 test('a drain from a balancer whose clock is ahead can be cancelled', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
+  const fakeCluster = new FakeCluster(['lb-1'])
   const ahead = { ...systemClock, wallMs: () => systemClock.wallMs() + 3_600_000 }
-  using first = await hold(fakeRing, 'lb-1', new FakeBalancer(), ahead)
-  await (await operator(fakeRing)).drain(ORDER)
-  await (await operator(fakeRing)).undo({ server: 'web-2' })
+  using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), ahead)
+  await (await operator(fakeCluster)).drain(ORDER)
+  await (await operator(fakeCluster)).undo({ server: 'web-2' })
   expect(first.drained()).toEqual([])
 })
 
 test('a server can be drained by its name, by pool and name, and by its address', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using first = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using first = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   for (const server of ['web-2:3000', 'web/web-2', '10.0.0.2']) {
     expect(await drains.drain({ ...ORDER, server })).toMatchObject({ server: 'web-2' })
     expect(first.drained()).toEqual(['web-2'])
@@ -399,15 +405,15 @@ test('a server can be drained by its name, by pool and name, and by its address'
 
 test('a forced drain without a reason is refused', async () => {
   const deps = { node: 'lb-1', clock: systemClock, log: silentLog, eventLog: { append: () => 0 } }
-  const drains = await operator(new FakeRing(['lb-1']))
+  const drains = await operator(new FakeCluster(['lb-1']))
   const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
   await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')
 })
 
 test('a drain of an unknown server or pool fails and says what is missing', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _one = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _one = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   await expect(drains.drain({ ...ORDER, server: 'web-9' })).rejects.toThrow(
     'no server of any pool is called web-9',
   )
@@ -415,16 +421,16 @@ test('a drain of an unknown server or pool fails and says what is missing', asyn
     'cannot be the name of a server',
   )
   await expect(drains.drain({ ...ORDER, pool: 'api' })).rejects.toThrow('no server of pool api')
-  const nobody = await operator(new FakeRing([]))
+  const nobody = await operator(new FakeCluster([]))
   await expect(nobody.drain(ORDER)).rejects.toThrow('no balancer is alive')
 })
 
 test('a server of a sticky pool counts as drained only 5 s after its last request', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using first = await hold(fakeRing, 'lb-1')
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using first = await hold(fakeCluster, 'lb-1')
   first.balancer.isStickyPool = true
   first.balancer.left = { ...QUIET, quietMs: 3_000 }
-  const drains = await operator(fakeRing)
+  const drains = await operator(fakeCluster)
   expect(await drains.drain(ORDER)).toMatchObject({ done: false, balancers: [{ bound: true }] })
   first.drained()
   first.balancer.left = { ...QUIET, quietMs: 6_000 }
@@ -432,10 +438,10 @@ test('a server of a sticky pool counts as drained only 5 s after its last reques
 })
 
 test('drained servers take traffic again while all other servers are down, unless a drain was forced', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
+  const fakeCluster = new FakeCluster(['lb-1'])
   const clock = new VirtualClock()
-  using first = await hold(fakeRing, 'lb-1', new FakeBalancer(), clock)
-  const drains = await operator(fakeRing)
+  using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), clock)
+  const drains = await operator(fakeCluster)
   await drains.drain(ORDER)
   expect(first.drained()).toEqual(['web-2'])
   first.balancer.states.set('web-1', 'down')
@@ -456,11 +462,11 @@ test('drained servers take traffic again while all other servers are down, unles
 })
 
 test('a service that can still get new clients hears of one open request, so that it does not stop', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _balancer = await hold(fakeRing, 'lb-1')
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(fakeCluster, 'lb-1')
   const request = { ...where('web-1'), phase: 'drain' } as const
-  const answers = await (await fakeRing.node('web-1')).peers.askBalancers(SERVICE_CALL, request)
-  expect(answers.get('lb-1')?.sessions).toBe(1)
+  const responses = await (await fakeCluster.node('web-1')).peers.askBalancers(SERVICE_CALL, request)
+  expect(responses.get('lb-1')?.sessions).toBe(1)
 })
 
 /** One address of lb-1 and lb-2. A test changes the fields. */
@@ -490,19 +496,19 @@ class FakeAddresses {
 }
 
 async function sharingBalancers() {
-  const fakeRing = new FakeRing(['lb-1', 'lb-2'])
+  const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   const addresses = new FakeAddresses()
-  const balancers = [await hold(fakeRing, 'lb-1'), await hold(fakeRing, 'lb-2')]
+  const balancers = [await hold(fakeCluster, 'lb-1'), await hold(fakeCluster, 'lb-2')]
   for (const { held } of balancers) held.setAddresses(addresses)
   const stop = () => {
     for (const balancer of balancers) balancer.stop()
   }
-  return { fakeRing, addresses, drains: await operator(fakeRing), [Symbol.dispose]: stop }
+  return { fakeCluster, addresses, drains: await operator(fakeCluster), [Symbol.dispose]: stop }
 }
 
 test('the drain of a balancer without servers is done when it has neither an address nor a connection', async () => {
-  using ring = await sharingBalancers()
-  const { addresses, drains } = ring
+  using cluster = await sharingBalancers()
+  const { addresses, drains } = cluster
   const progress = async () => (await drains.list()).drains[0]
   expect(await drains.drain({ server: 'lb-1' })).toMatchObject({ done: false, addresses: { held: 1 } })
   addresses.active = 'lb-2'
@@ -515,24 +521,24 @@ test('the drain of a balancer without servers is done when it has neither an add
 })
 
 test('the drain of an active balancer needs --yes if connections would break, and --force if nobody can take over', async () => {
-  using ring = await sharingBalancers()
-  const { fakeRing, addresses, drains } = ring
+  using cluster = await sharingBalancers()
+  const { fakeCluster, addresses, drains } = cluster
   addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }
   await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
     /no other balancer.*--force/,
   )
   addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
   await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
-  fakeRing.frozen.add('lb-1')
+  fakeCluster.frozen.add('lb-1')
   await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow('its agent does not answer')
-  fakeRing.frozen.clear()
+  fakeCluster.frozen.clear()
   expect((await drains.list()).drains).toEqual([])
   expect(await drains.drain({ server: 'lb-1', yes: true })).toMatchObject({ takenBack: false })
 })
 
 test('a balancer that shares no address and has no server is not drained', async () => {
-  const fakeRing = new FakeRing(['lb-1'])
-  using _balancer = await hold(fakeRing, 'lb-1')
-  const drains = await operator(fakeRing)
+  const fakeCluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(fakeCluster, 'lb-1')
+  const drains = await operator(fakeCluster)
   await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
 })

@@ -34,7 +34,7 @@ const StoredDrain = z.object({
 })
 type StoredDrain = z.output<typeof StoredDrain>
 
-/** The operators' drains of the whole ring. They are a table of the shared state, so each node has all of them. */
+/** The operators' drains of the whole cluster. They are a table of the shared state, so each node has all of them. */
 export class Drains {
   readonly #table: Table<StoredDrain>
   readonly #serf: Pick<Serf, 'local'>

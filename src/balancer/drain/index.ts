@@ -5,10 +5,10 @@
  */
 export { askForAddresses } from './address-moves.ts'
 export { BalancerDrains } from './balancer-drains.ts'
-export type { BalancerForDrains } from './pool-answers.ts'
+export type { BalancerForDrains } from './pool-responses.ts'
 export { addressCommands, drainCommands } from './commands.ts'
 export { Drains } from './drains.ts'
 export { addressUseOf } from './held-addresses.ts'
 export { type DrainCourse, LeavingServices } from './leaving-services.ts'
 export { OperatorDrains } from './operator-drains.ts'
-export { POOL_CALL, type PoolAnswer, TRAEFIK_CALL } from './queries.ts'
+export { POOL_CALL, type PoolResponse, TRAEFIK_CALL } from './queries.ts'

@@ -23,7 +23,7 @@ interface LastServerDeps {
  * Waits until the server has no open requests, or until only long requests remain and the time is up.
  * The server is in the draining state when this function starts and when it returns.
  * @param untilMs the clock time at which the wait for open requests ends
- * @returns the last answer of the balancers. Undefined if the pool has another server
+ * @returns the last response of the balancers. Undefined if the pool has another server
  */
 export async function drainLastServer(
   first: LastServerUse | undefined,
@@ -58,7 +58,7 @@ export async function drainLastServer(
 
 /**
  * Waits until the server has no long requests, or until `untilMs`.
- * @returns how many long requests remain: the lowest count in the recent answers. The drain may end
+ * @returns how many long requests remain: the lowest count in the recent responses. The drain may end
  * while that many requests are still open
  */
 async function waitForLong(

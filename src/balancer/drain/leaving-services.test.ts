@@ -11,12 +11,12 @@ const SERVICE = {
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 
-/** Asks for permission to stop. @param answers the balancers that answer, and the member for which each waits */
-async function waitForBudget(...answers: Readonly<Record<string, string | undefined>>[]) {
+/** Asks for permission to stop. @param responses the balancers that answer, and the member for which each waits */
+async function waitForBudget(...responses: Readonly<Record<string, string | undefined>>[]) {
   const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
   let asked = 0
   const askBalancers = async () => {
-    const round = Object.entries(answers[asked++] ?? {})
+    const round = Object.entries(responses[asked++] ?? {})
     return new Map(
       round.map(([from, awaits]) => [
         from,
@@ -62,7 +62,7 @@ function behindOneBalancer(askBalancers: unknown): LeavingServices {
   } as never)
 }
 
-test('a balancer that needs 800 ms for each answer is heard', async () => {
+test('a balancer that needs 800 ms for each response is heard', async () => {
   const heard = new Set<string>()
   const leaving = behindOneBalancer(
     async (call: { timeoutMs: number }, { phase }: { phase: string }) => {

@@ -23,10 +23,10 @@ import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
-  ANSWER_MS,
+  RESPONSE_MS,
   type LastServerUse,
   POOL_CALL,
-  type PoolAnswer,
+  type PoolResponse,
   type PoolRequest,
   QUERY_MS,
   SERVICE_CALL,
@@ -59,7 +59,7 @@ const SUCCESSOR_MS = 10_000
 const SUCCESSOR_POLL_MS = 50
 /**
  * The balancer with the lowest name decides whether a service may stop. After this many queries without
- * its answer, the next balancer decides instead.
+ * its response, the next balancer decides instead.
  */
 const BUDGET_TRIES_MAX = 3
 
@@ -124,18 +124,18 @@ export class LeavingServices implements Drainer {
     let unanswered = 0
     let reported: string | undefined
     while (!signal.aborted) {
-      const answers = await peers
+      const responses = await peers
         .askBalancers(POOL_CALL, request)
-        .catch(() => new Map<string, PoolAnswer>())
+        .catch(() => new Map<string, PoolResponse>())
       const deciding = balancersIn(serf)
         .sort()
-        .filter(name => answers.has(name) || unanswered < BUDGET_TRIES_MAX)
-        .find(name => answers.get(name)?.hasPool !== false)
+        .filter(name => responses.has(name) || unanswered < BUDGET_TRIES_MAX)
+        .find(name => responses.get(name)?.hasPool !== false)
       if (deciding === undefined) break
-      const answer = answers.get(deciding)
-      if (answer === undefined) unanswered++
-      else if (answer.awaits === undefined) break
-      const awaited = answer?.awaits === serf.local().name ? 'its new instance' : answer?.awaits
+      const response = responses.get(deciding)
+      if (response === undefined) unanswered++
+      else if (response.awaits === undefined) break
+      const awaited = response?.awaits === serf.local().name ? 'its new instance' : response?.awaits
       if (awaited !== undefined && awaited !== reported) {
         reported = awaited
         const alert = { code: 'budget-waits', service: name, member: awaited } as const
@@ -243,12 +243,12 @@ export class LeavingServices implements Drainer {
       await sleep(clock, pauseMs, signal).catch(() => undefined)
       const { pool, port } = next.endpoint
       const request = { phase: 'in', pool, port, ip: next.instance?.ip ?? serf.local().ip } as const
-      const answers = await peers
+      const responses = await peers
         .askBalancers(POOL_CALL, request)
-        .catch(() => new Map<string, PoolAnswer>())
-      const isKnown = ({ hasPool, isInTraffic, isDrained }: PoolAnswer) =>
+        .catch(() => new Map<string, PoolResponse>())
+      const isKnown = ({ hasPool, isInTraffic, isDrained }: PoolResponse) =>
         !hasPool || isInTraffic || isDrained
-      if (answers.size >= balancersIn(serf).length && [...answers.values()].every(isKnown)) return
+      if (responses.size >= balancersIn(serf).length && [...responses.values()].every(isKnown)) return
     }
   }
 
@@ -270,12 +270,12 @@ export class LeavingServices implements Drainer {
     let isDraining = true
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
     const ask = async () => {
-      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'last' })
-      for (const [balancer, { failed = 0 }] of answers)
+      const responses = await peers.askBalancers(POOL_CALL, { ...place, phase: 'last' })
+      for (const [balancer, { failed = 0 }] of responses)
         if (!course.failedBefore.has(balancer)) course.failedBefore.set(balancer, failed)
-      const uses = [...answers].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
-      if (uses.length === 0 && answers.size > 0) return undefined
-      if (uses.length === 0) return known // the answers were lost
+      const uses = [...responses].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
+      if (uses.length === 0 && responses.size > 0) return undefined
+      if (uses.length === 0) return known // the responses were lost
       const gracePeriodMs = Math.min(...uses.map(use => use.gracePeriodMs))
       known = { gracePeriodMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
       const remainingMs = Math.max(0, untilMs - clock.nowMs())
@@ -307,8 +307,8 @@ export class LeavingServices implements Drainer {
     for (let tries = 0; tries < CLOSE_TRIES_MAX; tries++) {
       await sleep(clock, CLOSE_AFTER_MS)
       if (!supervisor.services().some(({ instance }) => instance?.id === instanceId)) return
-      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'close' })
-      if (balancersIn(serf).every(name => answers.has(name))) return
+      const responses = await peers.askBalancers(POOL_CALL, { ...place, phase: 'close' })
+      if (balancersIn(serf).every(name => responses.has(name))) return
     }
   }
 
@@ -365,12 +365,12 @@ export class LeavingServices implements Drainer {
     const { phase } = request
     let misses = 0
     const queryBalancers = async () => {
-      // A late answer is dropped. With a fixed time, a busy or distant balancer would never be heard.
-      const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: ANSWER_MS }, misses)
-      const answers = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
+      // A late response is dropped. With a fixed time, a busy or distant balancer would never be heard.
+      const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: RESPONSE_MS }, misses)
+      const responses = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
       const balancers = balancersIn(serf)
-      if (balancers.some(balancer => !answers.has(balancer))) misses++
-      return { answers, balancers }
+      if (balancers.some(balancer => !responses.has(balancer))) misses++
+      return { responses, balancers }
     }
     const untilMs = clock.nowMs() + waitMs
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
@@ -431,7 +431,7 @@ export class LeavingServices implements Drainer {
       { service, silent },
       'balancers do not answer; the service keeps running and waits for them',
     )
-    const what = `${service} waits for an answer from ${silent.join(', ')}`
+    const what = `${service} waits for a response from ${silent.join(', ')}`
     eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
 }

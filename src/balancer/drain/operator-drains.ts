@@ -7,7 +7,7 @@ import {
   type RequestOf,
   type UndoneDrains,
 } from '../../cluster/api/index.ts'
-import type { OwnDrain } from './answers.ts'
+import type { OwnDrain } from './responses.ts'
 import { type Clock, formatCount, JobQueue, quote, shell } from '../../base/tools/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
@@ -40,20 +40,20 @@ interface OperatorDrainsDeps {
 /** The maximum number of drains that `list` returns. Each drain costs one request to every balancer. */
 const LIST_MAX = 64
 const LISTED_AT_ONCE_MAX = 8
-/** Maximum wait for a balancer's answer. The balancer must query HAProxy before it can answer. */
-const ANSWER_MS = 2_000
+/** Maximum wait for a balancer's response. The balancer must query HAProxy before it can answer. */
+const RESPONSE_MS = 2_000
 const USER_CHARACTERS_MAX = 64
 
 /**
  * Before a node leaves, it asks the balancers up to this many times whether enough servers would
- * remain. Answers can be lost.
+ * remain. Responses can be lost.
  */
 const LEAVE_TRIES = 3
 
 const FORCE_HINT = 'to continue anyway: --force --reason "why"'
 
-/** Maps the name of a balancer to its answer. */
-type Answers = ReadonlyMap<string, OwnDrain>
+/** Maps the name of a balancer to its response. */
+type Responses = ReadonlyMap<string, OwnDrain>
 
 /**
  * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent. The
@@ -122,17 +122,17 @@ export class OperatorDrains {
     const act = { by: this.#operatorOf(request), atMs: this.#deps.clock.wallMs(), forced: false }
     const drains: DrainReport[] = []
     for (const { server, pool } of undone) {
-      const answers = await this.#ask(balancers, { server, pool })
-      drains.push(this.#report({ server, pool, ...act }, answers, { isUndone: true }))
+      const responses = await this.#ask(balancers, { server, pool })
+      drains.push(this.#report({ server, pool, ...act }, responses, { isUndone: true }))
     }
     return { drains, silent: [...new Set(drains.flatMap(drain => drain.silent))] }
   }
 
-  /** Lists the drains in force, or only those of `target`, with their progress. */
+  /** Lists the active drains, or only those of `target`, with their progress. */
   async list(target?: DrainTarget): Promise<DrainList> {
     const wanted = target && this.#resolve(target)
     const answered = await this.#syncWithBalancers()
-    // Without a ring key, the other balancers can have no drain to tell of.
+    // Without a cluster key, the other balancers can have no drain to tell of.
     const expected = this.#deps.peers.canAsk('POST /internal/state') ? balancersIn(this.#deps.serf) : []
     const silent = expected.filter(name => !answered.includes(name))
     const matching = this.#drainsOf(wanted)
@@ -156,7 +156,7 @@ export class OperatorDrains {
     const pool = pools.find(({ servers }) => servers.length > 0)
     if (pool !== undefined && otherBalancers(serf).length === 0) {
       const servers = formatCount(pool.servers.length, 'server')
-      const reason = `no other balancer is alive in the ring, and pool ${pool.name} has ${servers}`
+      const reason = `no other balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
       throw new RefusedError(refusalText(`${reason}; no balancer would send requests to them`))
     }
     this.#refuseIfNoOtherPlace({ server }, refusalText)
@@ -164,9 +164,9 @@ export class OperatorDrains {
     const answered = new Set<string>()
     const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
     for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
-      const answers = await this.#deps.peers.askBalancers(LEAVE_CALL, server)
-      refuseIfTooFewServers(answers, refusalText)
-      for (const name of answers.keys()) answered.add(name)
+      const responses = await this.#deps.peers.askBalancers(LEAVE_CALL, server)
+      refuseIfTooFewServers(responses, refusalText)
+      for (const name of responses.keys()) answered.add(name)
     }
   }
 
@@ -197,16 +197,16 @@ export class OperatorDrains {
     return this.#deps.state.syncWith(balancersIn(this.#deps.serf))
   }
 
-  async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Answers> {
+  async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Responses> {
     const { peers } = this.#deps
-    const options = { timeoutMs: ANSWER_MS }
-    const { answers } = await peers.askEach(
+    const options = { timeoutMs: RESPONSE_MS }
+    const { responses } = await peers.askEach(
       balancers,
       'GET /internal/own-drain',
       { server, pool },
       options,
     )
-    return new Map([...answers].sort(([a], [b]) => (a < b ? -1 : 1)))
+    return new Map([...responses].sort(([a], [b]) => (a < b ? -1 : 1)))
   }
 
   /**
@@ -218,9 +218,9 @@ export class OperatorDrains {
     const { peers, state } = this.#deps
     const { force, reason, wait } = request
     const order = { ...target, by: this.#operatorOf(request), force, reason, wait }
-    const answer = await peers.ask(balancer, 'POST /internal/own-drain', order)
-    if (answer.drainedAtMs === undefined)
-      refuseIfTooFewServers(new Map([[balancer, answer]]), drainRefusalText(target))
+    const response = await peers.ask(balancer, 'POST /internal/own-drain', order)
+    if (response.drainedAtMs === undefined)
+      refuseIfTooFewServers(new Map([[balancer, response]]), drainRefusalText(target))
     await state.syncWith([balancer])
     const record = this.#drains.find(target)
     if (record !== undefined) return record
@@ -256,18 +256,18 @@ export class OperatorDrains {
   }
 
   /** @throws NotFoundError if no balancer knows the server or has a drain for it */
-  #assertKnown({ server, pool }: DrainTarget, answers: Answers): void {
+  #assertKnown({ server, pool }: DrainTarget, responses: Responses): void {
     const balancers = balancersIn(this.#deps.serf)
     if (balancers.length === 0)
-      throw new NotFoundError('no balancer is alive in the ring; nothing is drained')
-    if (answers.size === 0)
+      throw new NotFoundError('no balancer is alive in the cluster; nothing is drained')
+    if (responses.size === 0)
       throw new NotFoundError(
         `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,
       )
     const isKnownTo = ({ servers, drainedAtMs, addresses }: OwnDrain) =>
       servers > 0 || drainedAtMs !== undefined || addresses !== undefined
-    if ([...answers.values()].some(isKnownTo)) return
-    // A dead server is not in HAProxy. The drain is in force when it comes back.
+    if ([...responses.values()].some(isKnownTo)) return
+    // A dead server is not in HAProxy. The drain is active when it comes back.
     const isInPool = ({ tags }: SerfMember) =>
       poolsIn(tags).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
@@ -280,7 +280,7 @@ export class OperatorDrains {
       members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
     )
       return
-    if (pool === undefined && balancers.includes(server) && answers.has(server))
+    if (pool === undefined && balancers.includes(server) && responses.has(server))
       throw new NotFoundError(
         `${server} is a balancer without a server and without balancer.address, so nothing is drained. To stop it: muster leave`,
       )
@@ -290,15 +290,15 @@ export class OperatorDrains {
     )
   }
 
-  #report(record: DrainRecord, answers: Answers, { isUndone = false } = {}): DrainReport {
-    const silent = balancersIn(this.#deps.serf).filter(name => !answers.has(name))
-    const balancers = [...answers].map(([name, answer]) => ({
+  #report(record: DrainRecord, responses: Responses, { isUndone = false } = {}): DrainReport {
+    const silent = balancersIn(this.#deps.serf).filter(name => !responses.has(name))
+    const balancers = [...responses].map(([name, response]) => ({
       name,
-      sessions: answer.sessions,
-      oldestMs: answer.oldestMs,
-      bound: answer.hasStickyClients,
-      open: answer.getsNewClients,
-      confirmed: answer.drainedAtMs === (isUndone ? undefined : record.atMs),
+      sessions: response.sessions,
+      oldestMs: response.oldestMs,
+      bound: response.hasStickyClients,
+      open: response.getsNewClients,
+      confirmed: response.drainedAtMs === (isUndone ? undefined : record.atMs),
     }))
     const ages = balancers.flatMap(({ oldestMs }) => oldestMs ?? [])
     const isDone = balancers.every(
@@ -306,7 +306,7 @@ export class OperatorDrains {
     )
     const replicas = isUndone ? [] : remainingReplicas(record, this.#deps.serf.members())
     const stopping = isUndone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
-    const addresses = addressUseIn(answers, record.server)
+    const addresses = addressUseIn(responses, record.server)
     const hasHandedOver =
       addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
     return {
@@ -327,7 +327,8 @@ export class OperatorDrains {
         (record.forced || replicas.length + stopping === 0),
       ...(stopping > 0 && { stopping }),
       ...(replicas.length > 0 && { replicas }),
-      heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,
+      heldBack: [...responses.values()].find(response => response.suspendedIn !== undefined)
+        ?.suspendedIn,
       ...(addresses && { addresses }),
       balancers,
       silent,
@@ -336,20 +337,21 @@ export class OperatorDrains {
 }
 
 /**
- * Returns the shared addresses and connections that the balancer `server` still has. Prefers the answer
+ * Returns the shared addresses and connections that the balancer `server` still has. Prefers the response
  * of that balancer itself, because it knows its connections best.
  */
-function addressUseIn(answers: Answers, server: string): AddressUse | undefined {
-  return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
+function addressUseIn(responses: Responses, server: string): AddressUse | undefined {
+  return (responses.get(server) ?? [...responses.values()].find(({ addresses }) => addresses))
+    ?.addresses
 }
 
 /** @throws RefusedError if the server is a balancer that cannot hand over its addresses safely */
-function refuseIfAddressesStay(server: string, answers: Answers, yes: boolean | undefined): void {
-  const own = answers.get(server)
+function refuseIfAddressesStay(server: string, responses: Responses, yes: boolean | undefined): void {
+  const own = responses.get(server)
   // The fields of a refusal only go into a sentence, which takes any value.
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
-    own === undefined && (addressUseIn(answers, server)?.held ?? 0) > 0
+    own === undefined && (addressUseIn(responses, server)?.held ?? 0) > 0
       ? `it holds a shared address, and its agent does not answer; ${FORCE_HINT}`
       : moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${server} is not drained: ${reason}`, refusal)
@@ -361,9 +363,9 @@ function drainRefusalText({ server }: DrainTarget): (reason: string) => string {
 
 /** @throws RefusedError if too few servers would be left */
 function refuseIfTooFewServers(
-  answers: ReadonlyMap<string, Pick<OwnDrain, 'poolBelowMinimum'>>,
+  responses: ReadonlyMap<string, Pick<OwnDrain, 'poolBelowMinimum'>>,
   refusalText: (reason: string) => string,
 ): void {
-  const reason = findPoolBelowMinimum(answers)
+  const reason = findPoolBelowMinimum(responses)
   if (reason !== undefined) throw new RefusedError(refusalText(toSentence(reason)), reason)
 }

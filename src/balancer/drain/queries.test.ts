@@ -16,7 +16,7 @@ test("a request whose address or pool could break a line on HAProxy's socket is 
   expect(changes.filter(accepts)).toEqual([])
 })
 
-test('an invalid answer of a balancer counts as one open request', () => {
+test('an invalid response of a balancer counts as one open request', () => {
   for (const json of [undefined, 0, {}, { sessions: -1, hasStickyClients: false }])
-    expect(SERVICE_CALL.answer.parse(json)).toEqual({ sessions: 1, hasStickyClients: false })
+    expect(SERVICE_CALL.response.parse(json)).toEqual({ sessions: 1, hasStickyClients: false })
 })

@@ -1,20 +1,20 @@
 /**
- * The queries that a host sends to all balancers before it stops a service or leaves the ring. These
- * queries need no ring key.
+ * The queries that a host sends to all balancers before it stops a service or leaves the cluster. These
+ * queries need no cluster key.
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import type { OwnDrain } from './answers.ts'
+import type { OwnDrain } from './responses.ts'
 import type { Address } from '../../base/tools/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import { isServerName } from '../pool/index.ts'
 import type { Call } from '../../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
-/** Maximum wait for an answer. A balancer must query HAProxy before it can answer. */
-export const ANSWER_MS = 1_000
+/** Maximum wait for a response. A balancer must query HAProxy before it can answer. */
+export const RESPONSE_MS = 1_000
 /**
- * How long a stopping service waits for the balancers' answers at first. It is also the minimum time
+ * How long a stopping service waits for the balancers' responses at first. It is also the minimum time
  * from one query to the next.
  */
 export const QUERY_MS = 250
@@ -27,7 +27,7 @@ export interface ServiceDrainRequest extends Address {
    * - `out`: no client may use the service
    */
   readonly phase: 'drain' | 'out'
-  /** True if the answer should include `tunnels`. To count them, HAProxy must list all its sessions. */
+  /** True if the response should include `tunnels`. To count them, HAProxy must list all its sessions. */
   readonly withTunnels?: boolean | undefined
 }
 
@@ -43,9 +43,9 @@ export interface PoolRequest extends Address {
   readonly pool: string
 }
 
-/** A balancer's answer to a `PoolRequest`. */
-export interface PoolAnswer {
-  /** True if the balancer has the pool, and is not stopping. Otherwise its answer is ignored. */
+/** A balancer's response to a `PoolRequest`. */
+export interface PoolResponse {
+  /** True if the balancer has the pool, and is not stopping. Otherwise its response is ignored. */
   readonly hasPool: boolean
   readonly isInTraffic: boolean
   /** True if an operator has drained the server. */
@@ -78,7 +78,7 @@ export interface LastServerUse {
   readonly long: number
 }
 
-export interface ServiceDrainAnswer
+export interface ServiceDrainResponse
   extends Pick<OwnDrain, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
   /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
   readonly quietMs?: number | undefined
@@ -86,11 +86,11 @@ export interface ServiceDrainAnswer
   readonly tunnels?: number | undefined
 }
 
-/** Returns the first pool that would have too few servers, according to the balancers' answers. */
+/** Returns the first pool that would have too few servers, according to the balancers' responses. */
 export function findPoolBelowMinimum(
-  answers: Iterable<readonly [balancer: string, Pick<OwnDrain, 'poolBelowMinimum'>]>,
+  responses: Iterable<readonly [balancer: string, Pick<OwnDrain, 'poolBelowMinimum'>]>,
 ): PoolBelowMinimum | undefined {
-  for (const [balancer, { poolBelowMinimum }] of answers) {
+  for (const [balancer, { poolBelowMinimum }] of responses) {
     if (poolBelowMinimum === undefined) continue
     const { pool, has, drained, min } = poolBelowMinimum
     const left = has - drained
@@ -108,14 +108,14 @@ const address = {
 const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
 
 /** Asks a balancer whether it still uses a stopping service. */
-export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
+export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
   name: 'service-use',
   request: z.object({
     ...address,
     phase: z.enum(['drain', 'out']),
     withTunnels: z.boolean().optional(),
   }),
-  answer: z
+  response: z
     .object({
       sessions: count,
       hasStickyClients: z.boolean(),
@@ -123,7 +123,7 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
       quietMs: count.optional(),
       tunnels: count.optional(),
     })
-    // An invalid answer counts as 1 open request, so that no process is stopped too early.
+    // An invalid response counts as 1 open request, so that no process is stopped too early.
     .catch({ sessions: 1, hasStickyClients: false }),
   timeoutMs: QUERY_MS,
 }
@@ -132,15 +132,15 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
 export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   name: 'traefik-use',
   request: z.object(address),
-  answer: z.object({ isInUse: z.boolean() }),
-  timeoutMs: ANSWER_MS,
+  response: z.object({ isInUse: z.boolean() }),
+  timeoutMs: RESPONSE_MS,
 }
 
 /** Asks a balancer about a service in its pool. `PoolRequest` lists the questions. */
-export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
+export const POOL_CALL: Call<PoolRequest, PoolResponse> = {
   name: 'pool',
   request: z.object({ ...address, phase: z.enum(['in', 'budget', 'last', 'close']), pool }),
-  answer: z.object({
+  response: z.object({
     hasPool: z.boolean(),
     isInTraffic: z.boolean(),
     isDrained: z.boolean(),
@@ -149,13 +149,13 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
     failed: count.optional(),
     last: z.object({ gracePeriodMs: count, open: count, long: count }).optional(),
   }),
-  timeoutMs: ANSWER_MS,
+  timeoutMs: RESPONSE_MS,
 }
 
 /** Asks whether the pools keep their minimum without a member's servers. The request is the member's name. */
 export const LEAVE_CALL: Call<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
   name: 'leave',
   request: z.string().refine(isServerName),
-  answer: z.object({ poolBelowMinimum }),
-  timeoutMs: ANSWER_MS,
+  response: z.object({ poolBelowMinimum }),
+  timeoutMs: RESPONSE_MS,
 }

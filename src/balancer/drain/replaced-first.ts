@@ -12,7 +12,7 @@ export interface RemainingReplicas {
   readonly service: string
   readonly pool: string | undefined
   readonly count: number
-  /** False if no other host has capacity, and the ring needs these replicas. */
+  /** False if no other host has capacity, and the cluster needs these replicas. */
   readonly hasOtherPlace: boolean
 }
 

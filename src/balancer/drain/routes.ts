@@ -2,21 +2,21 @@ import * as z from 'zod'
 import { type InternalRoutes, params } from '../../cluster/api/server.ts'
 
 const target = { server: params.text, pool: params.filter }
-const answers = () => import('./answers.ts')
+const responses = () => import('./responses.ts')
 
 export const DRAIN_ROUTES = {
   /** Tells how this balancer alone uses a server, and whether it could do without it. */
   'GET /internal/own-drain': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object(target),
-    answer: async () => (await answers()).OwnDrain,
+    response: async () => (await responses()).OwnDrain,
     hasSentences: true,
     isForBalancers: true,
   },
   /** Stores a drain for the whole cluster, unless too few servers would be left on this balancer. */
   'POST /internal/own-drain': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object({
       ...target,
@@ -25,7 +25,7 @@ export const DRAIN_ROUTES = {
       reason: params.reason,
       wait: params.wait(params.DRAIN_WAIT_MS_MAX),
     }),
-    answer: async () => (await answers()).OwnDrain,
+    response: async () => (await responses()).OwnDrain,
     hasSentences: true,
     isForBalancers: true,
   },
@@ -33,6 +33,6 @@ export const DRAIN_ROUTES = {
   'POST /internal/leave-check': {
     rights: ['socket'],
     query: z.object({ force: params.flag, yes: params.flag, reason: params.reason }),
-    answer: async () => (await answers()).LeaveAllowed,
+    response: async () => (await responses()).LeaveAllowed,
   },
 } as const satisfies InternalRoutes

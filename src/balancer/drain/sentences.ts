@@ -40,7 +40,7 @@ export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
     title: { present: 'cannot stop yet', past: 'could not stop' },
     isSymptom: true,
     sentence: ({ service, silent }) =>
-      say`${service} is being stopped and waits for an answer from ${silent}`,
+      say`${service} is being stopped and waits for a response from ${silent}`,
   },
   'budget-waits': {
     ...OF_SERVICE,

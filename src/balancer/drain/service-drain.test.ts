@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Clock } from '../../base/tools/index.ts'
-import type { ServiceDrainAnswer } from './queries.ts'
+import type { ServiceDrainResponse } from './queries.ts'
 import {
   type QueryBalancers,
   type WaitOptions,
@@ -31,7 +31,7 @@ interface FakeBalancers {
 }
 
 /** @param text `REQUESTS[ STICKY[ POOL HAS DRAINED MIN]]` */
-function answerFrom(text: string): ServiceDrainAnswer {
+function responseFrom(text: string): ServiceDrainResponse {
   const [sessions, sticky, pool, has, drained, min] = text.split(' ')
   const poolBelowMinimum =
     pool === undefined
@@ -41,22 +41,25 @@ function answerFrom(text: string): ServiceDrainAnswer {
 }
 
 /**
- * Balancers that give these answers, question by question; the last answer stays. `undefined`: the
+ * Balancers that give these responses, question by question; the last response stays. `undefined`: the
  * balancer does not answer.
  */
-function fakeRing(answers: Record<string, readonly (string | undefined)[]>): FakeBalancers {
-  const answerOf = ([name, all]: readonly [string, readonly (string | undefined)[]], round: number) => {
+function fakeCluster(responses: Record<string, readonly (string | undefined)[]>): FakeBalancers {
+  const responseOf = (
+    [name, all]: readonly [string, readonly (string | undefined)[]],
+    round: number,
+  ) => {
     const text = all[Math.min(round, all.length - 1)]
-    return text === undefined ? [] : [[name, answerFrom(text)] as const]
+    return text === undefined ? [] : [[name, responseFrom(text)] as const]
   }
   const made: FakeBalancers = {
-    alive: Object.keys(answers),
+    alive: Object.keys(responses),
     rounds: 0,
     ask: async () => {
       const round = made.rounds++
       return {
         balancers: made.alive,
-        answers: new Map(Object.entries(answers).flatMap(entry => answerOf(entry, round))),
+        responses: new Map(Object.entries(responses).flatMap(entry => responseOf(entry, round))),
       }
     },
   }
@@ -72,26 +75,26 @@ const drain = (
 ) => waitUntilUnused(ask, 'drain', hurriedClock(), signal, options)
 
 test('a drain ends when no balancer has a request or a sticky client left', async () => {
-  const ring = fakeRing({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
-  expect(await drain(ring)).toEqual({
+  const cluster = fakeCluster({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
+  expect(await drain(cluster)).toEqual({
     usedBy: new Map(),
     silent: [],
     poolBelowMinimum: undefined,
   })
-  expect(ring.rounds).toBe(5)
+  expect(cluster.rounds).toBe(5)
 })
 
 test('balancers are asked once a second while requests are open, and once more when the time is up', async () => {
-  const ring = fakeRing({ a: ['12'], b: ['0'] })
-  expect(await drain(ring, { untilMs: 30_200 })).toMatchObject({
+  const cluster = fakeCluster({ a: ['12'], b: ['0'] })
+  expect(await drain(cluster, { untilMs: 30_200 })).toMatchObject({
     usedBy: new Map([['a', requests(12)]]),
   })
-  expect(ring.rounds).toBe(33)
+  expect(cluster.rounds).toBe(33)
 })
 
-test('when the time is up, the result has the last answer of each balancer', async () => {
-  const ring = fakeRing({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
-  expect(await drain(ring, { untilMs: 600 })).toEqual({
+test('when the time is up, the result has the last response of each balancer', async () => {
+  const cluster = fakeCluster({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
+  expect(await drain(cluster, { untilMs: 600 })).toEqual({
     usedBy: new Map([
       ['a', requests(3)],
       ['b', { sessions: 0, hasStickyClients: true }],
@@ -120,17 +123,17 @@ function silences() {
 
 test('a silent balancer is listed after one second, and the service waits for it until the time is up', async () => {
   const { named, afterQuery } = silences()
-  const ring = fakeRing({ a: ['0'], b: [undefined] })
-  const outcome = await drain(ring, { untilMs: 3_000, afterQuery })
+  const cluster = fakeCluster({ a: ['0'], b: [undefined] })
+  const outcome = await drain(cluster, { untilMs: 3_000, afterQuery })
   expect(outcome).toMatchObject({ silent: ['b'], usedBy: new Map() })
   expect(named).toEqual([['b']])
 })
 
 test('with `silent: wait` a service waits until silent balancers answer or have failed', async () => {
-  const answering = fakeRing({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
+  const answering = fakeCluster({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
   expect(await drain(answering, { untilMs: 1_000, ifSilent: 'wait' })).toMatchObject({ silent: [] })
   expect(answering.rounds).toBe(41)
-  const failing = fakeRing({ a: ['0'], b: [undefined] })
+  const failing = fakeCluster({ a: ['0'], b: [undefined] })
   const { named, afterQuery } = silences()
   const outcome = await drain(failing, {
     untilMs: 1_000,
@@ -149,21 +152,21 @@ test('with `silent: wait` a service waits until silent balancers answer or have 
 })
 
 test('a process may be stopped when two queries in a row find no requests', async () => {
-  const ring = fakeRing({ a: ['1', '0', '1', '0', '0'], b: ['0'] })
-  await waitUntilUnused(ring.ask, 'out', hurriedClock(), new AbortController().signal)
-  expect(ring.rounds).toBe(5)
+  const cluster = fakeCluster({ a: ['1', '0', '1', '0', '0'], b: ['0'] })
+  await waitUntilUnused(cluster.ask, 'out', hurriedClock(), new AbortController().signal)
+  expect(cluster.rounds).toBe(5)
 })
 
 test('a drain that is aborted asks the balancers once more', async () => {
   const hurry = new AbortController()
   hurry.abort()
-  expect(await drain(fakeRing({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
+  expect(await drain(fakeCluster({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
     usedBy: new Map([['a', requests(7)]]),
   })
 })
 
-test('a drain ends at once in a ring without balancers', async () => {
-  expect(await drain(fakeRing({}))).toEqual({
+test('a drain ends at once in a cluster without balancers', async () => {
+  expect(await drain(fakeCluster({}))).toEqual({
     usedBy: new Map(),
     silent: [],
     poolBelowMinimum: undefined,
@@ -176,7 +179,7 @@ test('sticky clients are waited for until 30 minutes after the last click, also 
   const ask: QueryBalancers = async () => {
     const isKnown = clock.nowMs() >= clickMs && clock.nowMs() < reloadMs
     const quietMs = isKnown ? clock.nowMs() - clickMs : 1_800_000
-    return { balancers: ['a'], answers: new Map([['a', { ...requests(0), quietMs }]]) }
+    return { balancers: ['a'], responses: new Map([['a', { ...requests(0), quietMs }]]) }
   }
   await waitUntilUnused(
     withStickySessions(ask, clock, () => true),

@@ -7,7 +7,7 @@ import { STICKY_SESSION_MS } from '../pool/index.ts'
 import {
   findPoolBelowMinimum,
   QUERY_MS,
-  type ServiceDrainAnswer,
+  type ServiceDrainResponse,
   type ServiceDrainRequest,
 } from './queries.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
@@ -27,12 +27,12 @@ const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
  * HAProxy counts a request only after connecting to the server.
  */
 const QUERIES_WITHOUT_USE_MIN = 2
-/** A balancer counts as silent after this time without an answer. One lost packet is normal. */
+/** A balancer counts as silent after this time without a response. One lost packet is normal. */
 const SILENT_MS = 1_000
 
 export interface ServiceUse {
-  /** Balancer → its answer. Contains only balancers that still use the service. */
-  readonly usedBy: ReadonlyMap<string, ServiceDrainAnswer>
+  /** Balancer → its response. Contains only balancers that still use the service. */
+  readonly usedBy: ReadonlyMap<string, ServiceDrainResponse>
   /** Balancers that do not answer. */
   readonly silent: readonly string[]
   readonly poolBelowMinimum: PoolBelowMinimum | undefined
@@ -51,14 +51,14 @@ export interface WaitOptions {
 /** Sends one query to all alive balancers. */
 export type QueryBalancers = () => Promise<{
   readonly balancers: readonly string[]
-  readonly answers: ReadonlyMap<string, ServiceDrainAnswer>
+  readonly responses: ReadonlyMap<string, ServiceDrainResponse>
 }>
 
 /**
  * Wraps `query`, so that a server of a sticky pool counts as used until it has had no request for
  * `STICKY_SESSION_MS`. HAProxy forgets the time of the last request at each reload. So the wrapper
  * remembers that time itself, and starts counting no earlier than at this call.
- * @param isWanted while it returns false, the answers pass through unchanged
+ * @param isWanted while it returns false, the responses pass through unchanged
  */
 export function withStickySessions(
   query: QueryBalancers,
@@ -67,16 +67,16 @@ export function withStickySessions(
 ): QueryBalancers {
   let lastClickMs = clock.nowMs()
   return async () => {
-    const { balancers, answers } = await query()
-    if (!isWanted()) return { balancers, answers }
-    for (const { quietMs = Number.POSITIVE_INFINITY } of answers.values())
+    const { balancers, responses } = await query()
+    if (!isWanted()) return { balancers, responses }
+    for (const { quietMs = Number.POSITIVE_INFINITY } of responses.values())
       lastClickMs = Math.max(lastClickMs, clock.nowMs() - quietMs)
     const mayReturn = clock.nowMs() - lastClickMs < STICKY_SESSION_MS
-    const withSessions = [...answers].map(
-      ([name, answer]) =>
-        [name, { ...answer, hasStickyClients: mayReturn && answer.quietMs !== undefined }] as const,
+    const withSessions = [...responses].map(
+      ([name, response]) =>
+        [name, { ...response, hasStickyClients: mayReturn && response.quietMs !== undefined }] as const,
     )
-    return { balancers, answers: new Map(withSessions) }
+    return { balancers, responses: new Map(withSessions) }
   }
 }
 
@@ -88,36 +88,37 @@ export async function waitUntilUnused(
   signal: AbortSignal,
   { untilMs = Number.POSITIVE_INFINITY, ifSilent = 'proceed', afterQuery }: WaitOptions = {},
 ): Promise<ServiceUse> {
-  const lastAnswers = new Map<string, ServiceDrainAnswer>()
+  const lastResponses = new Map<string, ServiceDrainResponse>()
   /** Balancer → time of the first query that it has not answered. */
-  const noAnswerSinceMs = new Map<string, number>()
+  const noResponseSinceMs = new Map<string, number>()
   let pauses = 0
   let queriesWithoutUse = 0
   const firstMs = clock.nowMs()
   for (;;) {
     const startedMs = clock.nowMs()
-    const { balancers, answers } = await queryBalancers()
+    const { balancers, responses } = await queryBalancers()
     const nowMs = clock.nowMs()
-    const notAnswering = balancers.filter(name => !answers.has(name))
-    for (const name of notAnswering) noAnswerSinceMs.set(name, noAnswerSinceMs.get(name) ?? startedMs)
-    for (const [name, answer] of answers) {
-      lastAnswers.set(name, answer)
-      noAnswerSinceMs.delete(name)
+    const notAnswering = balancers.filter(name => !responses.has(name))
+    for (const name of notAnswering)
+      noResponseSinceMs.set(name, noResponseSinceMs.get(name) ?? startedMs)
+    for (const [name, response] of responses) {
+      lastResponses.set(name, response)
+      noResponseSinceMs.delete(name)
     }
-    const silent = balancers.filter(name => nowMs - (noAnswerSinceMs.get(name) ?? nowMs) >= SILENT_MS)
-    const use = serviceUse(balancers, lastAnswers, silent)
+    const silent = balancers.filter(name => nowMs - (noResponseSinceMs.get(name) ?? nowMs) >= SILENT_MS)
+    const use = serviceUse(balancers, lastResponses, silent)
     afterQuery?.(use)
 
     const isUnused = notAnswering.length === 0 && use.usedBy.size === 0
     queriesWithoutUse = isUnused ? queriesWithoutUse + 1 : 0
     const queriesNeeded = phase === 'out' && balancers.length > 0 ? QUERIES_WITHOUT_USE_MIN : 1
     if (queriesWithoutUse >= queriesNeeded) return use
-    const silentOrUnknown = balancers.filter(name => !lastAnswers.has(name) || silent.includes(name))
+    const silentOrUnknown = balancers.filter(name => !lastResponses.has(name) || silent.includes(name))
     const isTimeUp = nowMs >= untilMs && (silentOrUnknown.length === 0 || ifSilent === 'proceed')
     if (signal.aborted || isTimeUp) return { ...use, silent: silentOrUnknown }
 
-    const isAnswerLost = notAnswering.some(name => !silent.includes(name))
-    if (isUnused || isAnswerLost) pauses = 0
+    const isResponseLost = notAnswering.some(name => !silent.includes(name))
+    if (isUnused || isResponseLost) pauses = 0
     const longMs =
       use.usedBy.size === 0 ? 0 : Math.min(LONG_PAUSE.msMax, (nowMs - firstMs) * LONG_PAUSE.share)
     const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: Math.max(PAUSE_MS_MAX, longMs) }, pauses++)
@@ -128,21 +129,23 @@ export async function waitUntilUnused(
 }
 
 /**
- * Combines the last answers of the balancers.
- * @param silent the balancers that have stopped answering. Their old answers are ignored
+ * Combines the last responses of the balancers.
+ * @param silent the balancers that have stopped answering. Their old responses are ignored
  */
 function serviceUse(
   balancers: readonly string[],
-  lastAnswers: ReadonlyMap<string, ServiceDrainAnswer>,
+  lastResponses: ReadonlyMap<string, ServiceDrainResponse>,
   silent: readonly string[],
 ): ServiceUse {
-  const answers = [...lastAnswers].filter(
+  const responses = [...lastResponses].filter(
     ([name]) => balancers.includes(name) && !silent.includes(name),
   )
-  const inUse = answers.filter(([, { sessions, hasStickyClients }]) => sessions > 0 || hasStickyClients)
+  const inUse = responses.filter(
+    ([, { sessions, hasStickyClients }]) => sessions > 0 || hasStickyClients,
+  )
   return {
     usedBy: new Map(inUse),
     silent,
-    poolBelowMinimum: findPoolBelowMinimum(answers),
+    poolBelowMinimum: findPoolBelowMinimum(responses),
   }
 }

@@ -21,8 +21,8 @@ export async function waitForTraefik(
   const confirmed = new Set<string>()
   const pending = () => traefikAgentsIn(serf).filter(name => !confirmed.has(name))
   for (;;) {
-    const answers = await peers.askNodes(TRAEFIK_CALL, pending(), server)
-    for (const [name, { isInUse }] of answers) if (!isInUse) confirmed.add(name)
+    const responses = await peers.askNodes(TRAEFIK_CALL, pending(), server)
+    for (const [name, { isInUse }] of responses) if (!isInUse) confirmed.add(name)
     if (pending().length === 0 || signal.aborted || clock.nowMs() >= untilMs) return pending()
     await sleep(clock, POLL_MS, signal).catch(() => undefined)
   }

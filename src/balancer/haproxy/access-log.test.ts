@@ -15,7 +15,7 @@ function logFile(): { path: string; lines: () => string[] } {
   return { path, lines: () => readFileSync(path, 'latin1').split('\n').filter(Boolean) }
 }
 
-/** Sends bytes that no HTTP client would send, and waits for the answer. */
+/** Sends bytes that no HTTP client would send, and waits for the response. */
 function send(port: number, text: string): Promise<void> {
   return new Promise(resolve => {
     const socket = connect(port, '127.0.21.1', () => socket.write(text, 'latin1'))
@@ -84,6 +84,6 @@ test('HAProxy serves all requests while the disk of the access log is full', asy
   const balancer = await start()
   balancer.setServers([server])
   await until(async () => (await get(port)).status === 200)
-  const answers = await Promise.all(Array.from({ length: 200 }, () => get(port)))
-  expect(new Set(answers.map(({ status }) => status))).toEqual(new Set([200]))
+  const responses = await Promise.all(Array.from({ length: 200 }, () => get(port)))
+  expect(new Set(responses.map(({ status }) => status))).toEqual(new Set([200]))
 })

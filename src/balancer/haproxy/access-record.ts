@@ -11,8 +11,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
   /** The server's `ip:port`. */
   readonly address?: string | undefined
   /**
-   * True if this request may be what crashes the servers. HAProxy was allowed to repeat it, and even on
-   * the last attempt the server closed the connection without an answer.
+   * True if this request may be what crashes the servers. HAProxy was allowed to retry it, and even on
+   * the last attempt the server closed the connection without a response.
    */
   readonly isSuspect: boolean
   /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
@@ -20,7 +20,7 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
 }
 
 /**
- * Maps the status of an answer from the Lua action `muster_watch` to HAProxy's termination state for the
+ * Maps the status of a response from the Lua action `muster_watch` to HAProxy's termination state for the
  * same failure. `SH`: the server closed the connection. `sH`: the server timed out.
  */
 const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
@@ -39,11 +39,11 @@ export function accessRecordOf(
     layout.memberInSlot(`${pool}/${server}`, address) ??
     (layout.usesSlots ? address : server)
   const hasServer = server !== '<NOSRV>' && server !== 'muster_queue'
-  const isRepeated = layout.config.pools[pool]?.retries.attempts !== 0
+  const isRetried = layout.config.pools[pool]?.retries.attempts !== 0
   // `muster_watch` has answered for a server that closed the connection, or was too slow.
   const isWatched = hasServer && request.ending === 'LH'
   const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? request.ending
-  const isSuspect = isWatched && ending === 'SH' && backend === pool && isRepeated
+  const isSuspect = isWatched && ending === 'SH' && backend === pool && isRetried
   const isStalledUpload = isWatched && ending === 'sH'
   return {
     pool,

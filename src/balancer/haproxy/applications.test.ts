@@ -44,7 +44,7 @@ test('a form reaches the application only when a slow client has sent all of it'
   expect(seen).toEqual(['/page', '/form'])
 })
 
-test('each POST has a connection of its own, and an early answer to an upload arrives', async () => {
+test('each POST has a connection of its own, and an early response to an upload arrives', async () => {
   const ports = new Set<number | undefined>()
   const servers = await serversWith(1, ({ socket, url }, response) => {
     ports.add(socket.remotePort)

@@ -88,8 +88,8 @@ test.each([20, 200])(
     const b = await web('127.0.21.3')
     let release: (() => void) | undefined
     a.http.removeAllListeners('request')
-    a.http.on('request', (_, answer) => {
-      release = () => answer.end('slow')
+    a.http.on('request', (_, response) => {
+      release = () => response.end('slow')
     })
     balancer.setServers([a.server])
     await until(() => stateOf(balancer, a.server) === 'ready')
@@ -158,14 +158,14 @@ test.each(['another file is configured', 'every file is lost'])(
     }
     const second = await startBalancer(next, deps)
     endings.push(() => second.stop({ keepHaproxy: true }))
-    const answers: number[] = []
-    const isInForce = () => second.status().reloads === 1 && second.status().problem === undefined
-    await until(async () => answers.push((await get(port)).status) > 0 && isInForce())
+    const responses: number[] = []
+    const isActive = () => second.status().reloads === 1 && second.status().problem === undefined
+    await until(async () => responses.push((await get(port)).status) > 0 && isActive())
     await second.whenIdle()
     second.setServers([a.server, b.server])
     await second.whenIdle()
-    for (let i = 0; i < 20; i++) answers.push((await get(port)).status)
-    expect(answers.filter(status => status !== 200)).toEqual([])
+    for (let i = 0; i < 20; i++) responses.push((await get(port)).status)
+    expect(responses.filter(status => status !== 200)).toEqual([])
     expect(second.status().pools[0]?.servers.map(({ name, state }) => ({ name, state }))).toEqual([
       { name: a.server.name, state: 'ready' },
       { name: b.server.name, state: 'ready' },
@@ -218,19 +218,19 @@ test.each(['slots', 'named'] as const)(
       { ...old, state: 'plain', liveness: 'withdrawn' },
       { ...next, state: 'plain' },
     ])
-    const answers: number[] = []
+    const responses: number[] = []
     const ports = () => balancer.status().pools[0]?.servers.map(server => server.port) ?? []
     await until(
-      async () => answers.push((await get(port)).status) > 50 && ports().join() === `${next.port}`,
+      async () => responses.push((await get(port)).status) > 50 && ports().join() === `${next.port}`,
     )
     await balancer.whenIdle()
-    for (let i = 0; i < 20; i++) answers.push((await get(port)).status)
-    expect(answers.filter(status => status !== 200)).toEqual([])
+    for (let i = 0; i < 20; i++) responses.push((await get(port)).status)
+    expect(responses.filter(status => status !== 200)).toEqual([])
   },
 )
 
 test.each(['has no saved servers', 'was changed'])(
-  'an adopted HAProxy keeps its servers until the agent has joined the ring, if the template %s',
+  'an adopted HAProxy keeps its servers until the agent has joined the cluster, if the template %s',
   async what => {
     const dir = await mkdtemp(join(tmpdir(), 'mbt-'))
     endings.push(() => rm(dir, { recursive: true }))
@@ -255,17 +255,18 @@ test.each(['has no saved servers', 'was changed'])(
     const template = what === 'was changed' ? 'slots' : config.template
     const second = await startBalancer({ ...config, template }, deps)
     endings.push(() => second.stop({ keepHaproxy: true }))
-    const answers: number[] = []
-    for (let i = 0; i < 20; i++) answers.push((await get(port)).status)
+    const responses: number[] = []
+    for (let i = 0; i < 20; i++) responses.push((await get(port)).status)
     await second.whenIdle()
-    expect(second.status().problem?.message).toContain('until the ring has been joined')
+    expect(second.status().problem?.message).toContain('until the cluster has been joined')
     second.setServers([a.server], { joinedAtMs: systemClock.nowMs() })
     await until(
-      async () => answers.push((await get(port)).status) > 60 && second.status().problem === undefined,
+      async () =>
+        responses.push((await get(port)).status) > 60 && second.status().problem === undefined,
     )
     await second.whenIdle()
-    for (let i = 0; i < 10; i++) answers.push((await get(port)).status)
-    expect(answers.filter(status => status !== 200)).toEqual([])
+    for (let i = 0; i < 10; i++) responses.push((await get(port)).status)
+    expect(responses.filter(status => status !== 200)).toEqual([])
     expect(stateOf(second, a.server)).toBe('ready')
   },
 )
@@ -440,7 +441,7 @@ test.each(['while the agent runs', 'before the agent starts'])(
   },
 )
 
-test('if HAProxy refuses the configuration of a new agent, the old one stays in force', async () => {
+test('if HAProxy refuses the configuration of a new agent, the old one stays active', async () => {
   const { start, port, config, haproxyProcess } = await rig()
   const first = await start()
   const a = await web('127.0.21.2')
@@ -552,10 +553,10 @@ test('when a server dies, its GET requests are sent again, but not its POST requ
   const seen: string[] = []
   for (const { http } of [a, b]) {
     http.removeAllListeners('request')
-    http.on('request', (asked, answer) => {
+    http.on('request', (asked, response) => {
       seen.push(asked.method ?? '')
       if (seen.length === 1) asked.socket.destroy()
-      else answer.end('good')
+      else response.end('good')
     })
   }
   balancer.setServers([a.server, b.server])
@@ -637,7 +638,7 @@ test('if a new port is in use, HAProxy listens on it soon after it is free', asy
   endings.push(() => second.stop({ keepHaproxy: true }))
   await until(() => second.status().problem?.message.includes('uses it') === true)
   const a = await web('127.0.21.2')
-  second.setServers([a.server]) // what runs goes on following the ring
+  second.setServers([a.server]) // what runs goes on following the cluster
   await until(() => stateOf(second, a.server) === 'ready')
   taken.http.closeAllConnections()
   taken.http.close()
@@ -675,9 +676,9 @@ test('sticky clients keep their server after a reload, and the cookie is the sam
     await until(() => stateOf(balancer, a.server) === 'ready')
     cookies.push(
       await new Promise(resolve => {
-        request({ host: '127.0.21.1', port, agent: false }, answer => {
-          answer.resume()
-          resolve(String(answer.headers['set-cookie']))
+        request({ host: '127.0.21.1', port, agent: false }, response => {
+          response.resume()
+          resolve(String(response.headers['set-cookie']))
         }).end()
       }),
     )

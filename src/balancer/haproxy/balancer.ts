@@ -31,7 +31,7 @@ import { ServerFilter } from './server-filter.ts'
 import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
 interface ServerListOptions {
-  /** The time at which this node first joined the ring, in ms of the clock. */
+  /** The time at which this node first joined the cluster, in ms of the clock. */
   readonly joinedAtMs?: number | undefined
   /** All known members by name. If a server is no longer announced, its member's state explains why. */
   readonly members?: MemberStates
@@ -160,7 +160,7 @@ export class Balancer implements AsyncDisposable {
   /**
    * Shows what this configuration would change, how, and whether HAProxy would refuse it. Reads
    * the template again, and the files that it names. Changes nothing.
-   * @param config default: the one in force
+   * @param config default: the active one
    * @throws BalancerConfigError, TemplateError, RuntimeSocketError
    */
   async plan(config?: BalancerConfig): Promise<Preview> {
@@ -171,9 +171,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Puts a configuration in force. Reads the template again, and the files that it names.
+   * Activates a configuration. Reads the template again, and the files that it names.
    * If the configuration is refused, nothing changes.
-   * @param config default: the one in force. `haproxy`, `configPath` and `runDir` change only
+   * @param config default: the active one. `haproxy`, `configPath` and `runDir` change only
    * when the agent restarts
    * @returns undefined if there was nothing to change
    * @throws BalancerConfigError, TemplateError, ConfigRefusedError, BindError,
@@ -191,7 +191,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Reloads HAProxy with the configuration in force. Does not read the template again.
+   * Reloads HAProxy with the active configuration. Does not read the template again.
    * @throws ConfigRefusedError, BindError, ReloadFailedError, RuntimeSocketError
    */
   async reload(author: Author): Promise<void> {

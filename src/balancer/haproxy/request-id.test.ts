@@ -9,7 +9,7 @@ afterEach(endAll)
 const UUID = expect.stringMatching(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/) as unknown
 const [VISITOR, PROXY] = ['127.0.8.1', '127.0.9.1']
 
-/** Starts a site whose servers note each id, in any spelling. The first attempt of `/again` gets no answer. */
+/** Starts a site whose servers note each id, in any spelling. The first attempt of `/again` gets no response. */
 async function siteWithIds(trusted_proxies: readonly string[]) {
   const seen: string[] = []
   const servers = await serversWith(2, ({ url, rawHeaders, socket }, response) => {
@@ -18,12 +18,12 @@ async function siteWithIds(trusted_proxies: readonly string[]) {
     else response.setHeader('x-request-id', 'of-the-application').end()
   })
   const site = await siteWith(servers, { trusted_proxies: [...trusted_proxies] })
-  /** Checks that the answer and the access log have the same id. @returns it, and those that servers got */
+  /** Checks that the response and the access log have the same id. @returns it, and those that servers got */
   const ask = async (url: string, from: string, ...headers: string[]) => {
     const count = site.requests().length
     const options = headers.flatMap(header => ['-H', header])
-    const answer = await curl('--include', '--interface', from, ...options, url)
-    const ids = [...answer.matchAll(/^x-request-id: (.*)\r$/gim)].map(([, id]) => id)
+    const response = await curl('--include', '--interface', from, ...options, url)
+    const ids = [...response.matchAll(/^x-request-id: (.*)\r$/gim)].map(([, id]) => id)
     await until(() => site.requests().length > count)
     const logged = site.requests().at(-1)
     expect(ids).toEqual(logged?.id === undefined ? [] : [logged.id])
@@ -33,7 +33,7 @@ async function siteWithIds(trusted_proxies: readonly string[]) {
 }
 
 test.each([[[]], [[PROXY]]])(
-  "the application, the answer and the log have one id, never the visitor's, with the trusted proxies %j",
+  "the application, the response and the log have one id, never the visitor's, with the trusted proxies %j",
   async proxies => {
     const { ask, http, https } = await siteWithIds(proxies)
     const forged = ['X-Request-Id: mine', 'X_Request_Id: mine', 'Host: Shop.Test:8080']

@@ -42,18 +42,17 @@ const INVALID_CONFIGURATION = {
 export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   template: {
     ...INVALID_CONFIGURATION,
-    sentence: ({ message }) =>
-      say`the template is invalid; the previous one stays in force: ${message}`,
+    sentence: ({ message }) => say`the template is invalid; the previous one stays active: ${message}`,
   },
   'config-refused': {
     ...INVALID_CONFIGURATION,
     sentence: ({ message }) =>
-      say`HAProxy refuses the newest configuration; the previous one stays in force: ${message}`,
+      say`HAProxy refuses the newest configuration; the previous one stays active: ${message}`,
   },
   'config-invalid': {
     ...INVALID_CONFIGURATION,
     sentence: ({ message }) =>
-      say`the configuration was not applied; the previous one stays in force: ${message}`,
+      say`the configuration was not applied; the previous one stays active: ${message}`,
   },
   'balancer-problem': {
     topic: 'server',

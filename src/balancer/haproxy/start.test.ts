@@ -20,7 +20,7 @@ test('maxconn leaves a descriptor for each checked server and is 10,000 at most'
   expect(maxconnFor(4_096, 20, 100_000)).toBe(maxconnFor(4_096, 20))
 })
 
-test('HAProxy has enough time to stop for the answer of the slowest server', () => {
+test('HAProxy has enough time to stop for the response of the slowest server', () => {
   const config = {
     ...settingsOf({ pools: { web: {}, slow: { timeouts: { server: '2m' } } } }),
     configPath: '/c',

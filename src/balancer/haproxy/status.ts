@@ -8,7 +8,7 @@ import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import type { HaproxyProblem } from './config/errors.ts'
 import { backendOf, serverLines } from './file/config-structure.ts'
-import { expectedAnswer, type MissingSetting, usesQueue } from './file/retries.ts'
+import { expectedResponse, type MissingSetting, usesQueue } from './file/retries.ts'
 import {
   type Detection,
   type Liveness,
@@ -69,7 +69,7 @@ export interface BalancerStatus {
      * True while requests may wait longer than `holdMs`, because the pool's first server is starting.
      */
     readonly isStarting?: boolean
-    /** The answer that the pool's `tcp-check` expects. */
+    /** The response that the pool's `tcp-check` expects. */
     readonly expects: string | undefined
   }[]
   readonly reloads: number
@@ -194,7 +194,7 @@ function poolInFile(
   if (known !== undefined) return known
   const queued = queuedPools(config).find(({ name }) => name === pool)
   const holdMs = queued !== undefined && usesQueue(loaded, queued.path) ? queued.waitMsMax : 0
-  const found = { holdMs, expects: expectedAnswer(loaded, pool) }
+  const found = { holdMs, expects: expectedResponse(loaded, pool) }
   poolsInFile.set(loaded, { config, pools: pools.set(pool, found) })
   return found
 }

@@ -118,7 +118,7 @@ test('CONNECT reaches no server', async () => {
   expect(await curl(...STATUS, ...connectTo, site.http)).toBe('405 ')
 })
 
-/** Opens a connection and sends a GET. @returns undefined if the connection ends without an answer */
+/** Opens a connection and sends a GET. @returns undefined if the connection ends without a response */
 function openConnection(port: number, localAddress: string): Promise<Socket | undefined> {
   const socket = connect({ host: SITE_IP, port, localAddress })
   endings.push(async () => socket.destroy())
@@ -172,9 +172,9 @@ test('one address cannot use up the connections to servers with HTTP/2', async (
 /** Sends a GET that waits for a server. @returns its status */
 async function waitingRequest(port: number, localAddress: string, host = 'shop.test') {
   const sent = request({ host: SITE_IP, port, localAddress, agent: false, headers: { host } }).end()
-  const [answer] = (await once(sent, 'response')) as [{ statusCode: number; resume(): void }]
-  answer.resume()
-  return answer.statusCode
+  const [response] = (await once(sent, 'response')) as [{ statusCode: number; resume(): void }]
+  response.resume()
+  return response.statusCode
 }
 
 const LONG_TIMEOUTS = { timeouts: { server: '10m' } }

@@ -11,11 +11,11 @@ export interface LogSample {
 
 /** The requests that have ended since the last sample. */
 export interface LoggedRequests {
-  /** All requests that ended before their answer was complete, or that ended with a gRPC error. */
+  /** All requests that ended before their response was complete, or that ended with a gRPC error. */
   readonly earlyEnds: readonly AccessRecord[]
-  /** The requests with a complete answer and a status 5xx. */
+  /** The requests with a complete response and a status 5xx. */
   readonly errors: LogSample
-  /** Requests of any kind, to measure the answer times. */
+  /** Requests of any kind, to measure the response times. */
   readonly all: LogSample
 }
 
@@ -38,7 +38,7 @@ const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
 
 /**
- * Reads from HAProxy's access log the facts that its counters lack: answer times, paths, and why
+ * Reads from HAProxy's access log the facts that its counters lack: response times, paths, and why
  * requests have ended.
  */
 export class AccessLogReader {

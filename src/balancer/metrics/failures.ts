@@ -43,7 +43,7 @@ const CODES: Readonly<Record<string, FailureCode>> = {
   sQ: 'busy',
   sH: 'timed-out',
   SH: 'closed',
-  PH: 'invalid-answer',
+  PH: 'invalid-response',
   SD: 'broken-off',
 }
 
@@ -96,7 +96,7 @@ export const FailureJson = z
     }),
   )
 
-/** Tells whether the client has given up before any answer came. HAProxy logs 400 or no status for that. */
+/** Tells whether the client has given up before any response came. HAProxy logs 400 or no status for that. */
 export function isAbandoned({ ending, status, durationMs }: AccessRecord): boolean {
   return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }

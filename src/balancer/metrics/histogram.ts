@@ -1,10 +1,10 @@
 /**
- * Histograms of answer times. Unlike medians, histograms can be added up over time and over balancers.
+ * Histograms of response times. Unlike medians, histograms can be added up over time and over balancers.
  * Bucket `n` ends at `2^(n/4)` ms, so each time in a bucket is within 9 % of the bucket's middle.
  */
 import * as z from 'zod'
 
-/** Maps a bucket to its number of answers. One line of a sampled log counts as several answers. */
+/** Maps a bucket to its number of responses. One line of a sampled log counts as several responses. */
 export type Histogram = Map<number, number>
 
 const BUCKETS_PER_DOUBLING = 4
@@ -21,7 +21,7 @@ export function addTo(histogram: Histogram, counts: Iterable<readonly [number, n
 }
 
 /**
- * Counts the answers that took at most `msMax`, or all answers if `msMax` is left out. The count is
+ * Counts the responses that took at most `msMax`, or all responses if `msMax` is left out. The count is
  * exact if `msMax` is a power of 2.
  */
 export function countUpTo(histogram: Histogram, msMax = Number.POSITIVE_INFINITY): number {

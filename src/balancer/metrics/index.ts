@@ -1,6 +1,6 @@
 /**
  * metrics: samples the traffic of a balancer once a second, and keeps one series for each pool and server.
- * Counts come from HAProxy's counters, answer times and paths from its access log. This module changes
+ * Counts come from HAProxy's counters, response times and paths from its access log. This module changes
  * nothing, and judges nothing.
  */
 export { AccessLogReader } from './access-log-reader.ts'

@@ -15,7 +15,7 @@ const BACKEND: BackendTotals = {
   open: 0,
   openInOldWorkers: 0,
   servers: 0,
-  answers: 0,
+  responses: 0,
   clientAborts: 0,
   responseErrors: 0,
   serverAborts: 0,
@@ -34,7 +34,7 @@ const SERVER: ServerCounters = {
   queued: 0,
   maxconn: undefined,
   requests: 0,
-  answers: 0,
+  responses: 0,
   errors: 0,
   broken: 0,
   connectErrors: 0,
@@ -44,8 +44,8 @@ const SERVER: ServerCounters = {
   meanMs: 0,
 }
 
-/** @param answers the backend's counters at each question. The last ones stay */
-async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
+/** @param responses the backend's counters at each question. The last ones stay */
+async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }]) {
   const clock = new VirtualClock()
   const haproxy = {
     pid: 1,
@@ -66,7 +66,9 @@ async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
     balancer: {
       countWaiting: () => new Map(),
       poolOfBackend: () => 'web',
-      counters: async () => [{ ...BACKEND, ...(answers.length > 1 ? answers.shift() : answers[0]) }],
+      counters: async () => [
+        { ...BACKEND, ...(responses.length > 1 ? responses.shift() : responses[0]) },
+      ],
       onReceipt: listener => {
         haproxy.onReceipt = listener
         return () => {}
@@ -86,8 +88,8 @@ async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
   return { metrics, haproxy, next }
 }
 
-async function totalsAfter(samples: number, ...answers: Partial<BackendTotals>[]) {
-  const { metrics, next } = await start(answers)
+async function totalsAfter(samples: number, ...responses: Partial<BackendTotals>[]) {
+  const { metrics, next } = await start(responses)
   for (let i = 1; i < samples; i++) await next()
   return metrics.totalsOf('web')
 }
@@ -98,16 +100,16 @@ test('the counts of a server survive a reload, and neither the queue nor a free 
     { server: 'muster_queue', address: 'unix', open: 5 },
     { server: 'slot2', address: '10.0.0.8:3000', status: 'MAINT' },
   ]
-  expect(await next({ requests: 5, answers: 5 }, ...others)).toMatchObject([{ requests: 5 }])
+  expect(await next({ requests: 5, responses: 5 }, ...others)).toMatchObject([{ requests: 5 }])
   haproxy.pid = 2
-  expect(await next({ requests: 7, answers: 7 })).toMatchObject([{ requests: 7 }])
-  expect(await next({ requests: 9, answers: 9 })).toMatchObject([{ requests: 2 }])
+  expect(await next({ requests: 7, responses: 7 })).toMatchObject([{ requests: 7 }])
+  expect(await next({ requests: 9, responses: 9 })).toMatchObject([{ requests: 2 }])
   expect(metrics.ofServer('web', ADDRESS)?.totals.requests).toBe(14)
 })
 
 test('errors of a version that is gone are not counted for the next one, in its slot or at its address', async () => {
   const { metrics, haproxy, next } = await start()
-  const counts = (requests: number, errors: number) => ({ requests, answers: requests, errors })
+  const counts = (requests: number, errors: number) => ({ requests, responses: requests, errors })
   await next(counts(90, 30))
   haproxy.onReceipt({
     changes: [{ pool: 'web', address: ADDRESS, before: null }],
@@ -127,14 +129,14 @@ test('HAProxy lists its sessions only if some of mode http are open, and have ch
   expect(haproxy.sessionLists).toBe(1)
 })
 
-test('a request without an answer counts as failed, but counters that change while they are read do not', async () => {
+test('a request without a response counts as failed, but counters that change while they are read do not', async () => {
   expect(await totalsAfter(2, {}, { unanswered: 1 })).toMatchObject({ failed: 1 })
   expect(await totalsAfter(4, {}, { unanswered: 1 }, {}, { unanswered: -1 }, {})).toMatchObject({
     failed: 0,
   })
 })
 
-test('an answer that breaks off counts once, and a stream that only times out does not count', async () => {
+test('a response that breaks off counts once, and a stream that only times out does not count', async () => {
   expect(await totalsAfter(2, {}, { responseErrors: 1, serverAborts: 1 })).toMatchObject({ failed: 1 })
   expect(await totalsAfter(2, {}, { errors: 1, responseErrors: 1, serverAborts: 1 })).toMatchObject({
     failed: 1,
@@ -143,6 +145,6 @@ test('an answer that breaks off counts once, and a stream that only times out do
 })
 
 test('without an access log, clients that leave count as failed only if the pool answers nobody', async () => {
-  expect(await totalsAfter(2, {}, { answers: 5, clientAborts: 5 })).toMatchObject({ failed: 5 })
-  expect(await totalsAfter(2, {}, { answers: 9, clientAborts: 5 })).toMatchObject({ failed: 0 })
+  expect(await totalsAfter(2, {}, { responses: 5, clientAborts: 5 })).toMatchObject({ failed: 5 })
+  expect(await totalsAfter(2, {}, { responses: 9, clientAborts: 5 })).toMatchObject({ failed: 0 })
 })

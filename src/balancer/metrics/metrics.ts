@@ -31,7 +31,7 @@ const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
 /** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
 const SERIES_KEPT_MS = 600_000
-/** Answer times are kept for at most this many servers. */
+/** Response times are kept for at most this many servers. */
 const TIMED_SERVERS_MAX = 1_000
 /**
  * The upper bounds of the buckets for Prometheus. They are powers of 2, where a `Histogram` is exact.
@@ -43,7 +43,7 @@ const BOUNDS_MS = [
 
 /** Samples the traffic of a balancer once a second, and keeps one series for each pool and server. */
 export class Metrics {
-  /** The series of all pools together. It has only `metrics` and answer times. */
+  /** The series of all pools together. It has only `metrics` and response times. */
   readonly all = new Series()
   readonly #deps: MetricsDeps
   readonly #samples: Listeners<Sample>
@@ -120,11 +120,11 @@ export class Metrics {
     const series = this.ofPool(pool)
     if (series === undefined) return undefined
     const { totals, metrics, times, failures } = series
-    const answers = (times.size === 0 ? [] : BOUNDS_MS).map(msMax => ({
+    const responses = (times.size === 0 ? [] : BOUNDS_MS).map(msMax => ({
       msMax,
       count: countUpTo(times, msMax),
     }))
-    return { ...totals, waiting: metrics.waiting, answers, failures: [...failures.values()] }
+    return { ...totals, waiting: metrics.waiting, responses, failures: [...failures.values()] }
   }
 
   /**
@@ -196,15 +196,15 @@ export class Metrics {
     this.#backups = ofServers.backups
     const timed = groupBy(ofPools.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
     const servers = ofServers.servers.map(server => {
-      const answers = timed.get(`${server.pool} ${server.address}`)
-      return answers ? { ...server, recentMs: sumOf(answers, 'ms') / answers.length } : server
+      const responses = timed.get(`${server.pool} ${server.address}`)
+      return responses ? { ...server, recentMs: sumOf(responses, 'ms') / responses.length } : server
     })
     return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
   }
 
   /** Adds a sample to the series of each pool. Drops the series of pools that are gone. */
   #addPools({ atMs, wallMs, spanMs, pools, timed = [] }: Sample): void {
-    const answers = groupBy(timed, ({ pool }) => pool)
+    const responses = groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
     this.#pools = new Map()
     for (const [name, pool] of pools) {
@@ -212,12 +212,12 @@ export class Metrics {
       this.#pools.set(name, series)
       series.metrics = poolMetrics(pool, spanMs)
       series.addCounts(atMs, pool)
-      series.addAnswers(atMs, answers.get(name) ?? [])
+      series.addResponses(atMs, responses.get(name) ?? [])
       series.addFailures(pool.failures)
     }
     const rates = [...this.#pools.values()].map(({ metrics }) => metrics)
     this.all.metrics = sumMetrics(rates, 1_000, sumOf(rates, 'waiting'))
-    this.all.addAnswers(atMs, timed)
+    this.all.addResponses(atMs, timed)
     this.#lastHour.add(wallMs, this.all.metrics)
   }
 
@@ -230,7 +230,7 @@ export class Metrics {
       // A new worker knows only a part of the time, so the rates of the sample before stay.
       if (!isReloaded) series.metrics = serverMetrics(server, serverSpanMs)
       if (!this.#replaced.has(key))
-        series.addCounts(atMs, { ...server, requests: server.answers, failed: failedOn(server) })
+        series.addCounts(atMs, { ...server, requests: server.responses, failed: failedOn(server) })
     }
     if (serverSpanMs > 0) this.#replaced.clear()
     let timedCount = 0
@@ -241,10 +241,10 @@ export class Metrics {
       if (isEmpty || atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
       else if (series.times.size > 0) timedCount++
     }
-    for (const [key, answers] of groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {
+    for (const [key, responses] of groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {
       const series = this.#servers.get(key)?.series
       if (series !== undefined && (series.times.size > 0 || timedCount++ < TIMED_SERVERS_MAX))
-        series.addAnswers(atMs, answers)
+        series.addResponses(atMs, responses)
     }
   }
 

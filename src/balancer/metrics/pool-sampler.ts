@@ -3,7 +3,7 @@ import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
 import { failureOf, isAbandoned, isFailedCall, mergeFailures, shownRequest } from './failures.ts'
 import { bucketOf } from './histogram.ts'
-import { NO_REQUESTS, type PoolSample, type Sample, type TimedAnswer } from './sample.ts'
+import { NO_REQUESTS, type PoolSample, type Sample, type TimedResponse } from './sample.ts'
 import { SLOW_MS } from './slow-paths.ts'
 
 export interface PoolSamplerDeps {
@@ -74,9 +74,9 @@ export class PoolSampler {
       const failed = Math.round(sumOf(failures, 'count'))
       const requests = Math.max(failed, Math.round(all.requests.filter(isOwn).length * all.weight))
       const abandoned = earlyEnds.filter(isOwn).filter(isAbandoned).length
-      const answers = requests - abandoned
+      const responses = requests - abandoned
       if (failed > 0)
-        pools.set(name, { ...NO_REQUESTS, requests, answers, failed, abandoned, failures })
+        pools.set(name, { ...NO_REQUESTS, requests, responses, failed, abandoned, failures })
     }
     return { pools, earlyEnds }
   }
@@ -114,13 +114,13 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
   const [errors, clientAborts] = [since('errors'), since('clientAborts')]
-  // A connection that the server resets before its answer counts on both sides.
+  // A connection that the server resets before its response counts on both sides.
   const failed = Math.max(errors + Math.max(0, since('unanswered') - clientAborts), brokenOff)
   return {
     failed,
     ...now,
     requests: since('requests'),
-    answers: Math.max(0, since('answers') - clientAborts),
+    responses: Math.max(0, since('responses') - clientAborts),
     errors,
     clientAborts,
     hasEarlyEnds: failed + clientAborts + since('responseErrors') + since('serverAborts') > 0,
@@ -132,7 +132,7 @@ function sumOfBackends(rows: readonly Change[]) {
   const totalMs = rows.reduce((sum, row) => sum + row.requests * row.responseMs, 0)
   return {
     requests,
-    answers: sumOf(rows, 'answers'),
+    responses: sumOf(rows, 'responses'),
     errors: sumOf(rows, 'errors'),
     clientAborts: sumOf(rows, 'clientAborts'),
     open: sumOf(rows, 'open'),
@@ -149,7 +149,7 @@ function failedIn(rows: readonly Change[], earlyEnds: readonly AccessRecord[] | 
   // Only the log tells how long a client has waited. Without it, clients count who leave a silent pool.
   const abandoned =
     earlyEnds?.filter(isAbandoned).length ??
-    (sumOf(rows, 'answers') > 0 ? 0 : sumOf(rows, 'clientAborts'))
+    (sumOf(rows, 'responses') > 0 ? 0 : sumOf(rows, 'clientAborts'))
   // A tarpit answers with 500, but the operator wants that.
   const caught = earlyEnds?.filter(({ ending, status }) => ending === 'PT' && status >= 500).length ?? 0
   const calls = earlyEnds?.filter(isFailedCall).length ?? 0
@@ -177,10 +177,10 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
 }
 
 /**
- * Returns the answer times of the logged requests. Failed requests are left out, because otherwise a
+ * Returns the response times of the logged requests. Failed requests are left out, because otherwise a
  * pool that answers only 503 would look fast.
  */
-function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
+function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedResponse[] {
   const answered = all.requests.filter(request => {
     const { status, ending, server, bodyMs } = request
     const isGood = status >= 100 && status < 500 && !isFailedCall(request)

@@ -8,14 +8,14 @@ import type { Sample } from './sample.ts'
 
 afterEach(endAll)
 
-test('a sample adds up both backends of a server, and tells a stream from a request without an answer', async () => {
+test('a sample adds up both backends of a server, and tells a stream from a request without a response', async () => {
   const { start, config, port } = await rig()
   const balancer = await start()
   let count = 0
-  const { server } = await web('127.0.21.2', undefined, (_, answer) => {
+  const { server } = await web('127.0.21.2', undefined, (_, response) => {
     count++
-    if (count <= 2) answer.writeHead(count === 1 ? 200 : 500).end()
-    if (count === 3) answer.write('data: 1\n\n')
+    if (count <= 2) response.writeHead(count === 1 ? 200 : 500).end()
+    if (count === 3) response.write('data: 1\n\n')
   })
   balancer.setServers([server])
   await until(() => balancer.status().pools[0]?.servers[0]?.state === 'ready')
@@ -52,6 +52,6 @@ test('a sample adds up both backends of a server, and tells a stream from a requ
       ],
     },
   ])
-  const sums = (['requests', 'answers', 'errors'] as const).map(name => sumOf(servers(), name))
+  const sums = (['requests', 'responses', 'errors'] as const).map(name => sumOf(servers(), name))
   expect(sums).toEqual([4, 3, 1])
 })

@@ -21,10 +21,10 @@ export interface Sample {
   /** True if HAProxy was reloaded. `servers` then lacks the requests of the old worker process. */
   readonly isReloaded: boolean
   readonly backups: readonly BackupServer[]
-  /** Requests that have ended before their answer was complete. Empty without an access log. */
+  /** Requests that have ended before their response was complete. Empty without an access log. */
   readonly earlyEnds: readonly AccessRecord[]
-  /** The answers that did not fail, with their times. Undefined without an access log. */
-  readonly timed: readonly TimedAnswer[] | undefined
+  /** The responses that did not fail, with their times. Undefined without an access log. */
+  readonly timed: readonly TimedResponse[] | undefined
   /** True if `timed` and the `failures` of pools come from only a part of the log. */
   readonly isSampled: boolean
   /** The visitors that an operator should know about. Set only in every third sample. */
@@ -35,13 +35,13 @@ export interface Sample {
 export interface PoolSample {
   /** Requests that have begun. */
   readonly requests: number
-  /** Answers that a client has got, from a server or from HAProxy, with any status. */
-  readonly answers: number
-  /** Answers with a status 5xx. In mode tcp: connections that no server took. */
+  /** Responses that a client has got, from a server or from HAProxy, with any status. */
+  readonly responses: number
+  /** Responses with a status 5xx. In mode tcp: connections that no server took. */
   readonly errors: number
-  /** Requests whose client has left before the end of the answer. */
+  /** Requests whose client has left before the end of the response. */
   readonly clientAborts: number
-  /** Requests that have failed for the visitor: with an error status, no answer, or a broken answer. */
+  /** Requests that have failed for the visitor: with an error status, no response, or a broken response. */
   readonly failed: number
   /** The part of `failed` whose clients have given up. */
   readonly abandoned: number
@@ -59,13 +59,13 @@ export interface PoolSample {
   readonly hasWaited: boolean
   /** Servers that take new requests. */
   readonly ready: number
-  /** The mean time until an answer began, over the last 1,024 requests. 0 without a request in this sample. */
+  /** The mean time until a response began, over the last 1,024 requests. 0 without a request in this sample. */
   readonly meanMs: number
 }
 
 export const NO_REQUESTS: PoolSample = {
   requests: 0,
-  answers: 0,
+  responses: 0,
   errors: 0,
   clientAborts: 0,
   failed: 0,
@@ -87,11 +87,11 @@ export interface ServerSample {
   readonly address: string
   /** Requests that HAProxy has sent to the server (`stot`). */
   readonly requests: number
-  /** Answers that have begun, with any status (`hrsp_*`). In mode tcp: connections. */
-  readonly answers: number
-  /** The part of `answers` with a status 5xx. */
+  /** Responses that have begun, with any status (`hrsp_*`). In mode tcp: connections. */
+  readonly responses: number
+  /** The part of `responses` with a status 5xx. */
   readonly errors: number
-  /** Answers that were invalid, broke off or timed out (`eresp`). */
+  /** Responses that were invalid, broke off or timed out (`eresp`). */
   readonly broken: number
   /** Requests that have failed because HAProxy could not connect to the server (`econ`). */
   readonly connectErrors: number
@@ -104,7 +104,7 @@ export interface ServerSample {
   /** Requests and tunnels that are open now (`scur`). */
   readonly open: number
   /**
-   * The part of `open` that is not waiting for an answer: tunnels, answers that have begun, and
+   * The part of `open` that is not waiting for a response: tunnels, responses that have begun, and
    * connections of mode tcp. With more than 500 open sessions, this number can be some seconds old.
    */
   readonly long: number
@@ -112,9 +112,9 @@ export interface ServerSample {
   readonly tunnels: number
   /** Requests that wait now, and that only this server can take (`qcur`). */
   readonly queued: number
-  /** The mean time until an answer began, over the last 1,024 requests, however old they are (`rtime`). */
+  /** The mean time until a response began, over the last 1,024 requests, however old they are (`rtime`). */
   readonly meanMs: number
-  /** The mean time of the answers in this sample, from the access log. Undefined if the log has none. */
+  /** The mean time of the responses in this sample, from the access log. Undefined if the log has none. */
   readonly recentMs?: number | undefined
   /** The servers in HAProxy that have this address, by their names there. */
   readonly backends: readonly {
@@ -142,14 +142,14 @@ export interface BackupServer {
   readonly requests: number
 }
 
-/** An answer from the access log, with its time. It represents `weight` real answers. */
-export interface TimedAnswer {
+/** A response from the access log, with its time. It represents `weight` real responses. */
+export interface TimedResponse {
   readonly pool: string
   /** The server's `ip:port`. */
   readonly address: string | undefined
   readonly ms: number
   readonly bucket: number
-  /** The method and the path. Only for a slow answer. */
+  /** The method and the path. Only for a slow response. */
   readonly slow?: Pick<RequestFailure, 'method' | 'path'> | undefined
   readonly weight: number
 }

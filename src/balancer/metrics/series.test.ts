@@ -2,22 +2,22 @@ import { expect, test } from 'vitest'
 import { bucketOf, countUpTo, percentilesOf } from './histogram.ts'
 import { Series } from './series.ts'
 
-/** @param answersAt the times of the answers in a second */
-function timesAfter(seconds: number, answersAt: (second: number) => number[]) {
+/** @param responsesAt the times of the responses in a second */
+function timesAfter(seconds: number, responsesAt: (second: number) => number[]) {
   const series = new Series()
   for (let second = 1; second <= seconds; second++) {
-    const answers = answersAt(second).map(ms => ({
+    const responses = responsesAt(second).map(ms => ({
       ms,
       bucket: bucketOf(ms),
       weight: 1,
     }))
-    series.addAnswers(second * 1_000, answers)
+    series.addResponses(second * 1_000, responses)
   }
   const window = series.recentTimes(seconds * 1_000)
   return (
     window && {
       ...percentilesOf(window.times),
-      answers: countUpTo(window.times),
+      responses: countUpTo(window.times),
       windowMs: window.windowMs,
     }
   )
@@ -25,12 +25,12 @@ function timesAfter(seconds: number, answersAt: (second: number) => number[]) {
 
 test('a busy site has the times of its last 10 s', () => {
   const times = timesAfter(60, second => Array(20).fill(second > 50 ? 100 : 5))
-  expect(times).toEqual({ medianMs: 99, p95Ms: 99, answers: 200, windowMs: 10_000 })
+  expect(times).toEqual({ medianMs: 99, p95Ms: 99, responses: 200, windowMs: 10_000 })
 })
 
-test('a quiet site has the times of its last 50 answers, but of none that is older than an hour', () => {
+test('a quiet site has the times of its last 50 responses, but of none that is older than an hour', () => {
   expect(timesAfter(1_000, second => (second % 10 === 0 ? [100] : []))).toMatchObject({
-    answers: 50,
+    responses: 50,
     windowMs: 490_000,
   })
   expect(timesAfter(3_602, second => (second === 1 ? [100] : []))).toBeUndefined()

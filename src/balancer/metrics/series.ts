@@ -2,15 +2,15 @@ import type { TrafficMetrics } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import type { RequestFailure } from './failures.ts'
 import { addTo, type Histogram } from './histogram.ts'
-import type { TimedAnswer } from './sample.ts'
+import type { TimedResponse } from './sample.ts'
 
 /** The minimum number of requests from which a failure rate is computed. */
 export const RECENT_REQUESTS_MIN = 20
 /**
- * The minimum number of answers for percentiles. With fewer answers, the 95th percentile would be just
- * the slowest answer or two.
+ * The minimum number of responses for percentiles. With fewer responses, the 95th percentile would be just
+ * the slowest response or two.
  */
-const RECENT_ANSWERS_MIN = 50
+const RECENT_RESPONSES_MIN = 50
 const RECENT_MS = { min: 10_000, max: 3_600_000 }
 /**
  * The limit of status and code pairs in `Series.failures`. A server can answer with any status, and each
@@ -23,7 +23,7 @@ export const NO_TRAFFIC: TrafficMetrics = { requests: 0, failed: 0, waiting: 0 }
 interface Counts {
   readonly requests: number
   readonly failed: number
-  /** Answers with a status 5xx. */
+  /** Responses with a status 5xx. */
   readonly errors: number
   /** `connectErrors` and `broken` are set only for a server, not for a pool. */
   readonly connectErrors?: number
@@ -34,19 +34,19 @@ interface Counts {
 export class Series {
   /** The rates of the last sample. */
   metrics = NO_TRAFFIC
-  /** The server's mean answer time, as HAProxy reports it. The value can be old. */
+  /** The server's mean response time, as HAProxy reports it. The value can be old. */
   meanMs = 0
   /** The counts since the series began. */
   readonly totals = { requests: 0, failed: 0, errors: 0, connectErrors: 0, broken: 0, timesSumMs: 0 }
-  /** The answer times since the series began. */
+  /** The response times since the series began. */
   readonly times: Histogram = new Map()
   /** The failed requests since the series began, by status and code. */
   readonly failures = new Map<string, Pick<RequestFailure, 'status' | 'code' | 'count'>>()
   /**
-   * `#counts` has the recent request counts, and `#answers` the recent answers. Both are oldest first.
+   * `#counts` has the recent request counts, and `#responses` the recent responses. Both are oldest first.
    */
   #counts: readonly { atMs: number; count: number; failed: number }[] = []
-  #answers: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
+  #responses: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
 
   addCounts(atMs: number, counts: Counts): void {
     const { requests, failed } = counts
@@ -60,14 +60,17 @@ export class Series {
     )
   }
 
-  addAnswers(atMs: number, answers: readonly Pick<TimedAnswer, 'ms' | 'bucket' | 'weight'>[]): void {
-    if (answers.length === 0) return
-    for (const { bucket, ms, weight } of answers) {
+  addResponses(
+    atMs: number,
+    responses: readonly Pick<TimedResponse, 'ms' | 'bucket' | 'weight'>[],
+  ): void {
+    if (responses.length === 0) return
+    for (const { bucket, ms, weight } of responses) {
       addTo(this.times, [[bucket, weight]])
       this.totals.timesSumMs += ms * weight
     }
-    const added = answers.map(({ bucket, weight }) => ({ atMs, count: 1 as const, bucket, weight }))
-    this.#answers = recentOf([...this.#answers, ...added], RECENT_ANSWERS_MIN, atMs)
+    const added = responses.map(({ bucket, weight }) => ({ atMs, count: 1 as const, bucket, weight }))
+    this.#responses = recentOf([...this.#responses, ...added], RECENT_RESPONSES_MIN, atMs)
   }
 
   addFailures(failures: readonly RequestFailure[]): void {
@@ -89,14 +92,14 @@ export class Series {
   }
 
   /**
-   * Returns the answer times of the last 10 s. If there are fewer than 50, it looks further back.
-   * @returns undefined if there was no answer in the last hour
+   * Returns the response times of the last 10 s. If there are fewer than 50, it looks further back.
+   * @returns undefined if there was no response in the last hour
    */
   recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
-    const answers = recentOf(this.#answers, RECENT_ANSWERS_MIN, nowMs)
-    if (answers[0] === undefined) return undefined
-    const counts = answers.map(({ bucket, weight }) => [bucket, weight] as const)
-    const windowMs = Math.max(RECENT_MS.min, Math.round(nowMs - answers[0].atMs))
+    const responses = recentOf(this.#responses, RECENT_RESPONSES_MIN, nowMs)
+    if (responses[0] === undefined) return undefined
+    const counts = responses.map(({ bucket, weight }) => [bucket, weight] as const)
+    const windowMs = Math.max(RECENT_MS.min, Math.round(nowMs - responses[0].atMs))
     return { times: addTo(new Map(), counts), windowMs }
   }
 }

@@ -25,7 +25,7 @@ export interface ServerSamplerDeps {
  */
 const COUNTERS = [
   'requests',
-  'answers',
+  'responses',
   'errors',
   'broken',
   'connectErrors',
@@ -60,7 +60,7 @@ export class ServerSampler {
   #hasUntoldTraffic = false
   #long: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
-  /** True if the last list of sessions is out of date: a session has begun, got an answer or ended. */
+  /** True if the last list of sessions is out of date: a session has begun, got a response or ended. */
   #isListOutdated = true
 
   constructor(deps: ServerSamplerDeps) {
@@ -97,10 +97,10 @@ export class ServerSampler {
     const changes = all.flatMap(row => {
       const pool = this.#deps.balancer.poolOfBackend(row.backend)
       const earlier = rows.get(nameOf(row))
-      // The row of a free slot is kept for long. Only its copy lets go of HAProxy's whole answer.
+      // The row of a free slot is kept for long. Only its copy lets go of HAProxy's whole response.
       rows.set(nameOf(row), isInMaintenance(row) ? structuredClone(row) : row)
       const change = changeSince(earlier, row)
-      this.#isListOutdated ||= change.requests + change.answers > 0 || row.open !== earlier?.open
+      this.#isListOutdated ||= change.requests + change.responses > 0 || row.open !== earlier?.open
       return pool === undefined || row.server === QUEUE ? [] : { pool, ...change }
     })
     await this.#listSessions(changes, nowMs, isReloaded)
@@ -174,7 +174,7 @@ function backupsIn(changes: readonly Change[]): BackupServer[] {
   return [...groupBy(rows, ({ pool, server }) => `${pool} ${server}`).values()].map(same => {
     const { pool, server: name, address, status } = same[0] as Change
     const isUp = /^(UP|no check)/.test(status)
-    return { pool, name, address: address || undefined, isUp, requests: sumOf(same, 'answers') }
+    return { pool, name, address: address || undefined, isUp, requests: sumOf(same, 'responses') }
   })
 }
 
@@ -191,13 +191,13 @@ function isInMaintenance({ status }: ServerCounters): boolean {
 }
 
 /**
- * Returns a server's mean answer time over its backends, weighted by their numbers of answers. If there
- * were no answers, returns the highest mean.
+ * Returns a server's mean response time over its backends, weighted by their numbers of responses. If there
+ * were no responses, returns the highest mean.
  */
 function meanMsOf(rows: readonly ServerCounters[]): number {
-  const answers = sumOf(rows, 'answers')
-  if (answers === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
-  return Math.round(rows.reduce((sum, row) => sum + row.meanMs * row.answers, 0) / answers)
+  const responses = sumOf(rows, 'responses')
+  if (responses === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
+  return Math.round(rows.reduce((sum, row) => sum + row.meanMs * row.responses, 0) / responses)
 }
 
 function countersOf(valueOf: (name: (typeof COUNTERS)[number]) => number) {

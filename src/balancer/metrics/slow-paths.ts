@@ -6,18 +6,18 @@ import { groupBy, sumOf } from '../../base/tools/index.ts'
 import * as z from 'zod'
 import { shown, whole } from './failures.ts'
 
-/** The slow answers to one method and path. */
+/** The slow responses to one method and path. */
 export interface SlowPath {
   readonly method: string
   readonly path: string
   readonly count: number
-  /** `totalMs` is the sum of the answer times, and `maxMs` is the longest answer time. */
+  /** `totalMs` is the sum of the response times, and `maxMs` is the longest response time. */
   readonly totalMs: number
   readonly maxMs: number
 }
 
 /**
- * An answer is slow if it takes at least this long. Only slow answers have their path recorded, which
+ * A response is slow if it takes at least this long. Only slow responses have their path recorded, which
  * saves most of the work.
  */
 export const SLOW_MS = 250
@@ -34,7 +34,7 @@ export const SlowPathJson = z
     ([method, path, count, totalMs, maxMs]): SlowPath => ({ method, path, count, totalMs, maxMs }),
   )
 
-/** Adds up the slow answers of each path. Keeps the `countMax` paths with the highest total time. */
+/** Adds up the slow responses of each path. Keeps the `countMax` paths with the highest total time. */
 export function mergeSlowPaths(paths: readonly SlowPath[], countMax: number): SlowPath[] {
   const merged = [...groupBy(paths, ({ method, path }) => `${method} ${path}`).values()].map(same => ({
     ...(same[0] as SlowPath),

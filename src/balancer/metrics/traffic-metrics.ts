@@ -4,23 +4,23 @@ import { sumOf } from '../../base/tools/index.ts'
 import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 
 /**
- * The lowest rate of requests per second at which the mean answer time is shown. HAProxy's mean covers
+ * The lowest rate of requests per second at which the mean response time is shown. HAProxy's mean covers
  * the last 1,024 requests, so at a lower rate it is minutes old.
  */
-const ANSWER_RATE_MIN = 10
+const RESPONSE_RATE_MIN = 10
 const SECONDS_KEPT = 600
 /** The number of ten-second steps that are kept: one hour. */
 const TENS_KEPT = 360
 
 export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
-  const { requests, failed, waiting, queued, answers, meanMs } = pool
+  const { requests, failed, waiting, queued, responses, meanMs } = pool
   // While requests wait for the first server, or hang, HAProxy's mean is old.
-  const answerMs = waiting > 0 || answers === 0 ? undefined : meanMs
-  return sumMetrics([{ requests, failed, answerMs }], spanMs, waiting + queued)
+  const responseMs = waiting > 0 || responses === 0 ? undefined : meanMs
+  return sumMetrics([{ requests, failed, responseMs }], spanMs, waiting + queued)
 }
 
 export function serverMetrics(server: ServerSample, spanMs: number): TrafficMetrics {
-  const counts = { requests: server.answers, failed: failedOn(server), answerMs: server.meanMs }
+  const counts = { requests: server.responses, failed: failedOn(server), responseMs: server.meanMs }
   return sumMetrics([counts], spanMs, server.queued)
 }
 
@@ -35,11 +35,11 @@ export function sumMetrics(
   waiting: number,
 ): TrafficMetrics {
   const requests = perSecond(sumOf(parts, 'requests'), spanMs)
-  const timed = parts.filter(({ answerMs }) => answerMs !== undefined)
-  const totalMs = timed.reduce((sum, metrics) => sum + metrics.requests * (metrics.answerMs ?? 0), 0)
-  const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
-  const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
-  return { requests, failed: perSecond(sumOf(parts, 'failed'), spanMs), waiting, answerMs }
+  const timed = parts.filter(({ responseMs }) => responseMs !== undefined)
+  const totalMs = timed.reduce((sum, metrics) => sum + metrics.requests * (metrics.responseMs ?? 0), 0)
+  const hasTime = requests >= RESPONSE_RATE_MIN && sumOf(timed, 'requests') > 0
+  const responseMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
+  return { requests, failed: perSecond(sumOf(parts, 'failed'), spanMs), waiting, responseMs }
 }
 
 /** Keeps the metrics of all pools together for an hour. */

@@ -15,7 +15,7 @@ export interface DrainRecord {
   /** The time at which the operator's command stops waiting. It is only shown to people. */
   readonly deadlineMs?: number | undefined
   readonly reason?: string | undefined
-  /** The drain is in force even if fewer than `min_servers` servers are left. */
+  /** The drain is active even if fewer than `min_servers` servers are left. */
   readonly forced: boolean
 }
 

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import type { WantedServer } from './server.ts'
 import { type PoolLists, ServerTable } from './server-table.ts'
 
-const READ = { hasRing: false, unread: undefined }
+const READ = { hasCluster: false, unread: undefined }
 
 function listed(host: number): WantedServer {
   const ip = `10.0.0.${host}`
@@ -46,14 +46,14 @@ function poolWith(adopted: readonly number[], lists: PoolLists, joinedAtMs?: num
   return { table, reasonsAt }
 }
 
-test('a pool without the ring drains a server that its list lacks, although this node has never joined', () => {
+test('a pool without the cluster drains a server that its list lacks, although this node has never joined', () => {
   const { reasonsAt } = poolWith([1, 2], READ)
   expect(reasonsAt(1, [listed(1)])).toEqual(['ready listed', 'drain unlisted'])
   expect(reasonsAt(30_001, [listed(1)])).toEqual(['ready listed'])
 })
 
 test('a balancer that has never joined removes a dead server of its last agent, but never empties the pool', () => {
-  const { table } = poolWith([1, 2], { hasRing: true, unread: undefined })
+  const { table } = poolWith([1, 2], { hasCluster: true, unread: undefined })
   const container = { ...listed(1), source: { provider: 'docker' } }
   const keptAt = (nowMs: number, servers: readonly WantedServer[]) => {
     table.update(servers, new Map(), nowMs)
@@ -77,7 +77,7 @@ test('a balancer that has never joined removes a dead server of its last agent, 
 })
 
 test("HAProxy's servers stay as long as a list of their pool has not been read", () => {
-  const { reasonsAt } = poolWith([1, 2], { hasRing: true, unread: 'servers.json' }, 0)
+  const { reasonsAt } = poolWith([1, 2], { hasCluster: true, unread: 'servers.json' }, 0)
   expect(reasonsAt(3_600_000, [listed(1)])).toEqual(['ready listed', 'ready unclaimed-unread'])
 })
 
@@ -96,22 +96,22 @@ test('old servers wait a minute for a new one, but without a limit while the lis
   const { table, reasonsAt } = poolWith([1], READ)
   reasonsAt(1, [])
   expect(reasonsAt(60_000, [])).toEqual(['ready unlisted-waits'])
-  table.lists = new Map([['web', { hasRing: false, unread: 'other.json' }]])
+  table.lists = new Map([['web', { hasCluster: false, unread: 'other.json' }]])
   expect(reasonsAt(60_001, [])).toEqual(['ready unlisted-waits'])
   table.lists = new Map([['web', READ]])
   expect(reasonsAt(60_002, [])).toEqual(['drain unlisted'])
 })
 
 test('listed servers do not make a balancer believe that it hears most members', () => {
-  const { reasonsAt } = poolWith([1, 2, 3, 4], { hasRing: true, unread: undefined }, 0)
+  const { reasonsAt } = poolWith([1, 2, 3, 4], { hasCluster: true, unread: undefined }, 0)
   const servers = [1, 2, 3].map(listed)
   reasonsAt(1, servers)
   expect(reasonsAt(3_600_000, servers).at(-1)).toBe('ready unclaimed-unknown')
 })
 
 test("a list that has the address of a failed member's server does not remove it from another pool", () => {
-  const { reasonsAt } = poolWith([1], { hasRing: true, unread: undefined }, 0)
-  const ofMember = { ...listed(1), name: 'web-1', host: 'web-1', source: { provider: 'ring' } }
+  const { reasonsAt } = poolWith([1], { hasCluster: true, unread: undefined }, 0)
+  const ofMember = { ...listed(1), name: 'web-1', host: 'web-1', source: { provider: 'cluster' } }
   const servers = [
     { ...ofMember, liveness: 'failed' as const },
     { ...listed(1), pool: 'api' },

@@ -16,7 +16,7 @@ export function toNamedServer(pool: string, name: string, address: string): Name
 
 /**
  * Tells whether the `name` in a drain record refers to this server. Agents of all versions must give the
- * same answer.
+ * same response.
  */
 export function isRecordName(name: string, server: NamedServer): boolean {
   return recordNamesOf(server).includes(name)

@@ -62,7 +62,7 @@ const SILENT = { msMin: 1_500, openMin: 3 }
  * `outliers: true`.
  */
 export interface DetectionSettings {
-  /** Undefined in mode tcp, where HAProxy sees no answers. */
+  /** Undefined in mode tcp, where HAProxy sees no responses. */
   readonly outliers: OutlierSettings | undefined
 }
 
@@ -165,7 +165,7 @@ export class OutlierDetection {
       // These probes have waited since the last sample. A server with long polls answers its probe.
       const late = new Set(outliers.probed())
       outliers.sample(sampled, settings, nowMs)
-      if (sampled.every(({ key, traffic }) => late.has(key) && traffic.answers === 0))
+      if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
         this.#noteSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
     }
   }

@@ -7,8 +7,8 @@ const STEP_MS = 20
 const TIMEOUTS = { checkMs: 500, serverMs: 30_000 }
 const NEVER = Number.POSITIVE_INFINITY
 
-/** The answer begins after `ms`, and the session stays open for `openMs` more. */
-interface Answer {
+/** The response begins after `ms`, and the session stays open for `openMs` more. */
+interface Response {
   readonly ms: number
   readonly isError?: boolean
   readonly openMs?: number
@@ -24,7 +24,7 @@ interface Asked {
 }
 
 interface Site {
-  readonly answer: (asked: Asked) => Answer
+  readonly answer: (asked: Asked) => Response
   readonly servers?: number
   /** The requests that a server works on at once. */
   readonly workers?: number
@@ -47,9 +47,9 @@ const RUNS: Run[] = [0.5, 10, 200].flatMap(rate =>
     ),
   ),
 )
-const FAST: Answer = { ms: 20 }
-const ERROR: Answer = { ms: 0, isError: true }
-const HANG: Answer = { ms: NEVER }
+const FAST: Response = { ms: 20 }
+const ERROR: Response = { ms: 0, isError: true }
+const HANG: Response = { ms: NEVER }
 /** Faults begin after this time. */
 const BEGIN_MS = 30_000
 const during = (atMs: number, forMs: number) => atMs >= BEGIN_MS && atMs < BEGIN_MS + forMs
@@ -132,7 +132,7 @@ test('a server that passes its probe, but lets all its few requests time out, is
   for (let second = 0; second < 120 && outliers.verdictOf('stalled') === undefined; second++) {
     const requests = Number(second % 15 === 0)
     const stalled = { ...NO_TRAFFIC, requests, broken: second < 30 ? 0 : requests, open: 2 }
-    const well = { ...NO_TRAFFIC, requests: 7, answers: 7 }
+    const well = { ...NO_TRAFFIC, requests: 7, responses: 7 }
     const servers = Object.entries({ stalled, well }).map(([key, traffic]) => ({ key, traffic }))
     outliers.sample(servers, TIMEOUTS, second * 1_000)
     for (const key of outliers.probed()) outliers.recordProbe(key, false, second * 1_000)
@@ -141,7 +141,7 @@ test('a server that passes its probe, but lets all its few requests time out, is
 })
 
 describe('a server that is broken', () => {
-  const broken = (fault: (asked: Asked) => Answer, servers = 3): Site => ({
+  const broken = (fault: (asked: Asked) => Response, servers = 3): Site => ({
     servers,
     answer: asked => (asked.server === 0 && asked.atMs >= BEGIN_MS ? fault(asked) : FAST),
   })
@@ -240,7 +240,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     if (ms < NEVER) events.set(step, [...(events.get(step) ?? []), event])
   }
   const freeAtMs = ids.map(() => Array.from({ length: workers === NEVER ? 0 : workers }, () => 0))
-  const ask = (server: number, path: number | undefined): Answer => {
+  const ask = (server: number, path: number | undefined): Response => {
     const answer = site.answer({ server, path, atMs: nowMs })
     const free = freeAtMs[server]?.sort((a, b) => a - b) ?? []
     if (free[0] === undefined) return answer
@@ -268,7 +268,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     after(Math.min(ms, TIMEOUTS.serverMs) + openMs, () => traffic.open--)
     after(Math.min(ms, TIMEOUTS.serverMs), () => {
       if (isLate) return void traffic.broken++
-      traffic.answers++
+      traffic.responses++
       traffic.errors += Number(isError)
       traffic.meanMs += (ms - traffic.meanMs) / 20
     })
@@ -286,7 +286,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
       { ...TIMEOUTS, canVisitorsChoose: aimed > 0 },
       nowMs,
     )
-    for (const own of traffic) Object.assign(own, { requests: 0, answers: 0, errors: 0, broken: 0 })
+    for (const own of traffic) Object.assign(own, { requests: 0, responses: 0, errors: 0, broken: 0 })
     for (const id of ids) {
       const { isEjected, isConfirmed } = outliers.verdictOf(`${id}`) ?? {}
       if (isConfirmed) result.confirmedAtMs ??= nowMs

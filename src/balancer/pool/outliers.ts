@@ -1,5 +1,5 @@
 /**
- * Outlier detection: judges the servers of a pool by their answers, and compares each with the others.
+ * Outlier detection: judges the servers of a pool by their responses, and compares each with the others.
  * The idea and the words are Envoy's. docs/decisions/0046 says where Muster differs.
  */
 import { backoffMs, sumOf } from '../../base/tools/index.ts'
@@ -7,28 +7,35 @@ import { backoffMs, sumOf } from '../../base/tools/index.ts'
 /** A server's traffic since the last sample. */
 export interface Traffic {
   readonly requests: number
-  /** Answers that have begun, with any status. So a WebSocket or an event stream counts at its start. */
-  readonly answers: number
-  /** Answers with 5xx. */
+  /** Responses that have begun, with any status. So a WebSocket or an event stream counts at its start. */
+  readonly responses: number
+  /** Responses with 5xx. */
   readonly errors: number
   /** Requests that the server has cut off, or has not answered within `timeouts.server`. */
   readonly broken: number
   /** Requests and tunnels that are open now. */
   readonly open: number
-  /** The mean time until an answer began, ms, over the last 1024 requests. */
+  /** The mean time until a response began, ms, over the last 1024 requests. */
   readonly meanMs: number
-  /** The mean time of the answers since the last sample, ms. Undefined if it is not known. */
+  /** The mean time of the responses since the last sample, ms. Undefined if it is not known. */
   readonly recentMs?: number | undefined
 }
 
-export const NO_TRAFFIC: Traffic = { requests: 0, answers: 0, errors: 0, broken: 0, open: 0, meanMs: 0 }
+export const NO_TRAFFIC: Traffic = {
+  requests: 0,
+  responses: 0,
+  errors: 0,
+  broken: 0,
+  open: 0,
+  meanMs: 0,
+}
 
 /**
  * True if a server answers, and has enough open requests to fill a small listen backlog. The backlog of
  * Python's `socketserver` holds only 5 connections.
  */
-export function isBusy({ answers, open }: Traffic): boolean {
-  return answers > 0 && open >= 5
+export function isBusy({ responses, open }: Traffic): boolean {
+  return responses > 0 && open >= 5
 }
 
 /** A server that takes traffic, or is ejected. */
@@ -64,9 +71,9 @@ export interface Outlier {
   readonly isConfirmed: boolean
 }
 
-/** A silent server is probed after the pool's mean answer time, but not later than this. */
+/** A silent server is probed after the pool's mean response time, but not later than this. */
 const PROBE_AFTER_MS_MAX = 2_000
-/** The shortest and the longest wait for the answer to a probe. Samples are about 1 s apart. */
+/** The shortest and the longest wait for the response to a probe. Samples are about 1 s apart. */
 const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
 /**
@@ -86,7 +93,7 @@ const WITNESS_MS = 7_000
  */
 const WITNESSES = 2
 /**
- * A server counts as answering for this long after a good answer. This time is shorter than
+ * A server counts as answering for this long after a good response. This time is shorter than
  * `CONFIRM_MS_MIN`.
  */
 const ANSWERING_MS = 5_000
@@ -102,7 +109,7 @@ const ERRORS_MAX = 200
  * deviations, which chance reaches once in 30,000 tests.
  */
 const Z_SQUARED_MIN = 16
-/** A server is not ejected for errors while its good answers exceed this share of its peers' mean. */
+/** A server is not ejected for errors while its good responses exceed this share of its peers' mean. */
 const GOOD_SHARE_MAX = 0.6
 /**
  * The duration of an ejection for errors. It starts at `minMs`, and doubles with each ejection in a row.
@@ -114,7 +121,7 @@ const EJECTION = { minMs: 10_000, maxMs: 60_000 }
  * - A server's count of ejections is reset after this time without an ejection.
  */
 const RETRY_MS = 5 * 60_000
-/** The number of ejections that confirms a fault, if there was no good answer between them. */
+/** The number of ejections that confirms a fault, if there was no good response between them. */
 const EJECTIONS_TO_CONFIRM = 3
 
 /** The numbers of bad and good requests of one server and of its peers, in the same period. */
@@ -125,7 +132,7 @@ interface Comparison {
   peersGood: number
 }
 
-/** A time in which a server has had requests, and has given no answer. */
+/** A time in which a server has had requests, and has given no response. */
 interface Silence extends Comparison {
   readonly sinceMs: number
 }
@@ -142,24 +149,24 @@ interface Suspicion {
 interface History {
   meanMs: number
   /**
-   * The number of requests that wait for their answer. When the server answers a probe, this number is
+   * The number of requests that wait for their response. When the server answers a probe, this number is
    * copied to `excused`. Those requests may be long polls, so they cause no further probe.
    */
   unanswered: number
   excused: number
   silence: Silence | undefined
   /**
-   * Set while a probe waits for the server's answer. Any answer, to the probe or to a request, clears
+   * Set while a probe waits for the server's response. Any response, to the probe or to a request, clears
    * it.
    */
   probing: Suspicion | undefined
   didProbeFail: boolean
   /**
-   * The counts since the server's errors began. Defined while at least a third of its answers are
+   * The counts since the server's errors began. Defined while at least a third of its responses are
    * errors.
    */
   errors: Comparison | undefined
-  /** Errors since the last sample in which most answers were good. */
+  /** Errors since the last sample in which most responses were good. */
   errorsInARow: number
   /** An ejection for a fixed time. It is for faults that a probe may not show. */
   ejection: (Suspicion & { readonly cause: Outlier['cause']; readonly untilMs: number }) | undefined
@@ -178,14 +185,14 @@ export class Outliers {
   readonly #histories = new Map<string, History>()
   #witnesses: readonly History[] = []
 
-  /** Returns the servers that need a probe now. A probe is a request that waits for its answer, however long that takes. */
+  /** Returns the servers that need a probe now. A probe is a request that waits for its response, however long that takes. */
   probed(): string[] {
     const isProbed = (history: History) =>
       (history.probing ?? history.ejection) !== undefined || this.#witnesses.includes(history)
     return [...this.#histories].flatMap(([key, history]) => (isProbed(history) ? key : []))
   }
 
-  /** True if the server is no outlier, and has given a good answer in the last seconds. */
+  /** True if the server is no outlier, and has given a good response in the last seconds. */
   isAnswering(key: string, nowMs: number): boolean {
     const history = this.#histories.get(key)
     if (history === undefined || history.verdict !== undefined) return false
@@ -216,14 +223,14 @@ export class Outliers {
     )
     for (const { history, traffic, isChecking = false } of all) {
       const peers = isEjected(history) ? total : without(total, countsOf([traffic]))
-      if (traffic.answers > traffic.errors) history.lastGoodMs = nowMs
+      if (traffic.responses > traffic.errors) history.lastGoodMs = nowMs
       countErrors(history, traffic, peers)
       if (limits.canVisitorsChoose && history.lastGoodMs === nowMs) acquit(history, nowMs)
       countSilence(history, traffic, peers, nowMs)
       const isOverdue =
         history.unanswered > history.excused &&
         nowMs - (history.silence?.sinceMs ?? nowMs) >= limits.probeAfterMs
-      if (traffic.answers === 0 && (isOverdue || isChecking)) history.probing ??= { sinceMs: nowMs }
+      if (traffic.responses === 0 && (isOverdue || isChecking)) history.probing ??= { sinceMs: nowMs }
     }
     this.#judge(limits, nowMs)
   }
@@ -289,7 +296,7 @@ function limitsOf(
   }
 }
 
-/** Judges a server that does not answer its probe. Its ejection ends with its first answer. */
+/** Judges a server that does not answer its probe. Its ejection ends with its first response. */
 function hangOf(
   history: History,
   mayEject: boolean,
@@ -336,7 +343,7 @@ function ejectionOf(
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
   const forMs = backoffMs(EJECTION, history.ejections)
   history.ejections++
-  // A visitor who leaves before each answer makes his server look stalled.
+  // A visitor who leaves before each response makes his server look stalled.
   if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
   // `leastconn` sends a stalled server so few requests that each further ejection would take a minute.
   const hasTimedOut = isStalled && history.errorsInARow > 1 && nowMs - silence.sinceMs >= serverMs
@@ -356,7 +363,7 @@ function failsAlone({ didProbeFail, ejection }: History): boolean {
 }
 
 /**
- * Clears a server's errors and ends its ejection. It is called after a good answer, in pools where
+ * Clears a server's errors and ends its ejection. It is called after a good response, in pools where
  * visitors can choose their server: a visitor may have caused the errors on purpose. The ejection stays
  * if the server fails Muster's probe while another server passes it.
  */
@@ -409,11 +416,11 @@ function countErrors(history: History, traffic: Traffic, peers: Counts): void {
 }
 
 function countSilence(history: History, traffic: Traffic, peers: Counts, nowMs: number): void {
-  const { requests, answers, open, meanMs } = traffic
+  const { requests, responses, open, meanMs } = traffic
   if (meanMs > 0) history.meanMs = meanMs
   history.unanswered += requests
-  if (answers > 0) {
-    history.unanswered = Math.max(0, Math.min(open, history.unanswered - answers))
+  if (responses > 0) {
+    history.unanswered = Math.max(0, Math.min(open, history.unanswered - responses))
     history.excused = Math.min(history.excused, Math.max(0, history.unanswered - requests))
     history.silence = history.probing = undefined
     return
@@ -433,7 +440,7 @@ function countsOf(all: readonly Traffic[]) {
   return {
     requests: sumOf(all, 'requests'),
     bad: errors + sumOf(all, 'broken'),
-    good: sumOf(all, 'answers') - errors,
+    good: sumOf(all, 'responses') - errors,
   }
 }
 

@@ -35,7 +35,7 @@ export interface DecisionContext {
   readonly isDoubted?: boolean
   /** The member has another server in the pool, which will take traffic soon. */
   readonly hasSuccessor: boolean
-  /** This agent has seen the server's member in the ring, perhaps long ago. */
+  /** This agent has seen the server's member in the cluster, perhaps long ago. */
   readonly wasMemberKnown: boolean
   /**
    * At its start, this agent adopts the servers in HAProxy. This is the time at which half of those
@@ -53,7 +53,7 @@ export interface DecisionContext {
 /** How long a server stays while no member announces it. */
 const GRACE_PERIOD_MS = 60_000
 /**
- * The longest time from a host's death until the ring marks its member as failed. 4 to 10 s are usual.
+ * The longest time from a host's death until the cluster marks its member as failed. 4 to 10 s are usual.
  */
 export const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
@@ -242,8 +242,8 @@ function dead(reason: Reason): Decision {
 
 /**
  * Decides about a server that is in HAProxy, but that no member announces.
- * - The server stays until this agent has joined the ring and read the pool's lists.
- * - It also stays while less than half of HAProxy's servers are announced, because the ring may be
+ * - The server stays until this agent has joined the cluster and read the pool's lists.
+ * - It also stays while less than half of HAProxy's servers are announced, because the cluster may be
  *   split.
  * - Otherwise it is drained and removed after `GRACE_PERIOD_MS`, unless it is the last server in
  *   traffic.

@@ -13,7 +13,7 @@ type Cause =
    * - `alive`: the member runs only Serf, so HAProxy's checks decide
    * - `unchecked`: like `alive`, before the first good check
    * - `draining`: the member drains the server
-   * - `reaped`: the ring has deleted the member
+   * - `reaped`: the cluster has deleted the member
    * - `withdrawn`: the member is alive, but no longer announces the server
    * - `moving`: the member has a new server at another address, which is not ready yet
    * - `vanished`: the server is no longer in HAProxy, although no agent removed it
@@ -72,7 +72,7 @@ type Cause =
   | { readonly code: 'unclaimed'; readonly forMs: number }
   /**
    * No member announces the server, but it is not removed:
-   * - `unclaimed-unjoined`: this agent has not joined the ring yet
+   * - `unclaimed-unjoined`: this agent has not joined the cluster yet
    * - `unclaimed-unknown`: members have announced less than half of the servers in HAProxy
    * - `unclaimed-last`: no other server of the pool takes traffic
    */

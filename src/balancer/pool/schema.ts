@@ -168,7 +168,7 @@ export const from = settings({
     .describe(
       "A registry may list the balancer's own loopback, such as 127.0.0.1. Then its writers reach each local port.",
     ),
-  ring: flag
+  cluster: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),
 }).transform((given, context) => {

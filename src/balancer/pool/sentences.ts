@@ -38,7 +38,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   replaced: ({ by }) => say`${by} has its address now`,
   unclaimed: ({ forMs }) =>
     say`no member announces it; if none does within ${age(forMs)}, it will be drained`,
-  'unclaimed-unjoined': 'found in HAProxy; this node has not joined the ring yet',
+  'unclaimed-unjoined': 'found in HAProxy; this node has not joined the cluster yet',
   'unclaimed-unknown':
     "no member announces it, and less than half of HAProxy's servers are announced so far; it stays while checks pass",
   'unclaimed-last': 'no member announces it, but it is the last server of its pool',

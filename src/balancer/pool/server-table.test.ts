@@ -5,7 +5,7 @@ import { type MemberStates, ServerTable } from './server-table.ts'
 const era = { nowMs: 1_000, joinedAtMs: 0, drainTimeoutMs: 30_000 }
 const found = (name: string, port = 3000) => ({ pool: 'web', name, ip: '10.0.0.2', port, weight: 1 })
 
-/** Decides about a server that was found in HAProxy, once the ring can be asked. */
+/** Decides about a server that was found in HAProxy, once the cluster can be asked. */
 function fateOf(name: string, port: number, members: MemberStates): string {
   const table = new ServerTable(() => false)
   table.adopt(found(name, port), 0)

@@ -18,8 +18,8 @@ export type MemberStates = ReadonlyMap<string, 'alive' | 'failed' | 'left' | 're
 
 /** Describes a pool that takes servers from lists, such as a file. */
 export interface PoolLists {
-  /** True if members of the ring can have servers in the pool, too. */
-  readonly hasRing: boolean
+  /** True if members of the cluster can have servers in the pool, too. */
+  readonly hasCluster: boolean
   /** The name of a list that this agent has not read yet. Undefined if all lists have been read. */
   readonly unread: string | undefined
   /** Maps each list that cannot be read now to the time of its first failure. */
@@ -39,7 +39,7 @@ export interface Decided {
   readonly recheckAtMs: number
 }
 
-/** Stores the state of all servers in the ring and HAProxy, and decides which get traffic. */
+/** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
 export class ServerTable {
   readonly outlierDetection = new OutlierDetection()
   /** The lists of each pool that takes servers from lists. Other pools have only servers of members. */
@@ -83,7 +83,7 @@ export class ServerTable {
    */
   isFullyListed(pool: string): boolean {
     const lists = this.lists.get(pool)
-    return lists !== undefined && !lists.hasRing && lists.unread === undefined
+    return lists !== undefined && !lists.hasCluster && lists.unread === undefined
   }
 
   /** Adopts a server that a former agent has left in HAProxy or in a file. */
@@ -294,7 +294,7 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      // Only the servers of members tell whether the ring is split.
+      // Only the servers of members tell whether the cluster is split.
       const isOfMember =
         server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
       if (!isOfMember) this.#adoptedCount--

@@ -27,18 +27,18 @@ export interface Decision {
 }
 
 /**
- * The state of a server's member in the ring. A server without a member is `alive` while it is in a
+ * The state of a server's member in the cluster. A server without a member is `alive` while it is in a
  * list.
  * - `failed`: the server may still work, so HAProxy's checks decide
  * - `withdrawn`: the member is alive, but no longer announces the server
- * - `reaped`: the ring has deleted the member
+ * - `reaped`: the cluster has deleted the member
  * - `unlisted`: no provider of the pool lists the server any more
  */
 export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'unlisted'
 
 /** Says where a server comes from. */
 export interface Source {
-  /** For example `ring`, `docker` or `file`. */
+  /** For example `cluster`, `docker` or `file`. */
   readonly provider: string
   /**
    * The list's name for people, such as the path of a file. Undefined if the server belongs to a member.

@@ -3,7 +3,7 @@ import { groupBy } from '../../base/tools/index.ts'
 export interface SpeedSample {
   readonly key: string
   readonly pool: string
-  /** Average response time of the last 1024 answers, ms. */
+  /** Average response time of the last 1024 responses, ms. */
   readonly responseMs: number
   /** Average response time since the last sample, ms. Undefined if it is not known. */
   readonly recentMs?: number | undefined

@@ -61,7 +61,8 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   if (!Number.isInteger(port) || port < 1 || port > 65535) return `has the port ${port}`
   if (!Number.isSafeInteger(weight) || weight < 0) return `has the weight ${weight}`
   const found = isName ? addressOf(host) : { ip: host, failure: undefined }
-  if (found.ip === undefined) return `has no address for ${host} (${found.failure ?? 'no answer yet'})`
+  if (found.ip === undefined)
+    return `has no address for ${host} (${found.failure ?? 'no response yet'})`
   const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
   if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of one host`
   if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'

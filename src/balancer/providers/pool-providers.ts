@@ -20,13 +20,13 @@ import type { ProviderAlert } from './sentences.ts'
 
 /** Maps each provider key of `from` to its start function. The compiler reports a missing key. */
 export type Starters = {
-  readonly [Name in Exclude<keyof From, 'ring' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
+  readonly [Name in Exclude<keyof From, 'cluster' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
 }
 
 export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'> {
   readonly access: RegistryAccess
   readonly starters: Starters
-  /** The address of this node in the ring. If it is on loopback, all of Muster runs on one machine. */
+  /** The address of this node in the cluster. If it is on loopback, all of Muster runs on one machine. */
   readonly ip: string
   /** The file in which the last lists are saved, so that they survive a restart of the agent. */
   readonly path: string
@@ -51,7 +51,7 @@ interface Running {
   readonly wish: Wish
   readonly provider: Provider
   readonly scope: Scope
-  /** The provider's last list. It stays in force while the provider has no new one. */
+  /** The provider's last list. It stays active while the provider has no new one. */
   last: ServerList
   /** True if the provider has returned a list at least once since its start. */
   hasAnswered: boolean
@@ -99,7 +99,7 @@ export class PoolProviders implements AsyncDisposable {
   /** The providers that the configuration asks for. They may still be starting. */
   #wishes: readonly Wish[] = []
   #running: readonly Running[] = []
-  #poolsWithoutRing: ReadonlySet<string> = new Set()
+  #poolsWithoutCluster: ReadonlySet<string> = new Set()
   /** The servers on disk. */
   #saved: readonly WantedServer[] = []
   #savedOrigins: readonly string[] = []
@@ -133,8 +133,8 @@ export class PoolProviders implements AsyncDisposable {
   async configure({ pools }: BalancerSettings, settings = this.#access.settings): Promise<void> {
     this.#access = { ...this.#access, settings }
     this.#wishes = wishesIn(pools, settings)
-    this.#poolsWithoutRing = new Set(
-      Object.keys(pools).filter(pool => pools[pool]?.from?.ring === false),
+    this.#poolsWithoutCluster = new Set(
+      Object.keys(pools).filter(pool => pools[pool]?.from?.cluster === false),
     )
     const before = this.#running
     const next = await Promise.all(
@@ -167,11 +167,11 @@ export class PoolProviders implements AsyncDisposable {
     for (const wish of this.#wishes) {
       const running = this.#runningFor(wish)
       const unread = running?.hasAnswered ? undefined : (running?.provider.source.list ?? wish.name)
-      const hasRing = !this.#poolsWithoutRing.has(wish.pool)
+      const hasCluster = !this.#poolsWithoutCluster.has(wish.pool)
       const failing = new Map(lists.get(wish.pool)?.failing)
       if (running?.unknown !== undefined)
         failing.set(running.provider.source.list ?? wish.name, running.unknown.sinceMs)
-      lists.set(wish.pool, { hasRing, unread: lists.get(wish.pool)?.unread ?? unread, failing })
+      lists.set(wish.pool, { hasCluster, unread: lists.get(wish.pool)?.unread ?? unread, failing })
     }
     return lists
   }
@@ -239,7 +239,7 @@ export class PoolProviders implements AsyncDisposable {
     if ('unknown' in listing) {
       const problem = listing.unknown
       if (problem !== unknown?.problem)
-        log.warn({ ...about, problem }, 'cannot use a list of servers; the last one stays in force')
+        log.warn({ ...about, problem }, 'cannot use a list of servers; the last one stays active')
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
@@ -284,7 +284,7 @@ export class PoolProviders implements AsyncDisposable {
     this.#saved = servers
     this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
       const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are active')
     })
   }
 }
@@ -305,7 +305,7 @@ function wishesIn(
 ): Wish[] {
   return Object.entries(pools).flatMap(([pool, { from, port, server_tls }]) =>
     Object.entries<unknown>(from ?? {})
-      .filter(([name, value]) => name !== 'ring' && name !== 'loopback' && value !== undefined)
+      .filter(([name, value]) => name !== 'cluster' && name !== 'loopback' && value !== undefined)
       .map(([name, value]) => ({
         pool,
         name,

@@ -40,12 +40,12 @@ export interface ServerList {
   readonly refused?: readonly string[]
   /** Names the parts of the input that have no effect, such as `label "job"`. */
   readonly ignored?: readonly string[]
-  /** The state of the ring. Set only by a provider whose servers belong to members. */
-  readonly ring?: RingState
+  /** The state of the cluster. Set only by a provider whose servers belong to members. */
+  readonly cluster?: ClusterState
 }
 
 /** The facts about members that tell why a server is missing from the list. */
-export interface RingState {
+export interface ClusterState {
   readonly members: MemberStates
   /**
    * The clock time at which this node first saw another live member. Before that time, the list lacks

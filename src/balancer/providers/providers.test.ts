@@ -43,8 +43,8 @@ function ofMember(host: number, liveness: WantedServer['liveness']): WantedServe
 /** Starts the providers as an agent does, and stops them. @returns their servers and alerts */
 async function run(from: object | undefined, members: readonly WantedServer[] = []) {
   await using scope = new Scope()
-  const ring = {
-    source: { provider: 'ring' },
+  const cluster = {
+    source: { provider: 'cluster' },
     list: () => ({ servers: members }),
     onChange: () => () => undefined,
   }
@@ -58,7 +58,7 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
     path: join(directory, 'lists.json'),
     distrustOf: () => undefined,
   }
-  const providers = await Providers.start([ring], deps, scope)
+  const providers = await Providers.start([cluster], deps, scope)
   await providers.configure(balancer.parse({ pools: { web: { from } } }))
   await until(() => !providers.alerts().map(toSentence).join().includes('not been read yet'))
   const { servers, lists } = providers.list()
@@ -83,9 +83,9 @@ test('the next agent has the last list if the file is gone, but does not count i
 
 test('a server that the file or the settings have lost while no agent ran is unlisted', async () => {
   write('10.0.0.1:80')
-  await run({ file, ring: true })
+  await run({ file, cluster: true })
   write('10.0.0.2:80')
-  expect((await run({ file, ring: true })).servers).toEqual([
+  expect((await run({ file, cluster: true })).servers).toEqual([
     'file 10.0.0.2:80 alive',
     'file 10.0.0.1:80 unlisted',
   ])
@@ -95,14 +95,14 @@ test('a server that the file or the settings have lost while no agent ran is unl
 test('a running member decides about its address, also if the file has it', async () => {
   write('10.0.0.1:80', '10.0.0.2:80', '10.0.0.3:80')
   const members = [ofMember(1, 'alive'), ofMember(2, 'withdrawn'), ofMember(3, 'left')]
-  const { servers } = await run({ file, ring: true }, members)
+  const { servers } = await run({ file, cluster: true }, members)
   expect(servers.filter(server => server.startsWith('file'))).toEqual(['file 10.0.0.3:80 alive'])
 })
 
-test('a member cannot join a pool without the ring, and entries without an effect are named', async () => {
+test('a member cannot join a pool without the cluster, and entries without an effect are named', async () => {
   write('10.0.0.1:80', '10.0.0.1:80', 'no:port')
   const { servers, alerts } = await run({ file }, [ofMember(2, 'alive')])
-  expect(servers).toEqual(['file 10.0.0.1:80 alive', 'ring web-2 unlisted'])
+  expect(servers).toEqual(['file 10.0.0.1:80 alive', 'cluster web-2 unlisted'])
   expect(alerts).toEqual([
     expect.stringContaining('"no:port" is not HOST:PORT'),
     expect.stringContaining('a second entry for 10.0.0.1:80'),
@@ -110,13 +110,13 @@ test('a member cannot join a pool without the ring, and entries without an effec
   ])
 })
 
-test('a member whose address is listed in a pool without the ring is told that it cannot drain', async () => {
+test('a member whose address is listed in a pool without the cluster is told that it cannot drain', async () => {
   write('10.0.0.1:80')
   const { alerts } = await run({ file }, [ofMember(1, 'alive')])
-  expect(alerts).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*ring: true/)])
+  expect(alerts).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*cluster: true/)])
 })
 
-test("the settings need a source of servers, the ring for labels, and a file that no service's user can change", () => {
+test("the settings need a source of servers, the cluster for labels, and a file that no service's user can change", () => {
   const load = (pools: object, more: object = {}, labels: object = {}) => {
     const textOf = () => JSON.stringify({ balancer: { pools, labels }, ...more })
     const writer = {
@@ -137,10 +137,10 @@ test("the settings need a source of servers, the ring for labels, and a file tha
   expect(load(pools, { services }).balancer?.pools['web']?.from).toEqual({
     file: '/etc/muster/servers.json',
     loopback: false,
-    ring: false,
+    cluster: false,
   })
   expect(() => load({ web: { from: {} } })).toThrow('names no source of servers')
-  expect(() => load(pools, {}, { pools: 'web' })).toThrow('only with "ring: true"')
+  expect(() => load(pools, {}, { pools: 'web' })).toThrow('only with "cluster: true"')
   expect(() => load({ web: { from: { file: '/srv/app/servers.json' } } }, { services })).toThrow(
     'balancer.pools.web.from.file: user app of service web can change /srv/app.',
   )

@@ -3,42 +3,42 @@ import { formatAddress, type Scope } from '../../base/tools/index.ts'
 import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
-import type { Provider, RingState } from './provider.ts'
+import type { Provider, ClusterState } from './provider.ts'
 import type { ProviderSettings } from './schema.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/** The servers of all providers. The fields `ring` and `lists` help to tell why a server is missing. */
+/** The servers of all providers. The fields `cluster` and `lists` help to tell why a server is missing. */
 export interface AllServers {
   readonly servers: readonly WantedServer[]
-  readonly ring: RingState | undefined
+  readonly cluster: ClusterState | undefined
   readonly lists: ReadonlyMap<string, PoolLists>
 }
 
 /** Combines all providers of one balancer into a single list of servers. */
 export class Providers {
-  readonly #ofRing: readonly Provider[]
+  readonly #ofCluster: readonly Provider[]
   readonly #ofPools: PoolProviders
   /** The servers that were saved before the agent's restart. The first call of `list` clears them. */
   #former: readonly WantedServer[] = []
   #closedPools: ProviderAlert[] = []
-  /** The reports of the ring's providers at the last call of `list`. */
-  #ringReports: ReportProvider[] = []
+  /** The reports of the cluster's providers at the last call of `list`. */
+  #clusterReports: ReportProvider[] = []
 
-  private constructor(ofRing: readonly Provider[], ofPools: PoolProviders) {
-    this.#ofRing = ofRing
+  private constructor(ofCluster: readonly Provider[], ofPools: PoolProviders) {
+    this.#ofCluster = ofCluster
     this.#ofPools = ofPools
   }
 
   /**
    * Creates the object, and loads the saved lists. Call `configure` next, which starts the providers
    * that pools name in `from`.
-   * @param ofRing the providers that list the servers of members. They serve all pools that are open to
-   * the ring
+   * @param ofCluster the providers that list the servers of members. They serve all pools that are open to
+   * the cluster
    */
-  static async start(ofRing: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
+  static async start(ofCluster: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
     const ofPools = scope.use(new PoolProviders(deps))
-    const providers = new Providers(ofRing, ofPools)
+    const providers = new Providers(ofCluster, ofPools)
     providers.#former = await ofPools.load()
     return providers
   }
@@ -50,7 +50,7 @@ export class Providers {
    * @param access the section `providers`. Default: unchanged
    */
   async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
-    for (const provider of this.#ofRing) provider.configure?.(settings)
+    for (const provider of this.#ofCluster) provider.configure?.(settings)
     await this.#ofPools.configure(settings, access)
     for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
   }
@@ -62,7 +62,7 @@ export class Providers {
 
   /** Calls the listener when `list` may have changed. @returns a function that removes the listener */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void {
-    const stops = [...this.#ofRing, this.#ofPools].map(provider => provider.onChange(listener))
+    const stops = [...this.#ofCluster, this.#ofPools].map(provider => provider.onChange(listener))
     return () => {
       for (const stop of stops) stop()
     }
@@ -74,9 +74,9 @@ export class Providers {
    */
   list(): AllServers {
     const lists = this.#ofPools.lists()
-    const listings = this.#ofRing.map(provider => ({ ...provider.list(), source: provider.source }))
+    const listings = this.#ofCluster.map(provider => ({ ...provider.list(), source: provider.source }))
     const known = listings.flatMap(listing => ('unknown' in listing ? [] : listing))
-    this.#ringReports = listings.map(({ source: { provider: name }, ...listing }) =>
+    this.#clusterReports = listings.map(({ source: { provider: name }, ...listing }) =>
       'unknown' in listing
         ? { name, state: 'unknown', servers: 0, note: listing.unknown }
         : {
@@ -89,7 +89,7 @@ export class Providers {
     const announced = known.flatMap(({ servers, source }) =>
       servers.map(server => ({ ...server, source })),
     )
-    const isOpen = ({ pool }: WantedServer) => lists.get(pool)?.hasRing !== false
+    const isOpen = ({ pool }: WantedServer) => lists.get(pool)?.hasCluster !== false
     const shutOut = announced.filter(server => !isOpen(server))
     const ofMembers = announced.filter(isOpen)
     const current = this.#ofPools.servers()
@@ -103,7 +103,7 @@ export class Providers {
     const listed = withoutThoseOf(ofMembers.filter(isOfRunningMember), [...current, ...former])
     return {
       servers: [...listed, ...ofMembers, ...shutOut.map(unlisted)],
-      ring: known.find(({ ring }) => ring !== undefined)?.ring,
+      cluster: known.find(({ cluster }) => cluster !== undefined)?.cluster,
       lists,
     }
   }
@@ -114,7 +114,7 @@ export class Providers {
   }
 
   reports(): ReportProvider[] {
-    return [...this.#ringReports, ...this.#ofPools.reports()]
+    return [...this.#clusterReports, ...this.#ofPools.reports()]
   }
 
   /** Call this when HAProxy's checks of a server begin to fail. */
@@ -123,7 +123,7 @@ export class Providers {
   }
 
   #all(): Provider[] {
-    return [...this.#ofRing, ...this.#ofPools.providers()]
+    return [...this.#ofCluster, ...this.#ofPools.providers()]
   }
 }
 
@@ -154,6 +154,6 @@ function unlisted(server: WantedServer): WantedServer {
 
 function closedPoolAlert(server: WantedServer, isListed: boolean): ProviderAlert {
   const { host: member, name, pool } = server
-  const code = isListed ? 'member-is-listed' : 'pool-without-ring'
+  const code = isListed ? 'member-is-listed' : 'pool-without-cluster'
   return { code, member, server: name, address: formatAddress(server), pool }
 }

@@ -30,7 +30,7 @@ interface RegistrationsDeps extends Deps {
   readonly ip: string
   readonly supervisor: Pick<Supervisor, 'services' | 'wanted'>
   readonly registrars: Registrars
-  /** Returns the settings in force. */
+  /** Returns the active settings. */
   readonly access: () => RegistryAccess
   /** True if an operator has taken a ready instance out of traffic. */
   readonly isDrained: (service: ServiceStatus) => boolean
@@ -55,7 +55,7 @@ interface OpenList {
 export class Registrations {
   readonly #deps: RegistrationsDeps
   /**
-   * The prefix of each instance ID: `NODE:IP`. The IP address keeps the IDs unique. Without a ring, two
+   * The prefix of each instance ID: `NODE:IP`. The IP address keeps the IDs unique. Without a cluster, two
    * hosts can have the same name and not notice it.
    */
   readonly #node: string

@@ -3,9 +3,9 @@ import { type InternalRoutes, MIB } from '../../cluster/api/server.ts'
 export const PROVIDER_ROUTES = {
   /** Returns this host's containers with labels, and the routes that they ask for. */
   'GET /internal/routes': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
-    answer: async () => (await import('./answers.ts')).LabeledRouteList,
-    answerBytesMax: MIB,
+    response: async () => (await import('./responses.ts')).LabeledRouteList,
+    responseBytesMax: MIB,
   },
 } as const satisfies InternalRoutes

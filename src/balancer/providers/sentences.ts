@@ -19,7 +19,7 @@ export type ListAlert = { readonly pool: string; readonly list: string } & (
       readonly code: 'list-unknown'
       readonly problem: string
       readonly forMs: number
-      /** The number of servers in the last good list, which stays in force. */
+      /** The number of servers in the last good list, which stays active. */
       readonly kept: number
     }
   /**
@@ -54,7 +54,7 @@ export type RegistryAlert =
       readonly forMs: number
     }
 
-/** Any alert of a provider. The providers for containers and for the ring also report route alerts. */
+/** Any alert of a provider. The providers for containers and for the cluster also report route alerts. */
 export type ProviderAlert = RegistryAlert | RouteAlert
 
 export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
@@ -71,7 +71,7 @@ export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
     title: ofPool(has('no usable list of servers')),
     cause: ({ list, problem }) => say`Muster cannot use ${list}: ${problem}`,
     sentence: ({ pool, list, problem, forMs, kept }) =>
-      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
+      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays active, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
   },
   'list-shrunk': {
     ...OF_POOL,

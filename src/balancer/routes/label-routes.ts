@@ -34,7 +34,7 @@ interface LabelRoutesDeps {
   readonly containers: () => readonly MemberContainers[]
 }
 
-/** The balancer's settings with the admitted label routes. `LabelRoutes.putInForce` applies a plan. */
+/** The balancer's settings with the admitted label routes. `LabelRoutes.activate` applies a plan. */
 export interface RoutePlan<T extends BalancerSettings> extends Admission<T> {
   /** The settings without label routes. */
   readonly own: T
@@ -47,7 +47,7 @@ const LOGGED_REFUSALS_MAX = 20
 /** Tracks which routes and servers from container labels a balancer has accepted or refused. No I/O. */
 export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   readonly #deps: LabelRoutesDeps
-  #inForce: RoutePlan<T>
+  #active: RoutePlan<T>
   /**
    * The display names of the old and the new pools, set only while a plan is being applied. HAProxy
    * already has the new pools before its reload has ended.
@@ -60,16 +60,16 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   /** @param own the first settings, without label routes */
   constructor(own: T, deps: LabelRoutesDeps) {
     this.#deps = deps
-    this.#inForce = this.#admit(own, new Map())
+    this.#active = this.#admit(own, new Map())
   }
 
-  get inForce(): RoutePlan<T> {
-    return this.#inForce
+  get active(): RoutePlan<T> {
+    return this.#active
   }
 
   /** Maps each pool that labels have created to its display name, such as `example.org/api`. */
   titles(): ReadonlyMap<string, string> {
-    return this.#nextTitles ?? this.#inForce.titles
+    return this.#nextTitles ?? this.#active.titles
   }
 
   /**
@@ -78,11 +78,11 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
    * accept them.
    */
   plan(own: T): RoutePlan<T> {
-    if (JSON.stringify(own) !== JSON.stringify(this.#inForce.own)) return this.#admit(own, new Map())
+    if (JSON.stringify(own) !== JSON.stringify(this.#active.own)) return this.#admit(own, new Map())
     const keys = new Set(this.#deps.source.claims.map(claimKey))
     return this.#admit(
       own,
-      new Map([...this.#inForce.refusedByHaproxy].filter(([key]) => keys.has(key))),
+      new Map([...this.#active.refusedByHaproxy].filter(([key]) => keys.has(key))),
     )
   }
 
@@ -102,19 +102,19 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Puts a plan in force, and logs its new refusals.
+   * Activates a plan, and logs its new refusals.
    * @param apply gives the settings to HAProxy
-   * @throws the errors of `apply`. Then the previous plan stays in force
+   * @throws the errors of `apply`. Then the previous plan stays active
    */
-  async putInForce<R>(plan: RoutePlan<T>, apply: (settings: T) => Promise<R>): Promise<R> {
-    this.#nextTitles = new Map([...this.#inForce.titles, ...plan.titles])
+  async activate<R>(plan: RoutePlan<T>, apply: (settings: T) => Promise<R>): Promise<R> {
+    this.#nextTitles = new Map([...this.#active.titles, ...plan.titles])
     const result = await apply(plan.settings).finally(() => {
       this.#nextTitles = undefined
     })
-    const logged = this.#inForce.refusals.map(routeSentence)
+    const logged = this.#active.refusals.map(routeSentence)
     for (const sentence of plan.refusals.slice(0, LOGGED_REFUSALS_MAX).map(routeSentence))
       if (!logged.includes(sentence)) this.#deps.log.warn({}, sentence)
-    this.#inForce = plan
+    this.#active = plan
     this.#deps.source.remember(plan.hosts)
     return result
   }
@@ -132,7 +132,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     const admitted = servers.map((server): WantedServer => {
       const { host: member, pool, liveness } = server
       const isLoop = isFrontend(server)
-      if (!isLoop && isAdmitted(server, this.#inForce.own, this.#inForce)) return server
+      if (!isLoop && isAdmitted(server, this.#active.own, this.#active)) return server
       const who = { member, pool, server: server.name, address: formatAddress(server) }
       // The refusal of a route already names its container.
       if (liveness === 'alive' && (isLoop || !pool.startsWith(LABEL_POOL_PREFIX)))
@@ -140,7 +140,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       return { ...server, liveness: 'withdrawn' }
     })
     // `ServerTable` keeps these servers out. Here they only get their alert.
-    const isAllowed = allowedIn(this.#inForce.own.pools)
+    const isAllowed = allowedIn(this.#active.own.pools)
     for (const server of admitted.filter(server => server.liveness === 'alive' && !isAllowed(server))) {
       const { host: member, name, pool, ip } = server
       const address = formatAddress(server)
@@ -156,7 +156,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
    */
   rememberUsedPools(servers: readonly WantedServer[], emptyPools: () => readonly string[]): void {
     const { source } = this.#deps
-    const unused = Object.keys(this.#inForce.own.pools).filter(pool => !source.usedPools.includes(pool))
+    const unused = Object.keys(this.#active.own.pools).filter(pool => !source.usedPools.includes(pool))
     if (unused.length === 0) return
     const alive = servers.filter(({ liveness }) => liveness === 'alive')
     const used = new Set([...alive.map(({ pool }) => pool), ...emptyPools()])
@@ -168,7 +168,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
    * `labeledServers` already shows are left out.
    */
   alerts(): RouteAlert[] {
-    const { own, refusals } = this.#inForce
+    const { own, refusals } = this.#active
     const told = this.#deps.containers()
     const addresses = new Set(
       told.flatMap(({ containers }) =>
@@ -199,7 +199,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       ),
     )
     const hasServer = (pool: string, address: string) => keys.has(serverKey(pool, address))
-    const decided = { admission: this.#inForce, refusedServers: this.#refusedServers, hasServer }
+    const decided = { admission: this.#active, refusedServers: this.#refusedServers, hasServer }
     return all.flatMap(ofMember => labeledServers(ofMember, decided))
   }
 

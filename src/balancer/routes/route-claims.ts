@@ -128,7 +128,7 @@ export class RouteClaims implements RouteSource {
     this.#file.write(saved).catch((failure: unknown) => {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot save the routes of containers, but they are in force',
+        'cannot save the routes of containers, but they are active',
       )
     })
   }

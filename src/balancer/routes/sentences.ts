@@ -54,7 +54,7 @@ export type AdmissionRefusal = { readonly member: string } & (
       | { readonly code: 'route-refused'; readonly problem: string }
     ))
   | {
-      readonly code: 'pool-closed' | 'pool-without-ring' | 'member-is-listed' | 'server-is-frontend'
+      readonly code: 'pool-closed' | 'pool-without-cluster' | 'member-is-listed' | 'server-is-frontend'
       readonly server: string
       readonly address: string
       readonly pool: string
@@ -76,7 +76,7 @@ export type RouteAlert =
   | AdmissionRefusal
   /** A container has labels that have no effect, or not the intended effect. */
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
-  /** Containers have routes, but other balancers cannot fetch them, because there is no ring key. */
+  /** Containers have routes, but other balancers cannot fetch them, because there is no cluster key. */
   | { readonly code: 'routes-without-key' }
   /** A host has containers with labels, but this balancer's settings give labels no effect. */
   | { readonly code: 'labels-unused'; readonly host: string }
@@ -152,15 +152,15 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     sentence: ({ container, address, member, pool }) =>
       say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
   },
-  'pool-without-ring': {
+  'pool-without-cluster': {
     ...REFUSAL,
     sentence: ({ server, pool }) =>
-      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over. To open the pool, add ring: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over. To open the pool, add cluster: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
   },
   'member-is-listed': {
     ...REFUSAL,
     sentence: ({ server, pool, address }) =>
-      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add ring: true to balancer.pools.${pool}.from`,
+      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add cluster: true to balancer.pools.${pool}.from`,
   },
   'server-is-frontend': {
     ...REFUSAL,
@@ -180,7 +180,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   'routes-without-key': {
     topic: 'container',
     level: 'notice',
-    sentence: `host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a ring key; make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host`,
+    sentence: `host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a cluster key; make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host`,
   },
   'containers-untold': {
     topic: 'container',

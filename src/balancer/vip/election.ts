@@ -173,7 +173,7 @@ export class Election {
    * - The balancer is active, and has a possible successor.
    */
   isMovingAway(nowMs: number): boolean {
-    // On a busy host, reports come late. So a balancer counts while the ring says that it lives.
+    // On a busy host, reports come late. So a balancer counts while the cluster says that it lives.
     const hasSuccessor = this.#last?.view.others.some(
       other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
     )

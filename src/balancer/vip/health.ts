@@ -2,7 +2,7 @@
 
 /**
  * The health of a balancer, the best first. Any balancer can be active, unless it is `down`.
- * - `alone`: it sees no other member of the ring.
+ * - `alone`: it sees no other member of the cluster.
  * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
  * - `unresponsive`: HAProxy runs, but does not answer its agent.
  * - `drained`: an operator has drained the balancer.
@@ -27,7 +27,7 @@ export interface HealthFacts {
   /** The number of pools with a live server. */
   readonly livePools: number
   /**
-   * True if this node is cut off from the ring: it is still joining, or it has at least two other
+   * True if this node is cut off from the cluster: it is still joining, or it has at least two other
    * members and all of them have failed.
    */
   readonly isAlone: boolean

@@ -13,7 +13,7 @@ import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 export interface VipFacts {
   readonly health: HealthFacts
   readonly members: BalancerMembers
-  /** True if this node wants to join a ring, and has found no member yet. */
+  /** True if this node wants to join a cluster, and has found no member yet. */
   readonly isJoining: boolean
   readonly learningFrom: ElectionView['learningFrom']
   readonly failover: ElectionView['failover']

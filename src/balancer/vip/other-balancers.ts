@@ -3,7 +3,7 @@ import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.t
 import type { ElectionView } from './view.ts'
 
 /**
- * Maps each other member that announces itself as a balancer to its state in the ring. This proves
+ * Maps each other member that announces itself as a balancer to its state in the cluster. This proves
  * nothing: any member can announce that.
  */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
@@ -13,7 +13,7 @@ export const SILENT_AFTER_MS = 10_000
 const FRESH_MS = 1_000
 /**
  * For this time after the agent's start, a balancer from the saved reports is assumed to be alive, even
- * if the ring does not list it yet.
+ * if the cluster does not list it yet.
  */
 const ADOPTED_MS = 10_000
 /** A claim that came by gossip stays valid this long, because its repetitions can be lost or delayed. */
@@ -35,7 +35,7 @@ export class OtherBalancers {
     return this.#members
   }
 
-  /** Stores the current balancer members of the ring, and drops expired reports and claims. */
+  /** Stores the current balancer members of the cluster, and drops expired reports and claims. */
   follow(members: BalancerMembers, nowMs: number): void {
     this.#members = members
     for (const [node, { heardAtMs }] of this.#known)
@@ -94,12 +94,12 @@ export class OtherBalancers {
     })
   }
 
-  /** Returns the balancers that are alive in the ring, but have not answered in the last second. */
+  /** Returns the balancers that are alive in the cluster, but have not answered in the last second. */
   silent(nowMs: number): string[] {
     return this.#alive().filter(node => !this.#isFresh(node, nowMs))
   }
 
-  /** True unless the balancer has left the ring. */
+  /** True unless the balancer has left the cluster. */
   isMember(node: string): boolean {
     return (this.#members.get(node) ?? 'left') !== 'left'
   }

@@ -24,7 +24,7 @@ export function isIpv6(ip: string): boolean {
 
 /**
  * Finds the interface for a shared address, and this host's own IP address on it. With `failover.hook`,
- * the shared address can be outside all subnets. Then the interface of the ring is used.
+ * the shared address can be outside all subnets. Then the interface of the cluster is used.
  * @param own this host's addresses, without the shared ones and without `lo`
  * @param options.former the previous result. It is kept while it is valid, because a change reloads
  *   keepalived on all balancers
@@ -33,20 +33,20 @@ export function placeOf(
   ip: string,
   own: readonly HostAddress[],
   { interface: chosen, hook }: AddressSettings['failover'],
-  options: { readonly ringIp: string; readonly former: VipPlace | undefined },
+  options: { readonly clusterIp: string; readonly former: VipPlace | undefined },
 ): VipPlace | undefined {
-  const ringInterface = own.find(address => address.ip === options.ringIp)?.interface
+  const clusterInterface = own.find(address => address.ip === options.clusterIp)?.interface
   const usable = own.filter(
     address => isIpv6(address.ip) === isIpv6(ip) && (chosen === null || address.interface === chosen),
   )
   const near = usable.filter(address => isInSubnet(ip, address))
   const far = usable.filter(
-    address => chosen !== null || (hook !== null && address.interface === ringInterface),
+    address => chosen !== null || (hook !== null && address.interface === clusterInterface),
   )
   const fitting = near.length > 0 ? near : far
   const found =
     fitting.find(address => address.ip === options.former?.source) ??
-    fitting.find(address => address.ip === options.ringIp) ??
+    fitting.find(address => address.ip === options.clusterIp) ??
     fitting.find(address => !address.ip.startsWith('fe80:')) ??
     fitting[0]
   return found && { interface: found.interface, source: found.ip }

@@ -88,7 +88,7 @@ export interface Other extends Standing, VipReport {
   /** True if the balancer has answered in the last second. */
   readonly isFresh: boolean
   /**
-   * True if the report is fresh, or the ring has not marked the balancer as failed yet. A silent agent
+   * True if the report is fresh, or the cluster has not marked the balancer as failed yet. A silent agent
    * may only be restarting.
    */
   readonly isPresent: boolean

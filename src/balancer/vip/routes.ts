@@ -9,8 +9,8 @@ export const VIP_ROUTES = {
   'GET /internal/address-report': {
     rights: ['balancer'],
     query: z.object({ since: params.wholeNumber().optional() }),
-    answer: async () => AnyReport,
-    answerBytesMax: 64 * KIB,
+    response: async () => AnyReport,
+    responseBytesMax: 64 * KIB,
     isForBalancers: true,
     showsSecrets: true,
   },

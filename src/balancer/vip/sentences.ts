@@ -10,7 +10,7 @@ import {
   DOCTOR,
   has,
   ifKnown,
-  NO_ANSWER,
+  NO_RESPONSE,
   quoteLine,
   say,
   sentenceMaker,
@@ -109,7 +109,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
     level: 'error',
     subject: ({ balancer }) => balancer,
     impact: 'unsure',
-    title: NO_ANSWER,
+    title: NO_RESPONSE,
     sentence: ({ balancer, detail }) =>
       say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
   },
@@ -194,7 +194,7 @@ export const addressSentence = sentenceMaker<AddressMessage>({
 
 const HEALTH: Readonly<Record<Health, string>> = {
   ready: 'ready',
-  alone: 'it sees no other member of the ring',
+  alone: 'it sees no other member of the cluster',
   'some-pools-empty': 'some of its pools have no live server',
   'all-pools-empty': 'none of its pools has a live server',
   unresponsive: 'its HAProxy does not answer',

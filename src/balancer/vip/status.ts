@@ -90,7 +90,7 @@ export type AddressProblem =
       readonly agoMs: number
     }
   | { readonly code: 'vip-none-active'; readonly ip: string }
-  /** `balancer` gets no VRRP packets from `active`. It takes over only when the ring says that `active` has failed. */
+  /** `balancer` gets no VRRP packets from `active`. It takes over only when the cluster says that `active` has failed. */
   | {
       readonly code: 'vip-vrrp-blocked'
       readonly ip: string

@@ -168,7 +168,7 @@ test("a balancer waits for the active balancer's stick tables before it outbids 
   expect(priorityAt(3_000, ['lb-2'])).toBeGreaterThan(ACTIVE)
 })
 
-test('after a power cut, no packet goes to the dead balancer, and its last report is no conflict', () => {
+test('after a power loss, no packet goes to the dead balancer, and its last report is no conflict', () => {
   const election = backup()
   election.decide(view([other(2, HELD)]), 0)
   for (const nowMs of [330, 900]) {
@@ -201,14 +201,14 @@ test('a listening balancer hears the active one and its successors, but no other
   expect(peers).toEqual(['10.0.0.2', '10.0.0.3'])
 })
 
-test('an address goes to the interface of its subnet, and with a hook to that of the ring', () => {
+test('an address goes to the interface of its subnet, and with a hook to that of the cluster', () => {
   const own = [
     { interface: 'eth0', ip: '192.168.1.5', prefixLength: 24 },
     { interface: 'eth1', ip: '10.0.3.1', prefixLength: 22 },
     { interface: 'eth1', ip: 'fd00::1', prefixLength: 64 },
   ]
   const find = (ip: string, settings = {}) =>
-    placeOf(ip, own, failover.parse(settings), { ringIp: '192.168.1.5', former: undefined })
+    placeOf(ip, own, failover.parse(settings), { clusterIp: '192.168.1.5', former: undefined })
   expect(find(IP)).toEqual({ interface: 'eth1', source: '10.0.3.1' })
   expect(find('fd00::50')).toEqual({ interface: 'eth1', source: 'fd00::1' })
   expect(find('10.0.4.50')).toBeUndefined()

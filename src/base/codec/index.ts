@@ -1,7 +1,7 @@
 /**
  * Encodes and decodes bytes.
  *
- * - msgpack in the two dialects of Serf. RPC answers use the new one. Cluster messages use
+ * - msgpack in the two dialects of Serf. RPC responses use the new one. Cluster messages use
  *   the old one, without the formats str8 and bin.
  * - LZW, with the same bytes as Go's compress/lzw.
  *

@@ -1,6 +1,6 @@
 import { MusterError } from '../tools/index.ts'
 
-/** The engine's socket is missing or forbidden, or the engine gives no usable answer. */
+/** The engine's socket is missing or forbidden, or the engine gives no usable response. */
 export class EngineUnreachableError extends MusterError {
   readonly code = 'DOCKER_UNREACHABLE'
 }

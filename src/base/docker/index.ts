@@ -2,7 +2,7 @@
  * docker: talks to a container engine over its socket, through Docker's HTTP API. Works with Docker
  * 20.10 or later, and with Podman.
  */
-export * from './answers.ts'
+export * from './responses.ts'
 export { DockerClient } from './drivers/client.ts'
 export { checkFailureOf, runHealthCheck } from './drivers/health-check.ts'
 export { pullImage } from './drivers/images.ts'

@@ -13,7 +13,7 @@ const HEADER_BYTES = 8
 const FRAME_BYTES_MAX = 1 << 20
 
 /**
- * Decodes the answer of `/containers/ID/logs` with `timestamps=1`. Each frame has a header: the stream's
+ * Decodes the response of `/containers/ID/logs` with `timestamps=1`. Each frame has a header: the stream's
  * number, three zeros, and the length as four bytes, the highest first.
  */
 export class LogDecoder {

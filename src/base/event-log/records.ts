@@ -168,7 +168,7 @@ export interface AgentEntry {
   readonly missing?: number
 }
 
-/** The summary of the ring changed. The fields are those of the API's `Summary`. */
+/** The summary of the cluster changed. The fields are those of the API's `Summary`. */
 export interface StatusEntry {
   readonly kind: 'status'
   readonly status: 'ok' | 'degraded' | 'outage' | 'unknown'

@@ -1,7 +1,7 @@
 /**
  * Connects to the servers of other programs, such as registries and log servers. Handles addresses, TLS,
  * tokens from files, and HTTP.
- * Each wait has a deadline, and each answer has a size limit. Error messages show no secret, and are
+ * Each wait has a deadline, and each response has a size limit. Error messages show no secret, and are
  * written to be used inside a sentence for the operator. Import this module only from code that is
  * loaded lazily.
  */

@@ -106,7 +106,7 @@ export type Advice = readonly [text: string, command?: string]
 
 export const DOCTOR = 'muster doctor'
 
-export const NO_ANSWER: Title = {
+export const NO_RESPONSE: Title = {
   present: ['does not answer', 'do not answer'],
   past: 'did not answer',
 }

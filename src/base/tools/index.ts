@@ -23,7 +23,7 @@ export {
   isAtLeast,
   type Level,
   LEVELS,
-  NO_ANSWER,
+  NO_RESPONSE,
   OF_POOL,
   ofPool,
   type ProvenImpact,

@@ -1,6 +1,6 @@
 /** Limits of the setting `scale`. Settings, tags, the supervisor and placement all obey them. */
 
-/** The highest number of replicas of one service, in the ring and on one host. */
+/** The highest number of replicas of one service, in the cluster and on one host. */
 export const REPLICAS_MAX = 1_000
 export const HOST_REPLICAS_MAX = 200
 

@@ -1,6 +1,6 @@
 /**
  * Finds and hides secrets. All text for people goes through these functions: the log, the event log, the
- * answers of the API, and errors about files.
+ * responses of the API, and errors about files.
  */
 
 const HIDDEN = '***'
@@ -22,7 +22,7 @@ const RULES: readonly RegExp[] = [
   /(:\/\/[^\s:/@"']{0,80}:)([^\s/@"']{1,200})(?=@)/g, // postgres://shop:PASSWORD@db/shop
   new RegExp(`(${NAME}=)("[^"]*"|'[^']*'|[^\\s"',;&)}\\]]+)`, 'gi'), // DB_PASSWORD=…, ?token=…
   new RegExp(`((?<![\\w-])--?${NAME} +)(?!(?:and|in|is|or) )(${VALUE})`, 'gi'), // --password …
-  /(?<![\w+/])()([\w+/]{22}==|[\w+/]{43}=)(?!=)/g, // a ring key
+  /(?<![\w+/])()([\w+/]{22}==|[\w+/]{43}=)(?!=)/g, // a cluster key
   // The others are lines of HAProxy's file.
   new RegExp(`(dynamic-cookie-key +(?:backend +\\S+ +)?)(${VALUE})`, 'g'),
   /(stats +auth +"?[^\s:"]+:)([^\s"]+)/g,

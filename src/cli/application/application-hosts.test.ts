@@ -12,7 +12,7 @@ const AGENT = {
   port: 7946,
   isBalancer: false,
   stateDir: '/var/lib/muster',
-  ringKey: 'ring',
+  clusterKey: 'cluster',
   wallMs: 0,
   builds: [],
   members: [],

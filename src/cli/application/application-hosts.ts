@@ -32,7 +32,7 @@ import {
   needsMuster,
   onEach,
   problemsOf,
-  ringProblemOf,
+  clusterProblemOf,
   setUp,
   survey,
 } from './hosts.ts'
@@ -93,7 +93,7 @@ export class ApplicationHosts {
       const problems = problemsOf(host, hosts.isBalancer(host), work.application)
       if (problems.length > 0) throw new Error(problems.join('\n'))
     })
-    const problem = ringProblemOf(found)
+    const problem = clusterProblemOf(found)
     if (problem !== undefined) throw new Error(problem)
     return hosts
   }
@@ -127,7 +127,7 @@ export class ApplicationHosts {
     const lacking = this.#found.filter(host => needsMuster(host) || packagesOf(host).length > 0)
     const isNew = ({ muster }: FoundHost) => muster?.agent === undefined
     if (this.#skipped.length > 0 && this.#found.every(isNew))
-      throw new Error('no ring is founded while a host is skipped, because that host may be in one')
+      throw new Error('no cluster is founded while a host is skipped, because that host may be in one')
     const upgrades = new JobQueue()
     await onEach(lacking, host => {
       const work = () => install(host, packagesOf(host), this.#work)
@@ -162,7 +162,7 @@ export class ApplicationHosts {
     )
     return [
       strangers.length > 0 &&
-        `${joinNames(strangers.map(({ name }) => name))} is a balancer of this ring, but gets no routes, because it is skipped or not in "hosts"`,
+        `${joinNames(strangers.map(({ name }) => name))} is a balancer of this cluster, but gets no routes, because it is skipped or not in "hosts"`,
       members.length > 1 &&
         open.length > 0 &&
         `balancers reach ${joinNames(open.map(({ label }) => label))} at a public address, in plain HTTP. Whoever is on that way can read the requests. Give the hosts a private network or WireGuard, and its addresses as cluster.bind`,
@@ -208,8 +208,8 @@ export class ApplicationHosts {
       for (const image of own.flatMap(service => imageOf(application, service, build) ?? [])) {
         const place = {
           source,
-          platform: `linux/${facts['processor']}`,
-          folder: join(folder, `${facts['processor']}-${image.builtAs}`),
+          platform: `linux/${facts['cpu']}`,
+          folder: join(folder, `${facts['cpu']}-${image.builtAs}`),
         }
         const make = async () => {
           await buildImage(image, place, { signal, onLine: line => terminal.progress(line) })
@@ -289,7 +289,7 @@ export class ApplicationHosts {
 
   /**
    * Finds an earlier complete release.
-   * @param wanted the beginning of its id or its commit. Default: the release before the one in force
+   * @param wanted the beginning of its id or its commit. Default: the release before the active one
    * @throws UsageError if not all hosts have it
    */
   earlierTarget(wanted: string | undefined): Target {
@@ -347,7 +347,7 @@ export class ApplicationHosts {
   }
 
   /**
-   * Returns all hosts of the file. The address of a skipped host is found in the release in force, so that
+   * Returns all hosts of the file. The address of a skipped host is found in the active release, so that
    * its pools still allow it when it comes back.
    */
   #placed(): PlacedHost[] {

@@ -30,7 +30,7 @@ import { fileOptionOf, filesOf, loadApplication, APPLICATION_FILE } from './file
 import { type HostWork, missingPackages, needsMuster, onEach } from './hosts.ts'
 import { changedVariables, changesOf } from './plan-text.ts'
 import { run } from './programs.ts'
-import { inForceOn, type Outcome, rollOut } from './rollout.ts'
+import { activeDeployOn, type Outcome, rollOut } from './rollout.ts'
 import { Session } from './session.ts'
 import { type Member, ApplicationHosts, type Target } from './application-hosts.ts'
 import { collectSource } from './source.ts'
@@ -107,7 +107,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
     if (options.rollbackTo !== undefined) await warnOfOldVariables(hosts, targetOf(), work)
     if (options.dryRun) return printPlan(hosts, targetOf(), work)
     if (sendsCode) await hosts.setUp()
-    else if (inForceOn(hosts.members) === undefined)
+    else if (activeDeployOn(hosts.members) === undefined)
       throw new UsageError(`${application.name} is not on these hosts`)
     for (const note of hosts.notes()) terminal.say(`note: ${note}`)
     const mayRestart = (name: string) =>
@@ -217,7 +217,7 @@ async function finish(
   work: HostWork,
 ): Promise<void> {
   const { application, terminal } = work
-  const former = inForceOn(before)
+  const former = activeDeployOn(before)
   const nameOf = (id: string, commit?: string) =>
     shell`release ${id}` + (commit === undefined ? '' : ` (commit ${commit})`)
   const release = nameOf(target.id, target.commit)

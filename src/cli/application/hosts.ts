@@ -1,4 +1,4 @@
-/** Asks the hosts what they have, installs what they lack, and makes them one ring. */
+/** Asks the hosts what they have, installs what they lack, and makes them one cluster. */
 import { createHash } from 'node:crypto'
 import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { Readable } from 'node:stream'
@@ -33,8 +33,8 @@ export interface HostWork {
   readonly folder: string
 }
 
-/** The processors that Muster has a Node for: Debian's name, and Node's. */
-const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+/** The CPUs that Muster has a Node for: Debian's name, and Node's. */
+const CPUS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 /** The programs that a deploy needs on a host, and their packages. */
 const PROGRAMS = {
   rsync: 'rsync',
@@ -49,7 +49,7 @@ const FREE_KIB_MIN = 400 * 1024
 
 const ip = z.union([z.ipv4(), z.ipv6()])
 const port = z.int().min(1).max(65_535)
-/** The answers of an agent that get into the settings of other hosts, or into a URL that this computer requests. */
+/** The responses of an agent that get into the settings of other hosts, or into a URL that this computer requests. */
 const Addresses = z.object({
   ip,
   port,
@@ -63,7 +63,7 @@ const SURVEY = `. /etc/os-release
 PATH=$PATH:/usr/sbin
 echo "system $ID $VERSION_ID"
 echo "hostname $(uname -n)"
-echo "processor $(dpkg --print-architecture)"
+echo "cpu $(dpkg --print-architecture)"
 echo "free $(df -Pk /var/lib | awk 'END { print $4 }')"
 echo "node $(/usr/lib/muster/node --version)"
 [ ! -d /run/systemd/system ] || echo systemd
@@ -116,8 +116,8 @@ export function problemsOf(
       problems.push(
         `it has ${facts['system']}, but needs Debian 12 or Ubuntu 24.04, or a newer one, with systemd`,
       )
-    else if (!Object.hasOwn(PROCESSORS, facts['processor'] ?? ''))
-      problems.push(`it has the processor ${facts['processor']}, but needs amd64 or arm64`)
+    else if (!Object.hasOwn(CPUS, facts['cpu'] ?? ''))
+      problems.push(`it has the CPU ${facts['cpu']}, but needs amd64 or arm64`)
     if (Number(facts['free']) < FREE_KIB_MIN) problems.push('it has less than 400 MiB free in /var/lib')
   }
   if (muster !== undefined && muster.agent === undefined && 'configured' in facts)
@@ -178,11 +178,11 @@ export async function install(
 ): Promise<void> {
   const { connection, facts, label } = host
   const { terminal, signal } = work
-  const processor = PROCESSORS[facts['processor'] ?? ''] ?? ''
+  const cpu = CPUS[facts['cpu'] ?? ''] ?? ''
   const archives = [await once('muster', () => packMuster(work))]
   // Node comes first, so that an upload that ends between the two has no install.sh.
   if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
-    archives.unshift(await once(processor, () => fetchNode(processor, work)))
+    archives.unshift(await once(cpu, () => fetchNode(cpu, work)))
   const what = needsMuster(host) ? VERSION : '-'
   await connection.run(['sh', '-ec', UNPACK_AND_INSTALL, 'sh', what, ...packages], {
     signal,
@@ -196,28 +196,28 @@ export async function install(
   )
 }
 
-/** Returns a problem if the hosts are not all members of one ring. */
-export function ringProblemOf(hosts: readonly FoundHost[]): string | undefined {
+/** Returns a problem if the hosts are not all members of one cluster. */
+export function clusterProblemOf(hosts: readonly FoundHost[]): string | undefined {
   const members = hosts.flatMap(({ label, muster }) =>
     muster?.agent ? { label, ...muster.agent } : [],
   )
   const [first] = members
-  const stranger = members.find(({ ringKey }) => ringKey !== first?.ringKey)
+  const stranger = members.find(({ clusterKey }) => clusterKey !== first?.clusterKey)
   if (stranger !== undefined)
-    return `${first?.label} and ${stranger.label} have different ring keys. Either they are in two rings, or a change of the key has stopped. To complete that: muster keys --rotate`
+    return `${first?.label} and ${stranger.label} have different cluster keys. Either they are in two clusters, or a change of the key has stopped. To complete that: muster keys --rotate`
   const twin = members.find(
     ({ node }, index) => members.findIndex(other => other.node === node) < index,
   )
   if (twin !== undefined) return `two entries of "hosts" lead to the member ${twin.node}`
-  const lacksKey = hosts.length > 1 && first !== undefined && first.ringKey === undefined
+  const lacksKey = hosts.length > 1 && first !== undefined && first.clusterKey === undefined
   return lacksKey
-    ? `the ring of ${first.label} has no key, so its agents cannot ask each other. See docs/guides/keys.md`
+    ? `the cluster of ${first.label} has no key, so its agents cannot ask each other. See docs/guides/keys.md`
     : undefined
 }
 
 /**
  * Sets up a host that has no agent. The keys pass from a member through this process's memory.
- * @param members the hosts whose agents run. Without one, this host founds the ring
+ * @param members the hosts whose agents run. Without one, this host founds the cluster
  * @param taken the names of all members, and of those that are being set up. The host's name is added
  */
 export async function setUp(
@@ -247,14 +247,14 @@ export async function setUp(
     ...(listen !== undefined && { listen }),
     balancer: isBalancer,
     join,
-    key: members[0]?.agent.ringKey,
+    key: members[0]?.agent.clusterKey,
     balancerKey: named?.agent.balancerKey,
     name,
     bind: host.bind,
   }
   await host.connection.stage(work.application.name, 'init', request, { signal: work.signal })
   work.terminal.say(
-    `${members.length === 0 ? 'founded the ring' : 'joined the ring'} as ${name}${isBalancer ? ', a balancer' : ''}`,
+    `${members.length === 0 ? 'founded the cluster' : 'joined the cluster'} as ${name}${isBalancer ? ', a balancer' : ''}`,
     host.label,
   )
 }
@@ -300,14 +300,13 @@ async function packMuster({ folder }: HostWork): Promise<string> {
 }
 
 /** Downloads the hosts' Node with npm, unless it is in the cache, and checks its hash. */
-async function fetchNode(processor: string, { terminal, signal }: HostWork): Promise<string> {
+async function fetchNode(cpu: string, { terminal, signal }: HostWork): Promise<string> {
   const { version, integrity } = pinnedNode()
-  const name = `node-linux-${processor}`
+  const name = `node-linux-${cpu}`
   const path = join(cacheFolder(), `${name}-${version}.tgz`)
   const isGood = () =>
     existsSync(path) &&
-    `sha512-${createHash('sha512').update(readFileSync(path)).digest('base64')}` ===
-      integrity[processor]
+    `sha512-${createHash('sha512').update(readFileSync(path)).digest('base64')}` === integrity[cpu]
   if (isGood()) return path
   terminal.say(`downloading Node ${version} for the hosts`)
   mkdirSync(cacheFolder(), { recursive: true })

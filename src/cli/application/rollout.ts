@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { formatCount, joinNames, messageOf, shell } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
-import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/deploy/answers.ts'
+import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/deploy/responses.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
 import { preDeployLines } from '../output/deploy-text.ts'
@@ -23,7 +23,7 @@ export interface RolloutOptions {
 /**
  * - `unchanged`: all hosts had the release.
  * - `complete`: all hosts run it now.
- * - `incomplete`: it is in force, but a host lacks it.
+ * - `incomplete`: it is active, but a host lacks it.
  * - `failed`: the hosts have gone back.
  * - `unknown`: the job is out of sight.
  * - `overtaken`: another deploy has come first, and has ended. Nothing was changed.
@@ -39,10 +39,10 @@ export async function rollOut(
 ): Promise<Outcome> {
   const { application, terminal, signal } = work
   const { members } = hosts
-  const inForce = inForceOn(members)
-  const isInForce = inForce?.release === target.id
+  const active = activeDeployOn(members)
+  const isActive = active?.release === target.id
   const lacking = members.filter(
-    ({ agent }) => !isInForce || agent.application.complete[0]?.number !== inForce.number,
+    ({ agent }) => !isActive || agent.application.complete[0]?.number !== active.number,
   )
   if (lacking.length === 0) return 'unchanged'
   const keepsDatabases = options.isBack
@@ -64,8 +64,8 @@ export async function rollOut(
     )
   // The build may have taken minutes, in which another deploy has come.
   await hosts.refresh()
-  if (inForceOn(hosts.members)?.number !== inForce?.number) return 'overtaken'
-  const number = isInForce ? inForce.number : nextNumber(hosts.members)
+  if (activeDeployOn(hosts.members)?.number !== active?.number) return 'overtaken'
+  const number = isActive ? active.number : nextNumber(hosts.members)
   const offer = { release: target.id, number, commit: target.commit, user: deployer(), keepsDatabases }
   try {
     await onEach(lacking, ({ connection }) =>
@@ -76,16 +76,16 @@ export async function rollOut(
     if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
     throw failure
   }
-  return isInForce ? await catchUp(lacking, target, work) : await runJob(hosts, number, options, work)
+  return isActive ? await catchUp(lacking, target, work) : await runJob(hosts, number, options, work)
 }
 
 /** Returns the newest complete deploy that a host has. The shared state could be forged. */
-export function inForceOn(members: readonly Member[]) {
+export function activeDeployOn(members: readonly Member[]) {
   const deploys = members.flatMap(({ agent }) => agent.application.complete[0] ?? [])
   const [newest] = deploys.sort((a, b) => b.number - a.number)
-  // If the ring names another deploy that is not older, only a new deploy makes the hosts current again.
+  // If the cluster names another deploy that is not older, only a new deploy makes the hosts current again.
   const isCurrent = members
-    .flatMap(({ agent }) => agent.application.inRing ?? [])
+    .flatMap(({ agent }) => agent.application.inCluster ?? [])
     .filter(({ number }) => number >= (newest?.number ?? 0))
     .every(({ number, release }) => number === newest?.number && release === newest.release)
   return (
@@ -97,7 +97,7 @@ export function inForceOn(members: readonly Member[]) {
 function nextNumber(members: readonly Member[]): number {
   const known = members.flatMap(({ agent: { application, wallMs } }) => [
     Math.floor(wallMs / 1_000),
-    ...[...application.complete, ...application.offers, application.inRing ?? []]
+    ...[...application.complete, ...application.offers, application.inCluster ?? []]
       .flat()
       .map(({ number }) => number + 1),
   ])
@@ -108,7 +108,7 @@ function deployer(): string {
   return process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
 }
 
-/** Waits for hosts that have missed the release in force. They need no migration and no watch. */
+/** Waits for hosts that have missed the active release. They need no migration and no watch. */
 async function catchUp(hosts: readonly Member[], target: Target, work: HostWork): Promise<Outcome> {
   const { application, signal, terminal } = work
   const outcomes = await onEach(hosts, async host => {

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { shell, shellQuote } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
-import type { DeployReport } from '../../replicas/deploy/answers.ts'
+import type { DeployReport } from '../../replicas/deploy/responses.ts'
 import { labelOf } from '../../config/application.ts'
 import { EXIT } from '../output/exit.ts'
 import { UsageError } from '../output/usage-error.ts'
@@ -117,7 +117,7 @@ export class Connection implements Disposable {
       },
     })
     if (last.result !== undefined) return last.result as never
-    const message = String(last.error ?? 'muster gave no answer')
+    const message = String(last.error ?? 'muster gave no response')
     if (last.status === EXIT.refused) throw new RefusedError(message)
     throw last.status === EXIT.usage ? new UsageError(message) : new Error(message)
   }
@@ -208,7 +208,7 @@ function parsed(json: string): Message {
   try {
     return { ...(JSON.parse(json) as Message) }
   } catch {
-    return { error: 'muster gave an answer that is not JSON' }
+    return { error: 'muster gave a response that is not JSON' }
   }
 }
 

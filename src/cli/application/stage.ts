@@ -6,7 +6,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { hostname, setPriority } from 'node:os'
 import { makeDirectory, poll, systemClock, VERSION, writeFileAtomic } from '../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
-import type { DeployReport } from '../../replicas/deploy/answers.ts'
+import type { DeployReport } from '../../replicas/deploy/responses.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import type { BuildPlan } from '../../config/application.ts'
 import { readRelease } from '../../replicas/applications/index.ts'
@@ -17,7 +17,7 @@ import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
 import { startUnit } from '../host/systemd.ts'
 import { assertIsNewHost, configureHost, InitRefusedError } from '../init/configure.ts'
 import { DEFAULTS, type InitOptions } from '../init/options.ts'
-import { observeRing } from '../init/ring.ts'
+import { observeCluster } from '../init/cluster.ts'
 import { waitForStart } from '../init/start.ts'
 import { Builds } from './builds.ts'
 import { ownDigest } from './own-files.ts'
@@ -46,13 +46,13 @@ export const OPERATIONS = {
     if (host === undefined) return { ...own, agent: undefined }
     const builds = new Builds(host.stateDir, context.application, context)
     const { members } = await apiRequest(context.socket, 'GET /v1/members')
-    const [inForce] = host.application.complete
+    const [active] = host.application.complete
     const agent = {
       ...host,
       wallMs: Date.now(),
       salt: existsSync(builds.paths.salt) ? readFileSync(builds.paths.salt, 'utf8') : undefined,
       builds: builds.complete(),
-      release: inForce && readRelease(host.stateDir, context.application, inForce.release),
+      release: active && readRelease(host.stateDir, context.application, active.release),
       members: members.map(({ name, status, tags }) => ({
         name,
         status,
@@ -71,10 +71,10 @@ export const OPERATIONS = {
   ) {
     const options = { ...DEFAULTS, ...given }
     await assertIsNewHost(false)
-    const ring = await observeRing(options)
-    if (ring?.state === 'silent')
+    const cluster = await observeCluster(options)
+    if (cluster?.state === 'silent')
       throw new Error(
-        `${hostname()} cannot reach ${ring.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 29999 between the hosts. If they have other addresses for each other, write those as cluster.bind in "hosts"`,
+        `${hostname()} cannot reach ${cluster.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 29999 between the hosts. If they have other addresses for each other, write those as cluster.bind in "hosts"`,
       )
     await configureHost(options).catch((failure: unknown) => {
       // Its message says that nothing was changed, but packages were installed.

@@ -4,7 +4,7 @@ import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { printableLines } from '../output/table.ts'
 
-/** A shorter secret could be any word of the output. */
+/** Secrets below this length are not masked, because they would match ordinary words. */
 const SECRET_LENGTH_MIN = 6
 
 export function cacheFolder(): string {

@@ -28,9 +28,7 @@ export async function waitForCertificates(socket: string): Promise<boolean> {
   for (const { reason } of awaited) printMessage(printable(reason))
   const areValid = awaited.every(({ why, isPending }) => why.code === 'certificate-valid' && !isPending)
   if (!areValid)
-    printMessage(
-      'the configuration is in force, and Muster keeps trying; muster status shows the result',
-    )
+    printMessage('the configuration is active, and Muster keeps trying; muster status shows the result')
   return areValid
 }
 

@@ -26,10 +26,10 @@ const gone = () => new AgentUnreachableError('/run/a.sock', { cause: new Error('
 const starting = () => new ApiResponseError(503, 'the agent is starting; ask again in a moment')
 
 /**
- * Waits up to 30 s for a drain. The agent gives these answers in order, then repeats the last
+ * Waits up to 30 s for a drain. The agent gives these responses in order, then repeats the last
  * one.
  */
-async function waitFor(...answers: (DrainList | Error)[]) {
+async function waitFor(...responses: (DrainList | Error)[]) {
   let nowMs = 0
   const said: string[] = []
   const outcome = await waitForDrain(BUSY, {
@@ -45,14 +45,14 @@ async function waitFor(...answers: (DrainList | Error)[]) {
     },
     printMessage: text => void said.push(text),
     requestDrains: () => {
-      const next = answers.length > 1 ? answers.shift() : answers[0]
+      const next = responses.length > 1 ? responses.shift() : responses[0]
       return next instanceof Error ? Promise.reject(next) : Promise.resolve(next as DrainList)
     },
   })
   return { outcome, said, tookMs: nowMs }
 }
 
-const STAYS = 'the drain of web-2 stays in force on every balancer (lb-1)'
+const STAYS = 'the drain of web-2 stays active on every balancer (lb-1)'
 
 test('the drain command continues while its agent restarts, and says that the server stays drained', async () => {
   const unjoined: DrainList = { drains: [], answered: [], silent: [] }

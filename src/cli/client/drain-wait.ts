@@ -30,7 +30,7 @@ export interface DrainOutcome {
 
 /**
  * Prints the progress every 2 s until the drain is complete or undone, the time is up, or
- * Ctrl-C is pressed. The ring stores the drain, so the local agent can restart
+ * Ctrl-C is pressed. The cluster stores the drain, so the local agent can restart
  * meanwhile.
  */
 export async function waitForDrain(
@@ -58,11 +58,11 @@ export function drainExitCode({ done, takenBack }: DrainReport): number {
   return done ? EXIT.ok : EXIT.timedOut
 }
 
-/** Returns a message for the end of the command: the drain stays in force on the balancers. */
+/** Returns a message for the end of the command: the drain stays active on the balancers. */
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`
-  return `the drain of ${printable(server)} stays in force on every balancer${list}`
+  return `the drain of ${printable(server)} stays active on every balancer${list}`
 }
 
 function isPending({ done, takenBack }: DrainReport): boolean {

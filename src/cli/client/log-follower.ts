@@ -39,7 +39,7 @@ export class LogFollower {
     this.#following.set(source.node, this.#follow(source))
   }
 
-  /** Also follows hosts that join the ring later. */
+  /** Also follows hosts that join the cluster later. */
   async addNewHosts(socket: string, sourceOf: (node: string) => HostLogSource): Promise<void> {
     while (!this.#signal.aborted) {
       await sleep(systemClock, MEMBERS_MS, this.#signal).catch(() => undefined)

@@ -24,9 +24,9 @@ export interface LogStart {
 }
 
 /**
- * The timeout for a host's answer, so that an unreachable host does not delay the lines of other hosts.
+ * The timeout for a host's response, so that an unreachable host does not delay the lines of other hosts.
  */
-const ANSWER_MS_MAX = 4_000
+const RESPONSE_MS_MAX = 4_000
 
 /** Reads the logs of one host. After an outage, continues after the last line. */
 export class HostLogSource {
@@ -53,7 +53,7 @@ export class HostLogSource {
    * @param waitMs how long the agent may wait for a new line before it answers
    */
   async read(start: LogStart, signal: AbortSignal, waitMs = 0): Promise<void> {
-    const timeout = AbortSignal.timeout(waitMs + ANSWER_MS_MAX)
+    const timeout = AbortSignal.timeout(waitMs + RESPONSE_MS_MAX)
     const limit = AbortSignal.any([signal, timeout])
     try {
       const query = this.#query(start, waitMs)

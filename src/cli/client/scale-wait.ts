@@ -16,7 +16,7 @@ export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interru
 
 export interface ScaleGoal {
   readonly name: string
-  /** The number of replicas to wait for. Undefined: as many as the ring desires at the moment. */
+  /** The number of replicas to wait for. Undefined: as many as the cluster desires at the moment. */
   readonly number?: number | undefined
 }
 

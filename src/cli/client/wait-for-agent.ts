@@ -1,5 +1,5 @@
 import { readFile } from 'node:fs/promises'
-import { AgentUnreachableError, apiRequest, LateAnswerError } from '../../cluster/api/index.ts'
+import { AgentUnreachableError, apiRequest, LateResponseError } from '../../cluster/api/index.ts'
 import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
@@ -33,7 +33,7 @@ async function isStarting(failure: unknown): Promise<boolean> {
 export async function printStartAdvice(failure: unknown): Promise<void> {
   const isForbidden = failure instanceof AgentUnreachableError && failure.isForbidden
   const state = await unitState('muster')
-  const isBusy = failure instanceof Error && failure.cause instanceof LateAnswerError
+  const isBusy = failure instanceof Error && failure.cause instanceof LateResponseError
   if (isForbidden || isBusy || state === 'active') return
   if (/^hosts:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
     return printMessage(

@@ -127,8 +127,7 @@ export async function runAgent(
     pid: process.pid,
     startupAbort,
     readConfig: (layers: Layers) => loadConfig({ ...input, env, layers }),
-    withLayers: (inForce: AgentConfig, layers: Layers) =>
-      withLayers({ ...input, env }, inForce, layers),
+    withLayers: (active: AgentConfig, layers: Layers) => withLayers({ ...input, env }, active, layers),
     printOutput: (line: string) => void process.stdout.write(`${line}\n`),
   }
   try {

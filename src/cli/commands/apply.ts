@@ -54,7 +54,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
 
 /**
  * Prints the alerts about server lists that a provider cannot read or has refused. Such a pool keeps its
- * previous servers, so the applied change is not in force yet.
+ * previous servers, so the applied change is not active yet.
  */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')

@@ -8,7 +8,7 @@ const whole = await wholeProgram()
 
 function program(): Command {
   const muster = new Command('muster')
-  const members = muster.command('members').description("list the ring's members")
+  const members = muster.command('members').description("list the cluster's members")
   members.addOption(new Option('-o, --output <FORMAT>', 'text or json')).option('--watch', 'stay')
   muster.command('monitor').description('follow')
   muster.command('completion').addArgument(new Argument('<shell>', 'which').choices(SHELLS))
@@ -49,7 +49,7 @@ test('the shell also completes the options and scenarios of demo and prove', () 
 test('zsh gets a function that completes all commands, with descriptions', () => {
   const script = completionScript('zsh', program())
   expect(script).toMatch(/^#compdef muster\n/)
-  expect(script).toContain(`'members:list the ring'"'"'s members'`)
+  expect(script).toContain(`'members:list the cluster'"'"'s members'`)
   expect(script).toContain(
     "members) flags=('-o:text or json' '--output:text or json' --watch:stay '--help:print help')",
   )
@@ -58,7 +58,7 @@ test('zsh gets a function that completes all commands, with descriptions', () =>
 test('fish gets one line for each command, option and value', () => {
   const lines = completionScript('fish', program()).split('\n')
   expect(lines).toContain(
-    "complete -c muster -f -n __fish_use_subcommand -a members -d 'list the ring\\'s members'",
+    "complete -c muster -f -n __fish_use_subcommand -a members -d 'list the cluster\\'s members'",
   )
   expect(lines).toContain(
     "complete -c muster -n '__fish_seen_subcommand_from members' -s o -l output -r -d 'text or json'",

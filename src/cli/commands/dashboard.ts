@@ -125,8 +125,8 @@ function rowOf({ id, user, role, untilMs, kind }: KeyReport): string[] {
 }
 
 async function revokeKeys(options: DashboardOptions, which: string): Promise<void> {
-  const answer = await apiRequest(socketOf(options), 'DELETE /v1/keys', { which, user: userName() })
-  report(options, `Revoked on this host: ${answer.keys.map(({ id }) => id).join(', ')}`, answer)
+  const response = await apiRequest(socketOf(options), 'DELETE /v1/keys', { which, user: userName() })
+  report(options, `Revoked on this host: ${response.keys.map(({ id }) => id).join(', ')}`, response)
 }
 
 function fromThisHost(address: Address): Address {

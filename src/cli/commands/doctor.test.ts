@@ -17,7 +17,7 @@ test('doctor prints no good state and no event', () => {
 test('doctor prints the alerts of muster why in the same order', () => {
   const [answer, ...also] = [
     found('pool-empty', 'error'),
-    found('no-ring-key', 'warning'),
+    found('no-cluster-key', 'warning'),
     found('drained', 'intended'),
   ]
   expect(alertsIn({ answer, also })).toEqual([answer, ...also])

@@ -38,7 +38,7 @@ test('progress says why a drain is not done although no session is left', () => 
     lb('lb-3', { confirmed: false }),
   ]
   expect(progressText({ ...DRAIN, balancers, silent: ['lb-4', 'lb\u001b5'] })).toBe(
-    'clients with a session cookie still come through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no answer from lb-4 and lb\uFFFD5',
+    'clients with a session cookie still come through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no response from lb-4 and lb\uFFFD5',
   )
   expect(progressText({ ...DRAIN, heldBack: 'web', balancers: [lb('lb-1', { open: true })] })).toBe(
     'stays in traffic until pool web has another live server',
@@ -53,7 +53,7 @@ test('the list of drains has the server, the operator and the time', () => {
   expect(lines.split('\n')[1]).toBe(
     'web-2   all   root@lb-1  2026-11-21 12:03:07  3     5 s     new disk',
   )
-  expect(lines).toContain('no answer from lb-3')
+  expect(lines).toContain('no response from lb-3')
   expect(drainsText({ drains: [], silent: [] })).toBe('nothing is drained')
 })
 

@@ -86,7 +86,7 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   const query = { ...targetOf(options, server), user: userName() }
   const result = await apiRequest(socketOf(options), 'DELETE /v1/drain', query)
   const notYet =
-    result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
+    result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no response)`
   const name = printable(server)
   const hint = result.drains.some(({ addresses }) => addresses !== undefined)
     ? `; to give it the shared address: ${shell`muster move-address ${name}`}`

@@ -11,7 +11,7 @@ export const command: CommandSpec = {
   run: runHandover,
 }
 
-/** The status of an answer that says that the configuration is wrong. */
+/** The status of a response that says that the configuration is wrong. */
 const INVALID = 422
 
 async function runHandover(options: ApiOptions & { readonly force?: boolean }): Promise<void> {
@@ -23,6 +23,6 @@ async function runHandover(options: ApiOptions & { readonly force?: boolean }): 
     })
   await apiRequest(socketOf(options), 'POST /v1/handover')
   const sentence =
-    'The agent stops, but stays in the ring. Services and HAProxy keep running. Start the new agent now.'
+    'The agent stops, but stays in the cluster. Services and HAProxy keep running. Start the new agent now.'
   report(options, sentence, { handover: true })
 }

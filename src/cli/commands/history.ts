@@ -76,25 +76,25 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
 }
 
 async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {
-  const answer = await apiRequest(socketOf(options), 'GET /v1/history', query)
-  if (!('servers' in answer))
+  const response = await apiRequest(socketOf(options), 'GET /v1/history', query)
+  if (!('servers' in response))
     throw new Error('the agent has another version and cannot show past pools')
-  if (!answer.known) process.exitCode = EXIT.failed // the event log begins after that time
-  if (formatOf(options) === 'json') return printJson(answer)
+  if (!response.known) process.exitCode = EXIT.failed // the event log begins after that time
+  if (formatOf(options) === 'json') return printJson(response)
   const nowMs = Date.now()
-  for (const sentence of poolsHeading(answer, nowMs)) printMessage(sentence)
-  if (answer.servers.length > 0) print(poolsTable(answer, nowMs))
+  for (const sentence of poolsHeading(response, nowMs)) printMessage(sentence)
+  if (response.servers.length > 0) print(poolsTable(response, nowMs))
 }
 
 /** Returns the lines above the table of `--at`: the time, and what the event log knows about it. */
-export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
-  const { agent, servers, known: hasRecords, whole: isComplete } = answer
-  const atMs = Date.parse(answer.at)
+export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
+  const { agent, servers, known: hasRecords, whole: isComplete } = response
+  const atMs = Date.parse(response.at)
   const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
   if (!hasRecords)
-    return [`the event log has no records for ${time}${eventLogStartText(answer, nowMs)}`]
+    return [`the event log has no records for ${time}${eventLogStartText(response, nowMs)}`]
   const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
-  if (answer.summary !== undefined) heading.push(printable(summaryLine(answer.summary)))
+  if (response.summary !== undefined) heading.push(printable(summaryLine(response.summary)))
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')

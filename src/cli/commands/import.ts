@@ -16,7 +16,7 @@ import {
   yamlWithoutSecrets,
 } from '../../operator/import/index.ts'
 import { ownIps, shellDirectory } from '../init/host.ts'
-import { joinCommand } from '../init/ring.ts'
+import { joinCommand } from '../init/cluster.ts'
 import { KEY_FILE_OPTION, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { sourceFile, thisHost } from '../host/import-host.ts'
@@ -40,7 +40,7 @@ export const command: CommandSpec = {
     'If that changes what happens, the status is 1 and nothing is written.',
   examples: [
     'muster import /etc/haproxy/haproxy.cfg',
-    'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file ring.key --pool web',
+    'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file cluster.key --pool web',
   ],
   connection: 'none',
   run: (options, files) => runImport(files, options),
@@ -277,11 +277,11 @@ const TEMPLATE_HINT = `If a balancer already lists this host in its template, re
 So no request is lost while the old service stops.
 `
 
-/** Returns advice for a host that has services, but joins no ring, so that no balancer finds them. */
+/** Returns advice for a host that has services, but joins no cluster, so that no balancer finds them. */
 function joinHint(paths: readonly string[]): string {
   return `No balancer finds these services, because this host joins no other one. To join one, name a host that runs
 Muster, a file with the key that muster keys --list shows there, and the pool on the balancers:
-  ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file ring.key --pool web`}
+  ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file cluster.key --pool web`}
 `
 }
 
@@ -294,13 +294,13 @@ async function nextSteps(
   const pools = imported.flatMap(file => [...(file.pools?.keys() ?? [])])
   if (balancer === undefined || pools.length === 0) return steps
   const [bind = 'ADDRESS'] = await ownIps()
-  const [ringKey] = cluster.keys ?? []
+  const [clusterKey] = cluster.keys ?? []
   const next = joinCommand({
     balancer: false,
     bind,
     gossipPort: cluster.bind.port,
     join: cluster.join,
-    key: ringKey && Buffer.from(ringKey).toString('base64'),
+    key: clusterKey && Buffer.from(clusterKey).toString('base64'),
   })
   return `${steps}
 

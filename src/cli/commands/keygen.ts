@@ -5,7 +5,7 @@ import { printLine, type SerfCommand } from '../serf/console.ts'
 
 export const command: CommandSpec = {
   options: [],
-  examples: ['(umask 077; muster keygen >ring.key)'],
+  examples: ['(umask 077; muster keygen >cluster.key)'],
   connection: 'none',
   async run(options) {
     const key = newKey()

@@ -47,7 +47,8 @@ const SUCCESS = {
 const RESULT_TEXTS = {
   ...SUCCESS,
   list: 'Keys, and how many nodes have each of them',
-  rotate: 'All members have saved a new ring key. New hosts and containers need it: muster keys --list',
+  rotate:
+    'All members have saved a new cluster key. New hosts and containers need it: muster keys --list',
 } as const
 
 const SERF_OPERATIONS = ['install', 'use', 'remove', 'list'] as const
@@ -76,15 +77,15 @@ export const serfCommand: SerfCommand = async (args, console) => {
   const key = operation === 'list' ? '' : flags[operation]
   return withAgent(console, flags, `\n${texts.failure}`, async client => {
     printLine(console, `==> ${texts.start}`)
-    const answer = await client.keys(operation, key).catch((failure: unknown) => {
-      const nodeErrors = failure instanceof RpcKeyError ? Object.entries(failure.answer.messages) : []
+    const response = await client.keys(operation, key).catch((failure: unknown) => {
+      const nodeErrors = failure instanceof RpcKeyError ? Object.entries(failure.response.messages) : []
       if (nodeErrors.length > 0)
         printLine(console, columns(nodeErrors.map(([node, text]) => `failed: | ${node} | ${text}`)))
       throw failure
     })
     printLine(console, `==> ${SUCCESS[operation]}`)
     if (operation === 'list') {
-      const lines = keyRows(answer).map(row => row.join(' | '))
+      const lines = keyRows(response).map(row => row.join(' | '))
       printLine(console, `\n${columns(lines)}`)
     }
     return 0
@@ -109,17 +110,17 @@ async function runKeys(options: KeysOptions): Promise<void> {
   const [key] = given === '-' ? await readKeys(given) : [given]
   const run = (client: RpcClient) =>
     operation === 'rotate' ? rotate(client) : client.keys(operation, key)
-  const answer = await withRpc(options, run).catch((failure: unknown) => {
+  const response = await withRpc(options, run).catch((failure: unknown) => {
     if (!(failure instanceof RpcKeyError)) throw failure
-    printNodeMessages(failure.answer)
-    if (format === 'json') printJson(failure.answer)
+    printNodeMessages(failure.response)
+    if (format === 'json') printJson(failure.response)
     const advice = 'see the reasons above. All other nodes succeeded. You can repeat the command'
-    throw new RpcKeyError(`${failure.message}: ${advice}`, failure.answer)
+    throw new RpcKeyError(`${failure.message}: ${advice}`, failure.response)
   })
-  printNodeMessages(answer)
-  if (format === 'json') return printJson(answer)
+  printNodeMessages(response)
+  if (format === 'json') return printJson(response)
   printMessage(RESULT_TEXTS[operation])
-  const rows = keyRows(answer)
+  const rows = keyRows(response)
   if (rows.length > 0) print(formatTable(rows))
 }
 

@@ -1,5 +1,5 @@
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
-import type { RolloutOutcome } from '../../replicas/deploy/answers.ts'
+import type { RolloutOutcome } from '../../replicas/deploy/responses.ts'
 import { joinNames, messageOf, shell, systemClock } from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { findReplica } from '../client/find-replica.ts'
@@ -16,7 +16,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--on <HOST>', 'on another host of the ring'),
+    option('--on <HOST>', 'on another host of the cluster'),
     option('--all-hosts', 'on all hosts that run the service, one after the other'),
     option('--no-wait', 'do not wait'),
   ],

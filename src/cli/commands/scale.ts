@@ -19,7 +19,7 @@ export const command: CommandSpec = {
     option('--force', 'allow 0 for a service that gets requests'),
   ],
   notes:
-    'A number holds for the whole ring until --auto, also through reboots. It may be outside min and max of a service.\n\n' +
+    'A number holds for the whole cluster until --auto, also through reboots. It may be outside min and max of a service.\n\n' +
     'Exit status 0: the number serves. 1: the hosts cannot start that many, or somebody has set another number. ' +
     '4: refused. 5: timed out.',
   examples: [
@@ -78,7 +78,7 @@ async function runScale(
 async function show(options: ScaleOptions, service: string | undefined): Promise<void> {
   const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
   if (formatOf(options) === 'json') return printJson(list)
-  if (list.scale.length === 0) return printMessage('no service or pool in the ring has `scale`')
+  if (list.scale.length === 0) return printMessage('no service or pool in the cluster has `scale`')
   print(list.scale.map(scaleTextWithAlerts).join('\n\n'))
 }
 
@@ -109,6 +109,6 @@ async function change(
 function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {
   if (end === 'overruled') return `somebody has set another number for ${name}`
   if (end === 'blocked')
-    return 'the number stays in force; the missing replicas start when a host can take them'
+    return 'the number stays active; the missing replicas start when a host can take them'
   return `${end === 'interrupted' ? 'interrupted' : 'timed out'}; the change goes on: ${shell`muster scale ${name}`} shows it`
 }

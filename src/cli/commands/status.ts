@@ -25,7 +25,7 @@ export const command: CommandSpec = {
   run: runStatus,
 }
 
-/** The time limit for the answer of the balancers. */
+/** The time limit for the response of the balancers. */
 const DRAINS_MS_MAX = 3_000
 const ADDRESSES_MS_MAX = 1_500
 
@@ -45,7 +45,7 @@ async function runStatus(options: ApiOptions): Promise<void> {
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
 
-/** Asks the balancers for their shared addresses. Returns undefined if there are none, or no answer. */
+/** Asks the balancers for their shared addresses. Returns undefined if there are none, or no response. */
 async function askForAddresses(socket: string): Promise<AgentStatus['addresses']> {
   const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
@@ -102,12 +102,12 @@ export function statusText(status: AgentStatus): string {
   return printableLines(parts.join('\n\n')).trimEnd()
 }
 
-/** Lists the release in force, and one that is tried now. */
+/** Lists the active release, and one that is tried now. */
 function applicationTable(applications: readonly ApplicationReport[]): string {
-  const rows = applications.flatMap(({ name, complete: [inForce], trial, isOutdated }) =>
-    [inForce, trial].flatMap(deploy => {
+  const rows = applications.flatMap(({ name, complete: [active], lease, isOutdated }) =>
+    [active, lease].flatMap(deploy => {
       if (deploy === undefined) return []
-      const state = deploy === trial ? 'on trial' : isOutdated ? 'outdated' : 'complete'
+      const state = deploy === lease ? 'deploying' : isOutdated ? 'outdated' : 'complete'
       const age = `${formatAge(Math.max(0, Date.now() - deploy.atMs))} ago`
       return [[name, deploy.release, state, deploy.commit ?? '-', deploy.user, age]]
     }),

@@ -21,7 +21,7 @@ export interface TemplateOptions extends OutputOptions {
 
 const HEAD = `# Everything that a template can use. Write {{node.name}} for a value, and for a list:
 #   {{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}
-# The member "example" stands for those of your ring.`
+# The member "example" stands for those of your cluster.`
 
 /** Prints a built-in template, or the data that templates get. Needs no agent. */
 export async function runTemplate(options: TemplateOptions, name = 'slots'): Promise<void> {

@@ -16,7 +16,7 @@ const REPORT: WhyReport = {
     {
       code: 'silent',
       level: 'error',
-      sentence: 'its agent gives no answer',
+      sentence: 'its agent gives no response',
       subject: 'web-2',
     },
     {
@@ -52,7 +52,7 @@ test('why prints the most important alert first, then the others, the evidence a
   expect(lines[0]).toBe('web-2 is out of pool web: GET / answered 500')
   expect(lines.slice(2, 5)).toEqual([
     'and also:',
-    '  - its agent gives no answer',
+    '  - its agent gives no response',
     '  + web is set to 3 replicas by hand',
   ])
   expect(lines.slice(6, 12)).toEqual([

@@ -37,7 +37,7 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
   if (isJson) return printJson(report)
   print(whyText(report, Date.now()))
   if (report.needsKey === true) printMessage(NEEDS_KEY)
-  if (report.silent.length > 0) printMessage(`no answer from ${joinNames(report.silent)}`)
+  if (report.silent.length > 0) printMessage(`no response from ${joinNames(report.silent)}`)
 }
 
 /** Formats the output of `muster why`: first the reason, then the facts. */

@@ -30,11 +30,11 @@ test('muster init stops the haproxy.service of the package, but none that serves
     await vi.waitFor(() => expect(output).toContain('Loading success'), { timeout: 30_000 })
     const systemctl = `[ "$1" = show ] && echo MainPID=${running.pid} || echo "$*" >${directory}/done`
     writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\n${systemctl}\n`, { mode: 0o755 })
-    const answer = await stopIdleHaproxy()
+    const response = await stopIdleHaproxy()
     running.kill()
-    expect(existsSync(join(directory, 'done'))).toBe(answer)
+    expect(existsSync(join(directory, 'done'))).toBe(response)
     rmSync(join(directory, 'done'), { force: true })
-    return answer
+    return response
   }
   const site = `frontend www\n  bind unix@${join(directory, 'www.sock')}\n`
   expect([await isStopped(DEFAULT), await isStopped(DEFAULT + site)]).toEqual([true, false])

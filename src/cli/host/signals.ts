@@ -30,7 +30,7 @@ export class Signals {
   #agent: Agent | undefined
   #reload: (() => void) | undefined
   #endSignalCount = 0
-  /** True if the agent leaves the ring when it ends. */
+  /** True if the agent leaves the cluster when it ends. */
   #mustLeave = true
   #hasPendingReload = false
 

@@ -8,7 +8,7 @@ import { isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import { isPrivate, parseHostPort, portHolders } from '../../base/tools/index.ts'
 import type { InitOptions } from './options.ts'
-import { observeRing, type JoinFacts } from './ring.ts'
+import { observeCluster, type JoinFacts } from './cluster.ts'
 
 /** A host as `muster init` finds it, before anything is written. */
 export interface InitHostFacts {
@@ -22,7 +22,7 @@ export interface InitHostFacts {
   readonly hasHaproxy: boolean
   /** True if somebody has changed the haproxy.cfg of the package. */
   readonly hasOwnHaproxyConfig: boolean
-  readonly ring: JoinFacts | undefined
+  readonly cluster: JoinFacts | undefined
 }
 
 export interface PortHolder {
@@ -49,7 +49,7 @@ export async function observeHost(options: InitOptions, root = '/'): Promise<Ini
     ports: observePorts(root),
     hasHaproxy: programDirectories.some(directory => existsSync(join(root, directory, 'haproxy'))),
     hasOwnHaproxyConfig: await isHaproxyConfigChanged(root),
-    ring: await observeRing(options),
+    cluster: await observeCluster(options),
   }
 }
 

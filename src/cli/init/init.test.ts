@@ -24,7 +24,7 @@ import { shellDirectory } from './host.ts'
 import { DEFAULTS, type InitOptions } from './options.ts'
 import { musterYaml } from './muster-yaml.ts'
 import { planInit } from './plan.ts'
-import { joinCommand } from './ring.ts'
+import { joinCommand } from './cluster.ts'
 
 /** The files of a host with HAProxy. */
 let root = ''
@@ -48,7 +48,7 @@ const configure = (options: Partial<InitOptions>) =>
 /** Returns the configuration as an agent reads it. */
 const written = () => loadConfig({ files: [{ kind: 'file', path: join(root, CONFIG_FILE) }] })
 
-test('the first host gets a configuration with a ring key, which only root can read', async () => {
+test('the first host gets a configuration with a cluster key, which only root can read', async () => {
   await configure(BALANCER)
   expect(statSync(join(root, CONFIG_FILE)).mode & 0o777).toBe(0o600)
   const { cluster, services, balancer } = written()
@@ -111,7 +111,7 @@ test('the file names the network interface and not its address, unless --bind is
     ports: new Map(),
     hasHaproxy: true,
     hasOwnHaproxyConfig: false,
-    ring: undefined,
+    cluster: undefined,
   }
   const yamlFor = (bind?: string) => musterYaml(planInit({ ...DEFAULTS, bind }, host, () => 'K').setup)
   expect(yamlFor()).toContain('interface: eth0')
@@ -194,7 +194,7 @@ test('a host that joins learns at once that its key or its name does not fit', a
   const peer = { join: [`127.0.0.1:${serf.boundPort}`] }
   await expect(configure(peer)).rejects.toThrow('--key-file FILE')
   const wrongKey = Buffer.alloc(32, 8).toString('base64')
-  await expect(configure({ ...peer, key: wrongKey })).rejects.toThrow('not the ring key')
+  await expect(configure({ ...peer, key: wrongKey })).rejects.toThrow('not the cluster key')
   const right = { ...peer, key: key.toString('base64') }
   await expect(configure(right)).rejects.toThrow(/already has a host .* --name /)
   expect(await configure({ ...right, name: 'web-1' })).toMatchObject({

@@ -23,7 +23,7 @@ function clusterSection(setup: Setup): string {
   lines.push('  rejoin_after_leave: true # after a boot, also tries the hosts that it knew')
   if (key !== undefined)
     lines.push(
-      `  encrypt: ${scalar(key)} # the ring key: a secret. To see the present one: muster keys --list`,
+      `  encrypt: ${scalar(key)} # the cluster key: a secret. To see the present one: muster keys --list`,
     )
   if (balancerKey !== undefined)
     lines.push(

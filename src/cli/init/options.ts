@@ -9,11 +9,11 @@ export interface InitOptions {
   readonly listen: string
   /** Hosts that run Muster already. */
   readonly join: readonly string[]
-  /** The ring key, in base64. */
+  /** The cluster key, in base64. */
   readonly key?: string | undefined
   /** The key that only balancers have, in base64. */
   readonly balancerKey?: string | undefined
-  /** This host's name in the ring. Default: the host's name. */
+  /** This host's name in the cluster. Default: the host's name. */
   readonly name?: string | undefined
   /** This host's IP address for the other hosts. */
   readonly bind?: string | undefined

@@ -23,14 +23,14 @@ export interface Setup extends InitOptions {
    */
   readonly interface?: string | undefined
   readonly gossipPort: number
-  /** True if the ring has a balancer, or this host becomes one. */
+  /** True if the cluster has a balancer, or this host becomes one. */
   readonly hasBalancer: boolean
 }
 
-/** @param newKey makes the ring key for the first host, and the balancer key for the first balancer */
+/** @param newKey makes the cluster key for the first host, and the balancer key for the first balancer */
 export function planInit(options: InitOptions, host: InitHostFacts, newKey: () => string): InitPlan {
-  const hadBalancer = host.ring?.members.some(member => member.isBalancer) === true
-  const isFirstBalancer = !hadBalancer && host.ring?.state !== 'silent'
+  const hadBalancer = host.cluster?.members.some(member => member.isBalancer) === true
+  const isFirstBalancer = !hadBalancer && host.cluster?.state !== 'silent'
   const balancerKey = options.balancerKey ?? (isFirstBalancer ? newKey() : undefined)
   const setup = {
     ...options,
@@ -38,14 +38,14 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
     interface: options.bind === undefined ? host.interfaces?.get(host.ips[0] ?? '') : undefined,
     gossipPort: freeGossipPort(host),
     join: options.join.map(withPort),
-    key: options.key ?? (host.ring === undefined ? newKey() : undefined),
+    key: options.key ?? (host.cluster === undefined ? newKey() : undefined),
     balancerKey: options.balancer ? balancerKey : undefined,
     hasBalancer: options.balancer || hadBalancer,
   }
   const problems = [
     ...portProblems(setup, host),
     ...(options.balancer ? haproxyProblems(setup, host) : []),
-    ...ringProblems(setup, host),
+    ...clusterProblems(setup, host),
   ]
   return { problems, notes: notesOn(setup, host), setup }
 }
@@ -89,10 +89,10 @@ function haproxyProblems({ force }: Setup, host: InitHostFacts): InitProblem[] {
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
 
-function ringProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
+function clusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
-  const { peer = '', state, members = [] } = host.ring ?? {}
+  const { peer = '', state, members = [] } = host.cluster ?? {}
   if (state === 'silent' && key === undefined) return [{ code: 'needs-key', peer }]
   if (state === 'needs-key' || state === 'wrong-key') return [{ code: state, peer }]
   const ownName = name ?? host.name
@@ -110,17 +110,17 @@ function nextName(name: string, taken: ReadonlySet<string>): string {
   return `${stem}-${next}`
 }
 
-function notesOn(setup: Setup, { ips, ports, ring }: InitHostFacts): Note[] {
+function notesOn(setup: Setup, { ips, ports, cluster }: InitHostFacts): Note[] {
   const { bind, gossipPort, key } = setup
   const notes: Note[] = []
   const holder = ports.get(GOSSIP_PORT) ?? ports.get(GOSSIP_PORT + 1)
   if (holder !== undefined) notes.push({ code: 'other-port', gossipPort, ...holder })
-  const isChoice = ring === undefined && bind === ips[0] && ips.length > 1
+  const isChoice = cluster === undefined && bind === ips[0] && ips.length > 1
   if (isChoice) notes.push({ code: 'several-ips', bind, others: ips.slice(1) })
   if (!isPrivate(bind) && !isLoopback(bind))
     notes.push({ code: 'public-ip', bind, gossipPort, peerPort: gossipPort + 1 })
-  if (ring?.state === 'silent') notes.push({ code: 'silent', ...ring })
-  if (ring?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...ring })
+  if (cluster?.state === 'silent') notes.push({ code: 'silent', ...cluster })
+  if (cluster?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...cluster })
   if (setup.balancer && setup.balancerKey === undefined) notes.push({ code: 'no-balancer-key' })
   return notes
 }

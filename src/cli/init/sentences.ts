@@ -27,7 +27,7 @@ export function sentenceFor(message: InitProblem | Note): string {
 
 const PROBLEMS = {
   configured:
-    '/etc/muster/muster.yaml exists. To change what this host does, edit it and run `muster apply`. To begin anew, add --force; the old file is kept as muster.yaml.old',
+    '/etc/muster/muster.yaml exists. To change what this host does, edit it and run `muster apply`. To start over, add --force; the old file is kept as muster.yaml.old',
   'agent-runs': ({ pid }: { pid: number | undefined }) =>
     say`an agent runs on this host. Stop it first: ${shell`systemctl stop muster`}${ifKnown`, or ${pid && shell`kill ${pid}`}`}`,
   'balancer-port': ({ process, port, unit }: TakenPort) =>
@@ -40,11 +40,11 @@ const PROBLEMS = {
     'somebody has changed /etc/haproxy/haproxy.cfg. To keep that site: muster import /etc/haproxy/haproxy.cfg. To begin without it, add --force',
   'no-ip': 'this host has no address that other hosts can reach. Name one: --bind IP',
   'name-taken': ({ name, ip, freeName }: { name: string; ip: string; freeName: string }) =>
-    say`the ring already has a host ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
+    say`the cluster already has a host ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
   'needs-key': ({ peer }: { peer: string }) =>
-    say`the ring key is missing: --key-file FILE. To see it, run on ${peer}: muster keys --list`,
+    say`the cluster key is missing: --key-file FILE. To see it, run on ${peer}: muster keys --list`,
   'wrong-key': ({ peer }: { peer: string }) =>
-    say`this is not the ring key of ${peer}. To see it, run there: muster keys --list`,
+    say`this is not the cluster key of ${peer}. To see it, run there: muster keys --list`,
 }
 
 const NOTES = {
@@ -67,5 +67,5 @@ const NOTES = {
   'no-balancer-key':
     'this balancer has no balancer key. Before it serves HTTPS, add cluster.balancer_key to its muster.yaml. It is in /etc/muster/muster.yaml of the other balancers, at balancer_key',
   'no-key': ({ peer }: { peer: string }) =>
-    say`the ring of ${peer} has no key, so whoever reaches its gossip port can join and get traffic. To make one: muster keygen`,
+    say`the cluster of ${peer} has no key, so whoever reaches its gossip port can join and get traffic. To make one: muster keygen`,
 }

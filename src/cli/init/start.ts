@@ -18,13 +18,13 @@ const POLL_MS = 200
 export async function waitForStart(socket: string, hasBalancer: boolean): Promise<void> {
   let problem = ''
   const isUp = async () => {
-    const answer = await apiRequest(socket, 'GET /v1/members').catch(() => undefined)
+    const response = await apiRequest(socket, 'GET /v1/members').catch(() => undefined)
     problem =
-      answer === undefined
+      response === undefined
         ? 'the agent does not answer. To see why: journalctl -u muster -n 30'
-        : 'the agent is up, but cannot join the ring. It keeps trying. To see why: muster why'
-    if (!hasBalancer) return answer !== undefined
-    return answer?.members.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
+        : 'the agent is up, but cannot join the cluster. It keeps trying. To see why: muster why'
+    if (!hasBalancer) return response !== undefined
+    return response?.members.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
   }
   if (!(await poll(isUp, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })))
     throw new StartTimeoutError(problem)

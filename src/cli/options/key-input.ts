@@ -6,7 +6,7 @@ import { option } from './command-spec.ts'
 
 export const KEY_FILE_OPTION = option(
   '--key-file <FILE>',
-  'has the ring key and, for a balancer, the balancer key; -: standard input',
+  'has the cluster key and, for a balancer, the balancer key; -: standard input',
 )
 
 export interface KeyOptions {
@@ -14,7 +14,7 @@ export interface KeyOptions {
 }
 
 /**
- * Returns the keys of `--key-file`. The file has the ring key and, for a
+ * Returns the keys of `--key-file`. The file has the cluster key and, for a
  * balancer, the balancer key. @throws UsageError
  */
 export async function givenKeys({ keyFile }: KeyOptions) {

@@ -1,5 +1,5 @@
 /** The sentences about restarts and migrations. */
-import type { PreDeployEvent, RolloutOutcome } from '../../replicas/deploy/answers.ts'
+import type { PreDeployEvent, RolloutOutcome } from '../../replicas/deploy/responses.ts'
 import { formatCount, shell } from '../../base/tools/index.ts'
 import { printable, printableLine } from './table.ts'
 

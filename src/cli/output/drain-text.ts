@@ -32,7 +32,7 @@ export function progressText(drain: DrainReport): string {
   if (drain.stopping !== undefined)
     parts.push(`waiting for the end of ${formatCount(drain.stopping, 'replica')}`)
   if (unconfirmed !== '') parts.push(`not confirmed by ${unconfirmed}`)
-  if (silent.length > 0) parts.push(`no answer from ${joinNames(silent)}`)
+  if (silent.length > 0) parts.push(`no response from ${joinNames(silent)}`)
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
 }
 
@@ -61,7 +61,7 @@ export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silen
   })
   const header = ['SERVER', 'POOL', 'BY', 'SINCE (UTC)', 'LEFT', 'OLDEST', 'REASON']
   const table = rows.length === 0 ? 'nothing is drained' : formatTable([header, ...rows])
-  return silent.length === 0 ? table : `${table}\n\nno answer from ${joinNames(silent)}`
+  return silent.length === 0 ? table : `${table}\n\nno response from ${joinNames(silent)}`
 }
 
 /** Joins names, as in `lb-1, lb-2 and lb-3`. */

@@ -48,7 +48,7 @@ export function statusAfter(reason: NonNullable<Agent['failure']>): number {
  */
 function isInvalidRequest(thrown: unknown): boolean {
   const status = thrown instanceof Error && 'status' in thrown ? thrown.status : undefined
-  return codeOf(thrown) === 'API_ANSWER' && [400, 414, 422].includes(status as number)
+  return codeOf(thrown) === 'API_RESPONSE' && [400, 414, 422].includes(status as number)
 }
 
 /** Advice for errors whose own messages contain no advice. */

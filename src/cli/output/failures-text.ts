@@ -30,7 +30,7 @@ export function failureLines(
   ]
 }
 
-/** Lists the slowest paths, with a title. Empty if no answer was slow. */
+/** Lists the slowest paths, with a title. Empty if no response was slow. */
 export function slowLines({ slow = [], fromMs, untilMs }: FailureList, rowsMax: number): string[] {
   if (slow.length === 0) return []
   const rows = slow
@@ -42,7 +42,7 @@ export function slowLines({ slow = [], fromMs, untilMs }: FailureList, rowsMax: 
       `longest ${maxMs} ms`,
     ])
   return [
-    `The slowest answers in the last ${formatAge(untilMs - fromMs)}:`,
+    `The slowest responses in the last ${formatAge(untilMs - fromMs)}:`,
     ...formatTable(rows).split('\n'),
   ]
 }

@@ -96,7 +96,7 @@ function addressTexts(settings: PlanReport['settings']): string[] {
 function certificateTexts(settings: PlanReport['settings']): string[] {
   if (!settings.some(({ path }) => path === 'acme.directory')) return []
   const lines = [
-    'all certificates of tls.hosts will be ordered anew, from the new authority. The old ones stay in use until then',
+    'all certificates of tls.hosts will be ordered again, from the new authority. The old ones stay in use until then',
     'all balancers need the same acme.directory',
   ]
   return [`certificates\n${indent(lines.join('\n'))}`]
@@ -111,7 +111,7 @@ function refusalText(method: PlanReport['method'], error: string): string {
   const consequence =
     method === 'reload'
       ? 'HAProxy would refuse its new file, and nothing would change'
-      : 'HAProxy refuses its present file, so that its next start or reload would fail'
+      : "HAProxy's current configuration is invalid. Its next start or reload will fail"
   return `${consequence}:\n${indent(printableLines(error))}`
 }
 

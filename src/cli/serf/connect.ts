@@ -36,7 +36,7 @@ export async function withAgent(
     return printError(console, `Error connecting to Serf agent: dial tcp: ${target.error}`)
   const options = {
     timeoutMs: CONNECT_MS_MAX,
-    answerTimeoutMs: NO_LIMIT,
+    responseTimeoutMs: NO_LIMIT,
     clock: console.clock,
     authKey,
   }
@@ -45,7 +45,7 @@ export async function withAgent(
     const hasAddress = flags['rpc-addr'] !== undefined || console.env['SERF_RPC_ADDR']
     const own = hasAddress ? undefined : await connectOwnAgent(console, { ...options, authKey: '' })
     const hasMuster = existsSync(console.env['MUSTER_CONFIG_FILE'] || '/etc/muster/muster.yaml')
-    // On a host of Muster the port is usually free. Its listener would get keys and payloads, and could forge answers.
+    // On a host of Muster the port is usually free. Its listener would get keys and payloads, and could forge responses.
     if (!hasAddress && own === undefined && hasMuster) return printError(console, NOTHING_SENT)
     client = own ?? (await connectRpc({ ip: target.host || 'localhost', port: target.port }, options))
   } catch (failure) {

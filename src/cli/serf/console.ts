@@ -81,7 +81,7 @@ export function parseTags(
 }
 
 /**
- * Prints an agent's answer. Like Serf, checks `format` only when the agent has answered.
+ * Prints an agent's response. Like Serf, checks `format` only when the agent has answered.
  * @returns the exit status
  */
 export function printFormatted(

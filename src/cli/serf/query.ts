@@ -1,4 +1,4 @@
-import type { QueryAnswer } from '../../gossip/serf/index.ts'
+import type { ReceivedResponse } from '../../gossip/serf/index.ts'
 import { sortedRecord } from '../output/sorted.ts'
 import { withAgent } from './connect.ts'
 import {
@@ -49,33 +49,36 @@ export const serfCommand: SerfCommand = async (args, console) => {
     if (format !== 'text' && format !== 'json') return printError(console, `Invalid format: ${format}`)
     const stream = await client.query(params, signal)
     if (format === 'text') printLine(console, `Query '${name}' dispatched`)
-    const answers: QueryAnswer[] = []
+    const responses: ReceivedResponse[] = []
     try {
-      for await (const answer of stream) {
-        if (format === 'text') printAnswer(console, answer)
-        answers.push(answer)
+      for await (const response of stream) {
+        if (format === 'text') printResponse(console, response)
+        responses.push(response)
       }
     } catch {
-      // As in Serf, a lost connection is no error: the answers so far are printed.
+      // As in Serf, a lost connection is no error: the responses so far are printed.
     }
     if (signal.aborted) return 1 // Ctrl-C
-    printLine(console, format === 'json' ? answersJson(answers) : totalsText(answers, params.wantAck))
+    printLine(
+      console,
+      format === 'json' ? responsesJson(responses) : totalsText(responses, params.wantAck),
+    )
     return 0
   })
 }
 
-function printAnswer(console: Console, { kind, from, payload }: QueryAnswer): void {
+function printResponse(console: Console, { kind, from, payload }: ReceivedResponse): void {
   if (kind === 'ack') return printLine(console, `Ack from '${from}'`)
   const bytes = payload.at(-1) === 0x0a ? payload.subarray(0, -1) : payload
   console.out(Buffer.concat([Buffer.from(`Response from '${from}': `), bytes, Buffer.from('\n')]))
 }
 
-function totalsText(answers: readonly QueryAnswer[], wantAck: boolean): string {
-  const acks = answers.filter(({ kind }) => kind === 'ack').length
-  return `${wantAck ? `Total Acks: ${acks}\n` : ''}Total Responses: ${answers.length - acks}`
+function totalsText(responses: readonly ReceivedResponse[], wantAck: boolean): string {
+  const acks = responses.filter(({ kind }) => kind === 'ack').length
+  return `${wantAck ? `Total Acks: ${acks}\n` : ''}Total Responses: ${responses.length - acks}`
 }
 
-function answersJson(answers: readonly QueryAnswer[]): string {
+function responsesJson(answers: readonly ReceivedResponse[]): string {
   const acks = answers.filter(({ kind }) => kind === 'ack').map(({ from }) => from)
   const responses = answers.filter(({ kind }) => kind === 'response')
   return jsonText({

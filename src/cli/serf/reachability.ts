@@ -28,12 +28,12 @@ async function askForAcks(
   signal: AbortSignal,
 ): Promise<string[]> {
   // Members answer Serf's query `_serf_ping` only with acks.
-  const answers = await client.query({ name: '_serf_ping', wantAck: true }, signal)
+  const responses = await client.query({ name: '_serf_ping', wantAck: true }, signal)
   const startedMs = console.clock.nowMs()
   const elapsedS = () => ((console.clock.nowMs() - startedMs) / 1000).toFixed(2)
   const acks: string[] = []
   let lastAckS = elapsedS()
-  for await (const { from } of answers) {
+  for await (const { from } of responses) {
     if (isVerbose) printLine(console, `\tAck from '${from}'`)
     if (acks.includes(from)) printLine(console, `Duplicate response from '${from}'`)
     acks.push(from)

@@ -1,13 +1,13 @@
 /** Applies the rights of the routes to each kind of caller, and says why a request is refused. */
 import { isIP } from 'node:net'
-import type { Role } from './answers/index.ts'
-import type { RawAnswer, RouteTable } from './endpoints.ts'
-import { errorAnswer, type Received } from './respond.ts'
+import type { Role } from './responses/index.ts'
+import type { RawResponse, RouteTable } from './endpoints.ts'
+import { errorResponse, type Received } from './respond.ts'
 import { type ApiRoute, routeOf } from './route.ts'
 import { ROUTES } from './routes.ts'
 
-/** The result of an access check: the route if the request is allowed, otherwise the error answer. */
-export type Access = { readonly route: ApiRoute } | { readonly refusal: RawAnswer }
+/** The result of an access check: the route if the request is allowed, otherwise the error response. */
+export type Access = { readonly route: ApiRoute } | { readonly refusal: RawResponse }
 
 /** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
 export function socketAccess(routes: RouteTable, { method, path }: Received): Access {
@@ -50,7 +50,7 @@ export function agentAccess(
       403,
       `${node} takes no commands from ${ip}. To allow them, add "${ip}" to cluster.allow_commands_from in its muster.yaml, and run muster handover there`,
     )
-  if (route?.rights.includes('ring')) return { route }
+  if (route?.rights.includes('cluster')) return { route }
   if (!route?.rights.includes('balancer')) return refuse(403, 'other agents may not send this request')
   return hasBalancerKey ? { route } : refuse(403, 'this needs the balancer key')
 }
@@ -76,5 +76,5 @@ export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boo
 }
 
 function refuse(status: number, error: string): Access {
-  return { refusal: errorAnswer(status, error) }
+  return { refusal: errorResponse(status, error) }
 }

@@ -122,10 +122,10 @@ test('without an agent, the error names the socket that was tried', async () => 
 
 test('an error in the backend becomes status 500 with its message, and the API continues', async () => {
   await using _api = await serve({
-    'GET /v1/status': () => Promise.reject(new Error('the ring is closed')),
+    'GET /v1/status': () => Promise.reject(new Error('the cluster is closed')),
   })
   await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow(ApiResponseError)
-  await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow('the ring is closed')
+  await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow('the cluster is closed')
   expect(await apiRequest(socketPath, 'GET /v1/members')).toEqual({ members: [] })
 })
 
@@ -273,7 +273,7 @@ test('a node that is not a balancer says so when it is asked for the traffic', a
   )
 })
 
-test('the client does not load zod, and the servers start without the schemas of the answers', async () => {
+test('the client does not load zod, and the servers start without the schemas of the responses', async () => {
   const filesOf = async (entry: string) => {
     await using bundle = await rolldown({ input: join(import.meta.dirname, entry), platform: 'node' })
     const { output } = await bundle.generate()
@@ -286,5 +286,5 @@ test('the client does not load zod, and the servers start without the schemas of
   expect(servers).toContain('/zod/')
   expect(client).not.toContain('/zod/')
   expect(servers).toContain('drivers/server.ts')
-  expect(servers).not.toMatch(/answers\/common\.ts|\/answers\.ts/)
+  expect(servers).not.toMatch(/responses\/common\.ts|\/responses\.ts/)
 })

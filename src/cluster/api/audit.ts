@@ -1,6 +1,6 @@
 import { type Clock, shell, type Timer } from '../../base/tools/index.ts'
-import type { ErrorAnswer } from './answers/index.ts'
-import type { RawAnswer } from './endpoints.ts'
+import type { ErrorResponse } from './responses/index.ts'
+import type { RawResponse } from './endpoints.ts'
 import type { Audit } from './route.ts'
 
 /** A `command` record of the event log. */
@@ -23,14 +23,14 @@ export function auditRecord(
   { command: [verb, flag] }: Audit,
   actor: string,
   query: URLSearchParams,
-  { status, body }: RawAnswer,
+  { status, body }: RawResponse,
 ): AuditRecord {
   const node = query.get('node')
   const subject = query.get('server') ?? query.get('service') ?? query.get('to')
   const words = [verb, subject && shell`${subject}`, flag, node && shell`--on ${node}`]
   const command = words.filter(Boolean).join(' ')
   if (status === 200) return { actor, command, outcome: 'begun' }
-  const refusal = String((body as ErrorAnswer | null)?.error).slice(0, REFUSAL_CHARACTERS_MAX)
+  const refusal = String((body as ErrorResponse | null)?.error).slice(0, REFUSAL_CHARACTERS_MAX)
   return { actor, command, outcome: `refused: ${refusal}`, refusal }
 }
 
@@ -38,7 +38,7 @@ export function auditRecord(
  * True if the route's handler has already written the action to the event log. The statuses 400 and 503
  * mean that the handler was never called.
  */
-export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAnswer): boolean {
+export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawResponse): boolean {
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }
 

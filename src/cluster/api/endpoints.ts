@@ -1,7 +1,7 @@
 /** The types that follow from the tables of routes. This file has no code, so it does not load zod. */
 import type * as z from 'zod'
-import type { Infer } from './answers/common.ts'
-import type * as answers from './answers/index.ts'
+import type { Infer } from './responses/common.ts'
+import type * as responses from './responses/index.ts'
 import type { ApiRoute } from './route.ts'
 import type { ROUTES } from './routes.ts'
 
@@ -16,7 +16,7 @@ export type ApiEndpoint = keyof Routes
 /** The rows of all routes, promised and internal. */
 export type RouteTable = Readonly<Record<ApiEndpoint, ApiRoute>>
 
-/** The endpoints that this caller may use, and whose answer is JSON. */
+/** The endpoints that this caller may use, and whose response is JSON. */
 export type EndpointFor<Caller> = {
   [E in ApiEndpoint]: Routes[E] extends { format: string }
     ? never
@@ -26,7 +26,7 @@ export type EndpointFor<Caller> = {
 }[ApiEndpoint]
 
 /** The endpoints that one agent may ask of another. */
-export type PeerEndpoint = EndpointFor<'ring'> | EndpointFor<'balancer'>
+export type PeerEndpoint = EndpointFor<'cluster'> | EndpointFor<'balancer'>
 
 /** The parameters of a request, and its `body` if it has one. */
 export type RequestOf<E extends ApiEndpoint> = (Routes[E] extends {
@@ -38,15 +38,15 @@ export type RequestOf<E extends ApiEndpoint> = (Routes[E] extends {
 
 /** The request that a client passes to `apiRequest`. With `node`, the agent forwards it to that host. */
 export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
-  readonly node?: ('ring' extends Routes[E]['rights'][number] ? string : never) | undefined
+  readonly node?: ('cluster' extends Routes[E]['rights'][number] ? string : never) | undefined
 }
 
-/** The answer to a request that has succeeded. */
-export type AnswerOf<E extends ApiEndpoint> = DataOf<Routes[E]['answer']>
+/** The response to a request that has succeeded. */
+export type ResponseOf<E extends ApiEndpoint> = DataOf<Routes[E]['response']>
 
-type DataOf<Answer> = Answer extends keyof typeof answers
-  ? Infer<(typeof answers)[Answer]>
-  : Answer extends () => Promise<infer Schema extends z.ZodType>
+type DataOf<Response> = Response extends keyof typeof responses
+  ? Infer<(typeof responses)[Response]>
+  : Response extends () => Promise<infer Schema extends z.ZodType>
     ? Infer<Schema>
     : never
 
@@ -54,8 +54,8 @@ type DataOf<Answer> = Answer extends keyof typeof answers
 export type Watch<Event> = (listener: (event: Event) => void) => () => void
 
 type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
-  ? Watch<AnswerOf<E>>
-  : AnswerOf<E>
+  ? Watch<ResponseOf<E>>
+  : ResponseOf<E>
 
 /**
  * One function for each route. The server has checked the rights and the request before the call.
@@ -69,18 +69,18 @@ export type Handlers = {
 }
 
 export interface AskOptions {
-  /** The time for the whole answer of one node. Default: 9 s. */
+  /** The time for the whole response of one node. Default: 9 s. */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
 }
 
-/** Sends a request to a node's agent, and returns its checked answer. */
+/** Sends a request to a node's agent, and returns its checked response. */
 export type AskPeer = <E extends PeerEndpoint>(
   node: string,
   endpoint: E,
   request: RequestOf<E>,
   options?: AskOptions,
-) => Promise<AnswerOf<E>>
+) => Promise<ResponseOf<E>>
 
 /** The interface that a started agent gives to the API servers. */
 export interface ApiBackend {
@@ -96,7 +96,7 @@ export interface ApiBackend {
 export interface RequestSender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined
-  /** True for an agent that `cluster.allow_commands_from` lacks. Its answer must have no line of a log. */
+  /** True for an agent that `cluster.allow_commands_from` lacks. Its response must have no line of a log. */
   readonly isRestricted?: boolean | undefined
 }
 
@@ -109,8 +109,8 @@ export interface RawRequest {
   readonly body?: unknown
 }
 
-/** An HTTP answer as it is sent, without the types of its route. */
-export interface RawAnswer {
+/** An HTTP response as it is sent, without the types of its route. */
+export interface RawResponse {
   readonly status: number
   readonly body: unknown
 }

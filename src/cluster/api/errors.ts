@@ -1,10 +1,10 @@
 import { MusterError } from '../../base/tools/index.ts'
-import type { Why } from './answers/index.ts'
+import type { Why } from './responses/index.ts'
 
-/** The connection is open, but the time for the answer is over. */
-export class LateAnswerError extends Error {}
+/** The connection is open, but the time for the response is over. */
+export class LateResponseError extends Error {}
 
-/** No valid answer came from the agent's socket, or this user may not use the socket. */
+/** No valid response came from the agent's socket, or this user may not use the socket. */
 export class AgentUnreachableError extends MusterError {
   readonly code = 'AGENT_UNREACHABLE'
   /** True if there may be an agent, but this user may not use the socket. */
@@ -15,7 +15,7 @@ export class AgentUnreachableError extends MusterError {
     super(
       isForbidden
         ? `permission denied: this user may not use ${socketPath}. Run the command with sudo, or as the agent's user`
-        : options.cause instanceof LateAnswerError
+        : options.cause instanceof LateResponseError
           ? `the agent on ${socketPath} has not answered in time. It may still do the work`
           : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
       options,
@@ -26,7 +26,7 @@ export class AgentUnreachableError extends MusterError {
 
 /** An error with its HTTP status: the request is invalid or too long, or the agent has failed. */
 export class ApiResponseError extends MusterError {
-  readonly code = 'API_ANSWER'
+  readonly code = 'API_RESPONSE'
   readonly status: number
   constructor(status: number, message: string) {
     super(message)
@@ -39,19 +39,20 @@ export class PeerUnreachableError extends MusterError {
   readonly code = 'API_PEER_UNREACHABLE'
 }
 
-/** The answer of another agent is too large, or does not fit its schema. No part of it was used. */
-export class InvalidAnswerError extends MusterError {
-  readonly code = 'API_INVALID_ANSWER'
+/** The response of another agent is too large, or does not fit its schema. No part of it was used. */
+export class InvalidResponseError extends MusterError {
+  readonly code = 'API_INVALID_RESPONSE'
   constructor(node: string, problem: string) {
-    super(`the agent of ${node} has sent an invalid answer: ${problem}`)
+    super(`the agent of ${node} has sent an invalid response: ${problem}`)
   }
 }
 
 const NEEDED = {
-  ring: 'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT',
+  cluster:
+    'agents ask each other only with a cluster key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT',
   balancer:
     'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
-  port: 'agents ask each other only with a ring key and api.peer_port, and this agent has no such port. Set the same one on every host, usually 7947',
+  port: 'agents ask each other only with a cluster key and api.peer_port, and this agent has no such port. Set the same one on every host, usually 7947',
 }
 
 /** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */
@@ -96,7 +97,7 @@ export class NotFoundError extends MusterError {
   readonly code = 'API_NOT_THERE'
 }
 
-/** Converts the HTTP status and the message of an agent's answer into the matching error. */
+/** Converts the HTTP status and the message of an agent's response into the matching error. */
 export function errorOfStatus(status: number, message: string): Error {
   if (status === 409) return new RefusedError(message)
   return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)

@@ -1,4 +1,4 @@
-import type { HistoryRecord } from './answers/index.ts'
+import type { HistoryRecord } from './responses/index.ts'
 
 /** A record as the texts of one line in `muster history`. */
 export interface RecordColumns {

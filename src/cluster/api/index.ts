@@ -1,5 +1,5 @@
 /**
- * The client side of the agent's HTTP API: the types of all requests and answers, and a client for the
+ * The client side of the agent's HTTP API: the types of all requests and responses, and a client for the
  * unix socket. The types are derived from the tables of routes. This file does not load zod, so that
  * commands start quickly. The HTTP servers are exported by `server.ts`.
  */
@@ -9,12 +9,12 @@ export {
   RANGES,
   type Stage,
   STAGES,
-} from './answers/constants.ts'
-export type * from './answers/index.ts'
+} from './responses/constants.ts'
+export type * from './responses/index.ts'
 export type { AuditRecord } from './audit.ts'
 export { apiRequest, rpcSocketOf } from './drivers/client.ts'
 export type {
-  AnswerOf,
+  ResponseOf,
   ApiBackend,
   AskOptions,
   AskPeer,
@@ -24,7 +24,7 @@ export type {
   EndpointFor,
   Handlers,
   PeerEndpoint,
-  RawAnswer,
+  RawResponse,
   RawRequest,
   RequestOf,
   Routes,
@@ -32,10 +32,10 @@ export type {
 } from './endpoints.ts'
 export {
   AgentUnreachableError,
-  LateAnswerError,
+  LateResponseError,
   ApiListenError,
   ApiResponseError,
-  InvalidAnswerError,
+  InvalidResponseError,
   KeyNeededError,
   NotFoundError,
   PeerUnreachableError,

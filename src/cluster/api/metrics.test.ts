@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
 
 const CRASH = { code: 'crashed', level: 'error' } as const
-import type { HealthReport, ReportServer } from './answers/index.ts'
+import type { HealthReport, ReportServer } from './responses/index.ts'
 
 const server = (name: string, state: ReportServer['state']) => ({
   id: name,
@@ -30,7 +30,7 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
     requests: 900,
     failed: 4,
     waiting: 3,
-    answers: [
+    responses: [
       { msMax: 16, count: 890 },
       { msMax: Number.POSITIVE_INFINITY, count: 896 },
     ],
@@ -63,10 +63,10 @@ test('the metrics have the status, the traffic, the servers and each certificate
     'muster_requests_waiting{pool="web"} 3',
     'muster_logged_failures_total{pool="web",status="502",cause="server-error"} 3',
     'muster_logged_failures_total{pool="web",status="none",cause="given-up"} 1',
-    'muster_answer_time_seconds_bucket{pool="web",le="0.016"} 890',
-    'muster_answer_time_seconds_bucket{pool="web",le="+Inf"} 896',
-    'muster_answer_time_seconds_sum{pool="web"} 9.5',
-    'muster_answer_time_seconds_count{pool="web"} 896',
+    'muster_response_time_seconds_bucket{pool="web",le="0.016"} 890',
+    'muster_response_time_seconds_bucket{pool="web",le="+Inf"} 896',
+    'muster_response_time_seconds_sum{pool="web"} 9.5',
+    'muster_response_time_seconds_count{pool="web"} 896',
     'muster_pool_servers{pool="web",state="ready"} 1',
     'muster_pool_servers{pool="web",state="drained"} 0',
     'muster_pool_servers{pool="web",state="draining"} 0',

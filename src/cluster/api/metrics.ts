@@ -7,7 +7,7 @@ import type {
   HealthReport,
   ScaleReport,
   SinkReport,
-} from './answers/index.ts'
+} from './responses/index.ts'
 
 /**
  * The requests of a pool, counted since this agent's start. They cover only this balancer: Prometheus
@@ -18,10 +18,10 @@ export interface PoolMetrics {
   readonly failed: number
   readonly waiting: number
   /**
-   * The histogram of answer times: `count` answers took at most `msMax`. The last `msMax` is infinite.
+   * The histogram of response times: `count` responses took at most `msMax`. The last `msMax` is infinite.
    * Empty without an access log.
    */
-  readonly answers: readonly { readonly msMax: number; readonly count: number }[]
+  readonly responses: readonly { readonly msMax: number; readonly count: number }[]
   readonly timesSumMs: number
   readonly failures: readonly {
     readonly status?: number | undefined
@@ -107,16 +107,16 @@ function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string
       ],
     ),
   )
-  const name = 'muster_answer_time_seconds'
-  const times = known.flatMap(({ pool, answers, timesSumMs }) => {
-    if (answers.length === 0) return []
-    const buckets = answers.map(({ msMax, count }) => {
+  const name = 'muster_response_time_seconds'
+  const times = known.flatMap(({ pool, responses, timesSumMs }) => {
+    if (responses.length === 0) return []
+    const buckets = responses.map(({ msMax, count }) => {
       const le = Number.isFinite(msMax) ? String(msMax / 1_000) : '+Inf'
       return `${name}_bucket${labelsText({ pool, le })} ${count}\n`
     })
     const labels = labelsText({ pool })
     const sum = `${name}_sum${labels} ${Math.round(timesSumMs) / 1_000}\n`
-    return [...buckets, sum, `${name}_count${labels} ${answers.at(-1)?.count}\n`]
+    return [...buckets, sum, `${name}_count${labels} ${responses.at(-1)?.count}\n`]
   })
   return [
     metric(
@@ -124,7 +124,7 @@ function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string
       'Failed requests in the access log, by status and cause.',
       failures,
     ),
-    `# HELP ${name} Time until an answer began, from the access log. Failed requests do not count.\n`,
+    `# HELP ${name} Time until a response began, from the access log. Failed requests do not count.\n`,
     `# TYPE ${name} histogram\n`,
     ...times,
   ]

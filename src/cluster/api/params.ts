@@ -4,7 +4,7 @@
  * in `force: takes 1 or 0`.
  */
 import * as z from 'zod'
-import { RANGES } from './answers/constants.ts'
+import { RANGES } from './responses/constants.ts'
 import { reasonProblem } from './reason.ts'
 
 /** The longest wait for a drain: 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */

@@ -1,7 +1,7 @@
 import type * as z from 'zod'
 import { hideSecretsInJson, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
-import type { ErrorAnswer } from './answers/index.ts'
-import type { ApiBackend, PeerEndpoint, RawAnswer, RawRequest, RequestSender } from './endpoints.ts'
+import type { ErrorResponse } from './responses/index.ts'
+import type { ApiBackend, PeerEndpoint, RawResponse, RawRequest, RequestSender } from './endpoints.ts'
 import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
@@ -20,7 +20,7 @@ type Handler = (request: object, sender: RequestSender) => unknown
 const USER_ERRORS: Readonly<Record<string, number>> = {
   API_KEY_NEEDED: 409,
   API_PEER_UNREACHABLE: 502,
-  API_INVALID_ANSWER: 500,
+  API_INVALID_RESPONSE: 500,
   CONFIG_INVALID: 422,
   BALANCER_CONFIG: 422,
   BALANCER_TEMPLATE: 422,
@@ -32,7 +32,7 @@ const USER_ERRORS: Readonly<Record<string, number>> = {
 
 /**
  * Answers a request whose rights have been checked. With the parameter `node`, another agent answers it.
- * Never throws: after an error, the answer contains the error's message. Unexpected errors are also logged.
+ * Never throws: after an error, the response contains the error's message. Unexpected errors are also logged.
  * @param backend undefined while the agent starts
  */
 export async function respond(
@@ -40,8 +40,8 @@ export async function respond(
   request: Received,
   backend: ApiBackend | undefined,
   log: Log,
-): Promise<RawAnswer> {
-  if (backend === undefined) return errorAnswer(503, 'the agent is starting; ask again in a moment')
+): Promise<RawResponse> {
+  if (backend === undefined) return errorResponse(503, 'the agent is starting; ask again in a moment')
   try {
     const node = request.query.get('node') || backend.node
     const body =
@@ -51,7 +51,7 @@ export async function respond(
     const status = statusOf(error)
     if (status === undefined)
       log.error({ path: request.path, error: messageOf(error) }, 'a request to the API failed')
-    return errorAnswer(status ?? 500, messageOf(error))
+    return errorResponse(status ?? 500, messageOf(error))
   }
 }
 
@@ -67,18 +67,18 @@ export async function respondToSelf(
 ): Promise<unknown> {
   const [path = '', search] = url.split('?', 2)
   const request = { method, path, query: new URLSearchParams(search), readBody: async () => body }
-  const answer = await respond(route, request, backend, log)
-  if (answer.status === 200) return JSON.parse(jsonOf(answer.body, route)) as unknown
-  throw errorOfStatus(answer.status, (answer.body as ErrorAnswer).error)
+  const response = await respond(route, request, backend, log)
+  if (response.status === 200) return JSON.parse(jsonOf(response.body, route)) as unknown
+  throw errorOfStatus(response.status, (response.body as ErrorResponse).error)
 }
 
-/** Returns an answer as JSON. Secrets are hidden, unless the route says otherwise. */
+/** Returns a response as JSON. Secrets are hidden, unless the route says otherwise. */
 export function jsonOf(body: unknown, route: ApiRoute | undefined): string {
   const json = JSON.stringify(body)
   return route?.showsSecrets ? json : hideSecretsInJson(json)
 }
 
-export function errorAnswer(status: number, error: string): RawAnswer {
+export function errorResponse(status: number, error: string): RawResponse {
   return { status, body: { error } }
 }
 
@@ -97,7 +97,7 @@ async function handle(route: ApiRoute, request: Received, backend: ApiBackend): 
 
 async function passOn(route: ApiRoute, request: Received, node: string, backend: ApiBackend) {
   const { method, path } = request
-  if (!route.rights.includes('ring'))
+  if (!route.rights.includes('cluster'))
     throw new ApiResponseError(400, `node: ${path} works only on this node`)
   const endpoint = `${method} ${path}` as PeerEndpoint
   return await backend.ask(node, endpoint, await readRequest(route, request))

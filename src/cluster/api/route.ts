@@ -1,15 +1,15 @@
 import type * as z from 'zod'
-import type * as answers from './answers/index.ts'
+import type * as responses from './responses/index.ts'
 
 /**
  * The kinds of callers.
  * - `socket`: a local user who can open the agent's unix socket.
  * - a `Role`: a caller with a key of that role, from `muster dashboard`.
  * - `link`: a caller with the one-time code of a dashboard link.
- * - `ring`: another agent, with the ring key or the balancer key.
+ * - `cluster`: another agent, with the cluster key or the balancer key.
  * - `balancer`: another agent, with the balancer key.
  */
-export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
+export type Caller = 'socket' | responses.Role | 'link' | 'cluster' | 'balancer'
 
 export const KIB = 1024
 export const MIB = 1024 * KIB
@@ -22,23 +22,23 @@ export type PromisedRoutes = Readonly<Record<`${Method} /${string}`, PromisedRou
 /** The routes of a module that only agents and Muster's own commands use. They can change in each version. */
 export type InternalRoutes = Readonly<Record<`${Method} /internal/${string}`, InternalRoute>>
 
-/** A row whose `rights` have `ring` must set `isCommand`. */
+/** A row whose `rights` have `cluster` must set `isCommand`. */
 export type ApiRoute = Route &
-  ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'ring'>[] })
+  ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'cluster'>[] })
 
 export type PromisedRoute = ApiRoute & {
   /** One or two sentences for docs/reference/api.md. */
   readonly summary: string
-  readonly answer: keyof typeof answers
+  readonly response: keyof typeof responses
   /** The generated documents describe no body. */
   readonly body?: never
 }
 
-type InternalRoute = ApiRoute & { readonly rights: readonly ('socket' | 'ring' | 'balancer')[] }
+type InternalRoute = ApiRoute & { readonly rights: readonly ('socket' | 'cluster' | 'balancer')[] }
 
 interface Route {
   /**
-   * The callers that may use the route. If the list has `ring`, a client can add the parameter `node`,
+   * The callers that may use the route. If the list has `cluster`, a client can add the parameter `node`,
    * and the agent forwards the request to that node.
    */
   readonly rights: readonly Caller[]
@@ -56,18 +56,18 @@ interface Route {
    */
   readonly body?: z.ZodType
   /**
-   * The schema of the response: its name in `answers/`, or a function that loads it. No table imports
+   * The schema of the response: its name in `responses/`, or a function that loads it. No table imports
    * the schemas, because they take 3 MiB. An agent needs them only to check responses of other agents.
    */
-  readonly answer: keyof typeof answers | (() => Promise<z.ZodType>)
-  /** The maximum size of another agent's answer. A longer one is refused before it is parsed. Default: 16 KiB. */
-  readonly answerBytesMax?: number
-  /** True if texts of the answer go into this agent's sentences. They are then marked as foreign. */
+  readonly response: keyof typeof responses | (() => Promise<z.ZodType>)
+  /** The maximum size of another agent's response. A longer one is refused before it is parsed. Default: 16 KiB. */
+  readonly responseBytesMax?: number
+  /** True if texts of the response go into this agent's sentences. They are then marked as foreign. */
   readonly hasSentences?: true
   /**
-   * The format of the answer. Default: JSON.
+   * The format of the response. Default: JSON.
    * - `metrics`: the text format of Prometheus.
-   * - `events`: server-sent events. Each event has the schema that `answer` names.
+   * - `events`: server-sent events. Each event has the schema that `response` names.
    */
   readonly format?: 'metrics' | 'events'
   /**
@@ -78,8 +78,8 @@ interface Route {
   /** True if only balancers have a handler. Other nodes say that they are not a balancer. */
   readonly isForBalancers?: true
   /**
-   * True if secrets in the answer are not masked. Use it if the answer only passes on foreign text,
-   * such as tags or log lines, or if the receiver needs the keys in the answer.
+   * True if secrets in the response are not masked. Use it if the response only passes on foreign text,
+   * such as tags or log lines, or if the receiver needs the keys in the response.
    */
   readonly showsSecrets?: true
   /**

@@ -5,7 +5,7 @@
  * Muster's own commands use belongs into the `routes.ts` of its module instead.
  */
 import * as z from 'zod'
-import { HISTORY_KINDS, ROLES } from './answers/constants.ts'
+import { HISTORY_KINDS, ROLES } from './responses/constants.ts'
 import * as params from './params.ts'
 import { KIB, MIB, type PromisedRoutes } from './route.ts'
 
@@ -36,33 +36,33 @@ const keyUser = params.text
 export const ROUTES = {
   'GET /v1/version': {
     summary: 'Returns the version of the agent.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: false,
-    answer: 'Version',
+    response: 'Version',
   },
   'GET /v1/status': {
     summary: 'Returns the state of this node, its services and its pools.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true, // its reasons and alerts quote log lines
-    answer: 'AgentStatus',
-    answerBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
+    response: 'AgentStatus',
+    responseBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
   },
   'GET /v1/host': {
     summary: 'Measures what this host and its services use.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: false,
-    answer: 'HostReport',
-    answerBytesMax: 256 * KIB,
+    response: 'HostReport',
+    responseBytesMax: 256 * KIB,
   },
   'GET /v1/members': {
-    summary: 'Lists the members of the ring.',
+    summary: 'Lists the members of the cluster.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'MemberList',
+    response: 'MemberList',
     showsSecrets: true,
   },
   'GET /v1/logs': {
     summary: 'Returns lines that the services of this host have written.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({
       service: params.optionalText.describe('Default: all services.'),
@@ -83,8 +83,8 @@ export const ROUTES = {
           `Milliseconds to wait if there is no line. The agent waits at most ${LOGS_WAIT_MS_MAX}.`,
         ),
     }),
-    answer: 'LogPage',
-    answerBytesMax: 4 * MIB, // a page has 256 KiB of text, and JSON needs up to 6 bytes for one
+    response: 'LogPage',
+    responseBytesMax: 4 * MIB, // a page has 256 KiB of text, and JSON needs up to 6 bytes for one
     showsSecrets: true,
   },
   'GET /v1/history': {
@@ -113,7 +113,7 @@ export const ROUTES = {
         .describe('Asks for the oldest records after this index, instead of the newest records.'),
       before: params.wholeNumber().optional().describe('Only records before this index.'),
     }),
-    answer: 'History',
+    response: 'History',
   },
   'GET /v1/why': {
     summary: 'Explains the state of a server, service, pool or member.',
@@ -121,25 +121,25 @@ export const ROUTES = {
     query: z.object({
       what: params.subject.describe('A name or an address. Default: this node and all that it knows.'),
     }),
-    answer: 'WhyReport',
+    response: 'WhyReport',
   },
 
   'GET /v1/summary': {
     summary: 'Returns the summary of the report. A node that is not a balancer asks the balancers.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'SummaryAnswer',
+    response: 'SummaryResponse',
   },
   'GET /v1/report': {
     summary: 'Returns all that the dashboard shows.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
-    answer: 'ReportMoment',
+    response: 'ReportMoment',
     isForBalancers: true,
   },
   'GET /v1/traffic': {
     summary: 'Returns the traffic of the last hour.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'TrafficHistory',
+    response: 'TrafficHistory',
     isForBalancers: true,
   },
   'GET /v1/metric-history': {
@@ -150,46 +150,46 @@ export const ROUTES = {
       pool: shownPool,
       each: params.flag.describe('Also returns a short series for each pool.'),
     }),
-    answer: 'MetricHistory',
+    response: 'MetricHistory',
     isForBalancers: true,
   },
   'GET /v1/failures': {
     summary: 'Tells which requests have failed on all balancers.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ range, pool: shownPool }),
-    answer: 'FailureList',
+    response: 'FailureList',
     isForBalancers: true,
   },
   'GET /v1/hosts': {
     summary: 'Lists the members with their roles, versions and numbers of servers.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'HostList',
+    response: 'HostList',
     isForBalancers: true,
   },
   'GET /v1/stream': {
     summary: 'Sends the report at each change, and the traffic each second.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'ReportEvent',
+    response: 'ReportEvent',
     format: 'events',
     isForBalancers: true,
   },
   'GET /metrics': {
     summary: 'Returns the metrics for Prometheus.',
     rights: ['socket', 'metrics', 'viewer', 'operator'],
-    answer: 'PrometheusText',
+    response: 'PrometheusText',
     format: 'metrics',
     isForBalancers: true,
   },
   'GET /v1/traefik': {
     summary:
-      "Returns the servers of the ring for Traefik's HTTP provider. Needs `api.traefik`. The status is 503 until the agent knows the ring.",
+      "Returns the servers of the cluster for Traefik's HTTP provider. Needs `api.traefik`. The status is 503 until the agent knows the cluster.",
     rights: ['socket', 'traefik'],
     query: z.object({
       user: params.optionalText.describe(
         'A key sets it. With a user, stopping services count the request as one of Traefik.',
       ),
     }),
-    answer: 'TraefikDocument',
+    response: 'TraefikDocument',
     showsSecrets: true,
   },
 
@@ -214,35 +214,35 @@ export const ROUTES = {
         .optional()
         .describe('Milliseconds that the client will wait for the drain. The agent answers at once.'),
     }),
-    answer: 'DrainReport',
+    response: 'DrainReport',
     audit: { command: ['drain'], handlerRecords: 'tried' },
   },
   'DELETE /v1/drain': {
     summary: 'Undoes a drain.',
     rights: ['socket', 'operator'],
     query: z.object({ server, pool, user }),
-    answer: 'UndoneDrains',
+    response: 'UndoneDrains',
     audit: { command: ['drain --undo'], handlerRecords: 'tried' },
   },
   'GET /v1/drains': {
     summary: "Lists the operators' drains, and how far they are.",
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ server: params.filter.describe('Default: all servers.'), pool }),
-    answer: 'DrainList',
+    response: 'DrainList',
   },
 
   'GET /v1/addresses': {
     summary: 'Lists the shared addresses. A node that is not a balancer asks the balancers.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: false,
-    answer: 'AddressList',
+    response: 'AddressList',
     hasSentences: true,
-    answerBytesMax: 64 * KIB,
+    responseBytesMax: 64 * KIB,
   },
   'POST /v1/move-address': {
     summary:
       'Hands over a shared address that this balancer holds. Does not wait for its open connections.',
-    rights: ['socket', 'operator', 'ring'],
+    rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({
       address: params.text.describe('The address, as `GET /v1/addresses` writes it.'),
@@ -252,7 +252,7 @@ export const ROUTES = {
       reason,
       user,
     }),
-    answer: 'AddressMoved',
+    response: 'AddressMoved',
     audit: { command: ['move-address'], handlerRecords: 'tried' },
   },
 
@@ -260,10 +260,10 @@ export const ROUTES = {
     summary: 'Tells how many replicas the services and pools with `scale` have, where, and why.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ service: params.subject.describe('Default: all.') }),
-    answer: 'ScaleList',
+    response: 'ScaleList',
   },
   'POST /v1/scale': {
-    summary: 'Sets the number of replicas in the whole ring. Does not wait for them.',
+    summary: 'Sets the number of replicas in the whole cluster. Does not wait for them.',
     rights: ['socket', 'operator'],
     query: z.object({
       service: scaled,
@@ -272,49 +272,49 @@ export const ROUTES = {
       reason,
       user,
     }),
-    answer: 'ScaleSet',
+    response: 'ScaleSet',
     audit: { command: ['scale'], handlerRecords: 'tried' },
   },
   'DELETE /v1/scale': {
     summary: 'Lets the settings and the traffic decide the number of replicas again.',
     rights: ['socket', 'operator'],
     query: z.object({ service: scaled, reason, user }),
-    answer: 'ScaleSet',
+    response: 'ScaleSet',
     audit: { command: ['scale', '--auto'], handlerRecords: 'tried' },
   },
 
   'POST /v1/restart': {
     summary: 'Begins to replace the running instances of a service of this host.',
-    rights: ['socket', 'operator', 'ring'],
+    rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service, user }),
-    answer: 'RestartBegun',
+    response: 'RestartBegun',
     audit: { command: ['restart'], handlerRecords: 'begun' },
   },
   'GET /v1/rollout': {
     summary: 'Tells how far the replacement of a service of this host is.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service }),
-    answer: 'RolloutReport',
-    answerBytesMax: 512 * KIB,
+    response: 'RolloutReport',
+    responseBytesMax: 512 * KIB,
   },
   'DELETE /v1/deploy': {
     summary: 'Stops the deploy of the application `service`. Its hosts go back.',
-    rights: ['socket', 'operator', 'ring'],
+    rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service, user }),
-    answer: 'StopBegun',
+    response: 'StopBegun',
     audit: { command: ['stop-deploy'], handlerRecords: 'begun' },
   },
 
   'GET /v1/plan': {
-    summary: 'Compares the configuration files with what is in force.',
+    summary: 'Compares the configuration files with what is active.',
     rights: ['socket'],
-    answer: 'PlanReport',
+    response: 'PlanReport',
   },
   'POST /v1/apply': {
-    summary: 'Puts the configuration files in force.',
+    summary: 'Activates the configuration files.',
     rights: ['socket'],
     query: z.object({
       plan: params.filter.describe(
@@ -324,12 +324,12 @@ export const ROUTES = {
       'dry-run': dryRun,
       user,
     }),
-    answer: 'ApplyReport',
+    response: 'ApplyReport',
   },
   'POST /v1/handover': {
     summary: 'Ends the agent, so that a new one can take over. Services and HAProxy keep running.',
     rights: ['socket'],
-    answer: 'HandoverBegun',
+    response: 'HandoverBegun',
   },
 
   'POST /v1/keys': {
@@ -339,26 +339,26 @@ export const ROUTES = {
       role: z.enum(ROLES, `takes ${ROLES.join(', ')}`),
       user: keyUser,
     }),
-    answer: 'NewKey',
+    response: 'NewKey',
     showsSecrets: true,
   },
   'GET /v1/keys': {
     summary: 'Lists the valid keys and codes.',
     rights: ['socket'],
-    answer: 'KeyList',
+    response: 'KeyList',
     showsSecrets: true,
   },
   'DELETE /v1/keys': {
     summary: 'Revokes keys and codes, and lists them.',
     rights: ['socket'],
     query: z.object({ which: params.text.describe('An id, a user, or `all`.'), user: keyUser }),
-    answer: 'KeyList',
+    response: 'KeyList',
     showsSecrets: true,
   },
   'POST /v1/login': {
     summary: 'Exchanges the code of a link for a key. A code works once, and for ten minutes.',
     rights: ['link'],
-    answer: 'Login',
+    response: 'Login',
     showsSecrets: true,
   },
 } as const satisfies PromisedRoutes

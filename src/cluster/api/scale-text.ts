@@ -1,4 +1,4 @@
-import type { ScaleHost } from './answers/index.ts'
+import type { ScaleHost } from './responses/index.ts'
 
 const HOSTS_MAX = 8
 

@@ -2,14 +2,14 @@
  * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
  * rights and requests by the tables of routes, and call the agent's handlers. This file loads zod.
  */
-export { checkAnswer, loadAnswerSchema } from './check-answer.ts'
+export { checkResponse, loadResponseSchema } from './check-response.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {
   ASK_TIMEOUT_MS,
   openPeerStream,
   PeerClient,
-  type RingKeys,
+  type ClusterKeys,
   startPeerApi,
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'

@@ -9,15 +9,15 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import * as z from 'zod'
 import { Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
-import { ROLES } from './answers/constants.ts'
-import { answerOf } from './drivers/answer.ts'
+import { ROLES } from './responses/constants.ts'
+import { responseOf } from './drivers/response.ts'
 import { toRawRequest } from './raw-request.ts'
 import { type ApiRoute, routeOf } from './route.ts'
 import { KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 import { askPeer } from '../../../test/support/ask-peer.ts'
 
-const RING_KEY = Buffer.alloc(32, 1)
+const CLUSTER_KEY = Buffer.alloc(32, 1)
 const BALANCER_KEY = Buffer.alloc(32, 2)
 const scope = new Scope()
 const folder = mkdtempSync(join(tmpdir(), 'muster-api-'))
@@ -36,7 +36,7 @@ function backendOf(node: string): ApiBackend {
     Object.keys(ALL_ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
   )
   const ask: AskPeer = async (name, endpoint, given) =>
-    (await askPeer(name, peer, { keys: [RING_KEY] }, toRawRequest(endpoint, given))).body as never
+    (await askPeer(name, peer, { keys: [CLUSTER_KEY] }, toRawRequest(endpoint, given))).body as never
   return { node, ask, handlers }
 }
 
@@ -53,7 +53,7 @@ beforeAll(async () => {
     backend: () => backendOf('lb'),
   }
   const peerDeps = { ...deps, balancerKey: BALANCER_KEY, backend: () => backendOf('web-1') }
-  scope.use(await startPeerApi(peer, { keys: [RING_KEY] }, peerDeps))
+  scope.use(await startPeerApi(peer, { keys: [CLUSTER_KEY] }, peerDeps))
   scope.use(await startApi({ socketPath }, deps))
   const keyed = scope.use(new KeyedApi({ ...deps, keys, record: record => eventLog.push(record) }))
   await keyed.listenForProxy(keyedPath, 'localhost')
@@ -148,7 +148,7 @@ const FOR_AGENTS = [
   'GET /internal/own-drain',
   'POST /internal/own-drain',
   'POST /internal/state',
-  'POST /internal/trial',
+  'POST /internal/lease',
   'GET /internal/pool-errors',
   'POST /internal/pre-deploy',
   'POST /v1/restart',
@@ -174,14 +174,14 @@ test('a client without a key may do nothing, a viewer may read, and an operator 
 })
 
 test('no key reaches an internal route, even if its row names the role', async () => {
-  addRoute('GET /internal/sample', { rights: ['socket', ...ROLES], answer: 'Version' })
+  addRoute('GET /internal/sample', { rights: ['socket', ...ROLES], response: 'Version' })
   const raw = { method: 'GET', path: '/internal/sample' }
   expect(await statusOn(socketPath, raw)).toBe(200)
   for (const role of ROLES) expect(await statusOn(keyedPath, raw, await keyFor(role))).toBe(403)
 })
 
 test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
-  expect(await allowedForAgent(RING_KEY)).toEqual(FOR_AGENTS.toSorted())
+  expect(await allowedForAgent(CLUSTER_KEY)).toEqual(FOR_AGENTS.toSorted())
   expect(await allowedForAgent(BALANCER_KEY)).toEqual(
     [...FOR_AGENTS, 'GET /internal/address-report', 'GET /internal/certificates'].sort(),
   )
@@ -210,15 +210,15 @@ function addRoute(endpoint: string, route: ApiRoute): void {
 
 function addRouteWithBody(): void {
   addRoute('POST /internal/sample', {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     body: z.object({ hosts: z.array(z.string()) }),
-    answer: 'Version',
+    response: 'Version',
   })
 }
 
 const post = (path: string, body: unknown) =>
-  answerOf(request({ socketPath, method: 'POST', path, agent: false }), body)
+  responseOf(request({ socketPath, method: 'POST', path, agent: false }), body)
 
 test('a new row gets its JSON body, also on another node', async () => {
   addRouteWithBody()

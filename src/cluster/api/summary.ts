@@ -1,4 +1,4 @@
-import type { Summary } from './answers/index.ts'
+import type { Summary } from './responses/index.ts'
 
 /** Returns the summary as one line. In an outage, the impact on users comes before the title. */
 export function summaryLine({ status, title, impact }: Summary): string {

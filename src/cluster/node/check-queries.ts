@@ -1,5 +1,5 @@
 import type { Serf } from '../../gossip/serf/index.ts'
-import type { RingAlert } from './sentences.ts'
+import type { ClusterAlert } from './sentences.ts'
 
 const TIMEOUT_MS = 3_000
 /** This many members get the query directly, so that the check need not wait for gossip. */
@@ -9,7 +9,7 @@ const DIRECT_MAX = 3
  * Sends a Serf query, and returns an alert if no other member acknowledges it. A node that is alone must
  * get its own acknowledgement. Never throws.
  */
-export async function checkQueries(serf: Serf): Promise<RingAlert[]> {
+export async function checkQueries(serf: Serf): Promise<ClusterAlert[]> {
   if (serf.state() !== 'alive') return []
   const self = serf.local().name
   const others = serf.members().filter(({ name, status }) => status === 'alive' && name !== self)

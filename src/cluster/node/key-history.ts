@@ -1,5 +1,5 @@
 /**
- * Tells a rotation of the ring key from a new key. In a rotation, the old and the new key are installed
+ * Tells a rotation of the cluster key from a new key. In a rotation, the old and the new key are installed
  * together for a moment. A new key is written into the configuration, usually after a theft.
  */
 import { createHash } from 'node:crypto'
@@ -16,7 +16,7 @@ export class KeyHistory {
   #saved: readonly string[] = []
 
   constructor(stateDir: string) {
-    this.#file = new StateFile(join(stateDir, 'ring-key-ids.json'), z.array(z.string()))
+    this.#file = new StateFile(join(stateDir, 'cluster-key-ids.json'), z.array(z.string()))
   }
 
   /** True if the previous agent had keys, and none of them is among `keys`. Never throws. */
@@ -36,7 +36,8 @@ export class KeyHistory {
       if (ids.join() === this.#saved.join()) return await this.#file.whenWritten()
       this.#saved = ids
       await this.#file.write(ids).catch((failure: unknown) => {
-        const sentence = 'cannot note the ring keys; the next agent may take a rotation for a new key'
+        const sentence =
+          'cannot note the cluster keys; the next agent may take a rotation for a new key'
         log.warn({ reason: messageOf(failure) }, sentence)
       })
     }

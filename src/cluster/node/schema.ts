@@ -36,7 +36,7 @@ export const cluster = section({
       'Bind to the first address of this network interface. If that address changes, the agent follows.',
     ),
   join: peers.describe(
-    'Members to join. One answer is enough to join. The agent keeps trying the others.',
+    'Members to join. One response is enough to join. The agent keeps trying the others.',
   ),
   retry_join: peers.describe('The same as `join`. Serf has both names.'),
   retry_interval: duration
@@ -48,7 +48,7 @@ export const cluster = section({
     .refine(isClusterName, 'takes at most 57 letters, digits and -, because it becomes a DNS name')
     .optional()
     .describe(
-      'Find the agents of the ring with this name on the local network by mDNS, and join them.',
+      'Find the agents of the cluster with this name on the local network by mDNS, and join them.',
     ),
   mdns: section({
     interface: text.optional().describe('Default: `interface` if it is set, otherwise all.'),
@@ -62,14 +62,14 @@ export const cluster = section({
   encrypt: text
     .optional()
     .describe(
-      'The ring key, which makes a host a member: 16, 24 or 32 bytes in base64. After `muster keys --rotate`, ' +
+      'The cluster key, which makes a host a member: 16, 24 or 32 bytes in base64. After `muster keys --rotate`, ' +
         'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](../guides/keys.md)).',
     ),
   balancer_key: text
     .optional()
     .describe(
       'Only on balancers, and the same on all of them: guards the certificates and the account at their ' +
-        'authority. It has the form of a ring key. With a new one, all certificates are ordered again.',
+        'authority. It has the form of a cluster key. With a new one, all certificates are ordered again.',
     ),
   allow_commands_from: networks
     .optional()
@@ -124,14 +124,14 @@ export const cluster = section({
   query_size_limit: count(65_000).default(1024).describe('Maximum size of a query, in bytes.'),
   query_response_size_limit: count(65_000)
     .default(1024)
-    .describe('Maximum size of an answer, in bytes.'),
+    .describe('Maximum size of a response, in bytes.'),
   disable_name_resolution: flag
     .default(false)
     .describe('If two nodes have the same name, do not let the members vote which one keeps it.'),
   skip_leave_on_interrupt: flag.default(false).describe('On SIGINT the agent stops without leaving.'),
 })
 
-/** The settings of this node in the ring, completed with the host's name, addresses and keys. */
+/** The settings of this node in the cluster, completed with the host's name, addresses and keys. */
 export interface NodeSettings {
   /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
   readonly node: { readonly name: string; readonly isNamed: boolean }

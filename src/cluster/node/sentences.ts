@@ -1,8 +1,8 @@
-/** The alerts about this node's membership in the ring, and their messages. */
+/** The alerts about this node's membership in the cluster, and their messages. */
 import { type AlertTypes, has, say, sentenceMaker } from '../../base/tools/index.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
-export type RingAlert =
+export type ClusterAlert =
   /** The setting at `place` has the address `ip`, but this host now has `present`. */
   | {
       readonly code: 'address-gone'
@@ -11,13 +11,13 @@ export type RingAlert =
       readonly present: string
     }
   /** After a restart, the agent would use a different key than it uses now. */
-  | { readonly code: 'next-ring-key' | 'next-balancer-key' }
+  | { readonly code: 'next-cluster-key' | 'next-balancer-key' }
   /** No other member has acknowledged a Serf query of this node. */
   | { readonly code: 'queries-unanswered' }
   /** Serf's RPC is on TCP, and needs no key. */
   | { readonly code: 'rpc-open'; readonly address: string }
   /** Gossip is not encrypted, and other hosts can reach it. */
-  | { readonly code: 'no-ring-key'; readonly address: string }
+  | { readonly code: 'no-cluster-key'; readonly address: string }
   /**
    * This agent cannot ask `node` in the background: the key is missing, or the requests keep failing.
    */
@@ -31,19 +31,19 @@ export type RingAlert =
 export const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
-export const RING_ALERTS: AlertTypes<RingAlert> = {
+export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   'address-gone': {
     topic: 'host',
     level: 'error',
     title: has('lost its address'),
     sentence: ({ place, ip, present }) =>
-      say`other hosts cannot reach this one: ${place} has the address ${ip}, but this host now has ${present}. Write that address, or set cluster.interface instead, which follows each change. The agent then starts anew by itself`,
+      say`other hosts cannot reach this one: ${place} has the address ${ip}, but this host now has ${present}. Write that address, or set cluster.interface. The agent then restarts whenever the address changes`,
   },
-  'next-ring-key': {
+  'next-cluster-key': {
     topic: 'host',
     level: 'error',
     sentence:
-      'the next start of this agent would use another ring key than the ring has now. If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
+      'the next start of this agent would use another cluster key than the cluster has now. If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
   },
   'next-balancer-key': {
     topic: 'host',
@@ -61,13 +61,13 @@ export const RING_ALERTS: AlertTypes<RingAlert> = {
     topic: 'host',
     level: 'warning',
     sentence: ({ address }) =>
-      say`whoever reaches ${address}, so each user of this host, can read the ring key and change the ring by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
+      say`whoever reaches ${address}, so each user of this host, can read the cluster key and change the cluster by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
   },
-  'no-ring-key': {
+  'no-cluster-key': {
     topic: 'host',
     level: 'warning',
     sentence: ({ address }) =>
-      say`gossip on ${address} has no ring key, so everybody who reaches this port can join, and get requests of the site; ${MAKE_KEY} (in a container: MUSTER_CLUSTER_ENCRYPT)`,
+      say`gossip on ${address} has no cluster key, so everybody who reaches this port can join, and get requests of the site; ${MAKE_KEY} (in a container: MUSTER_CLUSTER_ENCRYPT)`,
   },
   'cannot-ask': {
     topic: 'member',
@@ -82,4 +82,4 @@ export const RING_ALERTS: AlertTypes<RingAlert> = {
   },
 }
 
-export const toSentence = sentenceMaker<RingAlert>({ code: { ...RING_ALERTS } })
+export const toSentence = sentenceMaker<ClusterAlert>({ code: { ...CLUSTER_ALERTS } })

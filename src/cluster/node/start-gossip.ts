@@ -9,7 +9,7 @@ import {
 import { Keyring } from '../../gossip/memberlist/index.ts'
 import { type Serf, type SerfConfig, startSerf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type RingAlert, toSentence } from './sentences.ts'
+import { type ClusterAlert, toSentence } from './sentences.ts'
 
 /**
  * The node's settings, with `whereIs` to find where a setting was written, such as `muster.yaml:12:3`.
@@ -49,9 +49,9 @@ export async function startNodeGossip(
 }
 
 /** Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. */
-export function keyAlerts({ cluster: { keys, bind } }: NodeSettings): RingAlert[] {
+export function keyAlerts({ cluster: { keys, bind } }: NodeSettings): ClusterAlert[] {
   const isOpen = keys === undefined && !/^127\.|^::1$/.test(bind.ip)
-  return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
+  return isOpen ? [{ code: 'no-cluster-key', address: formatAddress(bind) }] : []
 }
 
 function serfConfigOf({ node, cluster }: NodeSettings, tags: Record<string, string>): SerfConfig {

@@ -1,7 +1,7 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepDiscovering, keepJoined, ringView } from '../../gossip/joining/index.ts'
+import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Serf
@@ -13,7 +13,7 @@ interface JoiningDeps extends Deps {
 const JOIN_EARLY_MS_MAX = 5_000
 
 /**
- * Tries for up to 5 s to join the ring while the agent is still starting. Resolves even if nobody
+ * Tries for up to 5 s to join the cluster while the agent is still starting. Resolves even if nobody
  * answers.
  */
 export async function joinEarly(
@@ -24,19 +24,19 @@ export async function joinEarly(
   const { promise: ended, resolve: end } = deferred()
   const timer = deps.clock.after(JOIN_EARLY_MS_MAX, end)
   scope.defer(() => timer.cancel())
-  scope.run(signal => keepInRing(config, { ...deps, onJoined: end }, signal))
+  scope.run(signal => keepInCluster(config, { ...deps, onJoined: end }, signal))
   await ended
 }
 
-/** Joins the ring in the background. Joins again whenever a member of the join list is missing. */
+/** Joins the cluster in the background. Joins again whenever a member of the join list is missing. */
 export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
     await deps.whenReady(signal)
-    await keepInRing(config, deps, signal)
+    await keepInCluster(config, deps, signal)
   })
 }
 
-async function keepInRing(
+async function keepInCluster(
   { cluster, node }: NodeSettings,
   deps: Omit<JoiningDeps, 'whenReady'>,
   signal: AbortSignal,
@@ -46,7 +46,7 @@ async function keepInRing(
   const target: Joinable = {
     join: addresses => serf.join([...addresses], { ignoreOldEvents: !cluster.replay }),
     canJoin: () => serf.state() === 'alive',
-    view: () => ringView(serf.members(), { ...cluster.bind, name: node.name }),
+    view: () => clusterView(serf.members(), { ...cluster.bind, name: node.name }),
   }
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
   const { discover, mdns } = cluster

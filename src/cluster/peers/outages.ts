@@ -1,8 +1,8 @@
-import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../api/index.ts'
+import { InvalidResponseError, KeyNeededError, PeerUnreachableError } from '../api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
-import type { RingAlert } from '../node/sentences.ts'
+import type { ClusterAlert } from '../node/sentences.ts'
 
-type CannotAsk = Extract<RingAlert, { code: 'cannot-ask' }>
+type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 
 /** The feature for which a background request is sent. */
 export type Purpose = CannotAsk['purpose']
@@ -30,7 +30,7 @@ export class Outages {
     const lacksKey = failure instanceof KeyNeededError
     if (
       !lacksKey &&
-      !(failure instanceof PeerUnreachableError || failure instanceof InvalidAnswerError)
+      !(failure instanceof PeerUnreachableError || failure instanceof InvalidResponseError)
     )
       return void this.#outages.delete(key)
     const lastMs = this.#clock.nowMs()
@@ -41,7 +41,7 @@ export class Outages {
   }
 
   /** Returns at most one alert for each purpose. */
-  alerts(): RingAlert[] {
+  alerts(): ClusterAlert[] {
     this.#forgetOld()
     const due = [...this.#outages.values()].filter(({ warnsAtMs, lastMs }) => lastMs >= warnsAtMs)
     return [...new Map(due.map(({ alert }) => [alert.purpose, alert])).values()]

@@ -18,7 +18,7 @@ test('a member cannot pass the stream that a balancer opens to it on to another 
     clock: systemClock,
     log: silentLog,
     routes: ALL_ROUTES,
-    ring: { keys: [Buffer.alloc(32, 1)] },
+    cluster: { keys: [Buffer.alloc(32, 1)] },
   }
   const peers = await startPeers(
     config as never,
@@ -43,7 +43,7 @@ test('only 32 members of one address are asked, and a later member elsewhere sti
     clock: systemClock,
     log: silentLog,
     routes: ALL_ROUTES,
-    ring: { keys: [Buffer.alloc(32, 1)] },
+    cluster: { keys: [Buffer.alloc(32, 1)] },
   }
   const peers = await startPeers(
     config as never,

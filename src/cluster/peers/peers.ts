@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
 import { type ApiBackend, NotFoundError, PeerUnreachableError, type RouteTable } from '../api/index.ts'
-import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../api/server.ts'
+import { openPeerStream, PeerClient, type ClusterKeys, startPeerApi } from '../api/server.ts'
 import {
   type Clock,
   componentLog,
@@ -14,7 +14,7 @@ import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
 
-/** A member can invent others, but it can answer for them only at its own IP address, and only with the ring key. */
+/** A member can invent others, but it can answer for them only at its own IP address, and only with the cluster key. */
 const ASKED_AT_ONE_IP_MAX = 32
 
 interface PeersDeps {
@@ -22,7 +22,7 @@ interface PeersDeps {
   readonly log: Log
   readonly serf: Serf
   /** Undefined if gossip is not encrypted. */
-  readonly ring: RingKeys | undefined
+  readonly cluster: ClusterKeys | undefined
   readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
 }
@@ -33,7 +33,7 @@ interface PeersDeps {
  */
 export interface Peers extends PeerRequests, PeerQueries {
   /**
-   * Byte streams to other balancers. Undefined if the ring key, the balancer key or `api.peer_port` is
+   * Byte streams to other balancers. Undefined if the cluster key, the balancer key or `api.peer_port` is
    * missing.
    */
   readonly balancerStreams: BalancerStreams | undefined
@@ -51,7 +51,7 @@ export interface BalancerStreams {
 }
 
 /**
- * Starts the server and the clients with which agents ask each other. Without a ring key, only Serf
+ * Starts the server and the clients with which agents ask each other. Without a cluster key, only Serf
  * queries work. If the port is in use, other agents cannot ask this node, but this node can still ask
  * them.
  */
@@ -62,24 +62,24 @@ export async function startPeers(
   }: Pick<NodeSettings, 'cluster'> & {
     readonly api: { readonly peer_port?: number | false | undefined }
   },
-  { clock, log, serf, ring, routes, backend }: PeersDeps,
+  { clock, log, serf, cluster: clusterKeys, routes, backend }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
-  const addressOf = (node: string, key: 'ring' | 'balancer') => {
+  const addressOf = (node: string, key: 'cluster' | 'balancer') => {
     const members = serf.members()
     const member = members.find(({ name }) => name === node)
-    if (member === undefined) throw new NotFoundError(`${node} is not a member of the ring`)
+    if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
     const atItsIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
-    if (key === 'ring' && atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
+    if (key === 'cluster' && atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
       throw new PeerUnreachableError(
         `the agent of ${node} is not asked, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
       )
     return { ip: member.ip, port: portFor(member.port) }
   }
   const balancerStreams: BalancerStreams | undefined =
-    ring && balancerKey && api.peer_port !== false
+    clusterKeys && balancerKey && api.peer_port !== false
       ? {
           open: async (to, signal) => {
             const query = new URLSearchParams({ from: serf.local().name, to }).toString()
@@ -94,7 +94,7 @@ export async function startPeers(
     const isForThisNode = query.get('to') === serf.local().name
     return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
   }
-  if (ring !== undefined && api.peer_port !== false) {
+  if (clusterKeys !== undefined && api.peer_port !== false) {
     // With port 0, the system has chosen the port of gossip.
     const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
     const deps = {
@@ -108,7 +108,7 @@ export async function startPeers(
     try {
       const isMember = (ip: string) =>
         serf.members().some(member => member.ip === ip && member.status === 'alive')
-      scope.use(await startPeerApi(address, ring, deps, isMember))
+      scope.use(await startPeerApi(address, clusterKeys, deps, isMember))
     } catch (failure) {
       const fields = { address: formatAddress(address), reason: messageOf(failure) }
       log.warn(
@@ -117,13 +117,13 @@ export async function startPeers(
       )
     }
   }
-  const clientFor = (keys: RingKeys | undefined) =>
+  const clientFor = (keys: ClusterKeys | undefined) =>
     keys && api.peer_port !== false ? scope.use(new PeerClient(keys, routes, clock)) : undefined
   const clients = {
-    ring: clientFor(ring),
-    balancer: clientFor(ring && balancerKey && { keys: [balancerKey] }),
+    cluster: clientFor(clusterKeys),
+    balancer: clientFor(clusterKeys && balancerKey && { keys: [balancerKey] }),
   }
-  const missing = ring === undefined ? 'ring' : api.peer_port === false ? 'port' : 'balancer'
+  const missing = clusterKeys === undefined ? 'cluster' : api.peer_port === false ? 'port' : 'balancer'
   return {
     ...peerRequests({
       clock,

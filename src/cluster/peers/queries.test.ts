@@ -1,23 +1,23 @@
 import { expect, test } from 'vitest'
 import * as z from 'zod'
 import { silentLog } from '../../base/tools/index.ts'
-import type { Serf, QueryAnswer } from '../../gossip/serf/index.ts'
+import type { Serf, ReceivedResponse } from '../../gossip/serf/index.ts'
 import { type Call, isOwnQuery, peerQueries } from './queries.ts'
 
 const CALL: Call<{ pool: string }, number> = {
   name: 'count',
   request: z.object({ pool: z.string() }),
-  answer: z.int(),
+  response: z.int(),
   timeoutMs: 1_000,
 }
 
 type Query = Parameters<Serf['query']>[0]
 
-/** Returns the peers of a node whose queries get these texts as answers, and never reach their time limit. */
-function ringWith(answers: Record<string, string>) {
+/** Returns the peers of a node whose queries get these texts as responses, and never reach their time limit. */
+function clusterWith(responses: Record<string, string>) {
   const sent: Query[] = []
-  async function* respond(): AsyncGenerator<QueryAnswer> {
-    for (const [from, text] of Object.entries(answers))
+  async function* respond(): AsyncGenerator<ReceivedResponse> {
+    for (const [from, text] of Object.entries(responses))
       yield { kind: 'response', from, payload: Buffer.from(text) }
     throw new Error('the node has waited although all have answered')
   }
@@ -30,19 +30,19 @@ function ringWith(answers: Record<string, string>) {
   return { sent, peers: peerQueries({ serf, log: silentLog }) }
 }
 
-test('a question to the balancers ends when all have answered, also with an invalid answer', async () => {
-  const { peers } = ringWith({ a: '"many"', b: '2' })
+test('a question to the balancers ends when all have answered, also with an invalid response', async () => {
+  const { peers } = clusterWith({ a: '"many"', b: '2' })
   expect([...(await peers.askBalancers(CALL, { pool: 'web' }))]).toEqual([['b', 2]])
 })
 
-test('only valid answers of the asked nodes count', async () => {
-  const { peers } = ringWith({ other: '1', a: '{', b: `2${' '.repeat(1_024)}`, c: '3' })
+test('only valid responses of the asked nodes count', async () => {
+  const { peers } = clusterWith({ other: '1', a: '{', b: `2${' '.repeat(1_024)}`, c: '3' })
   expect([...(await peers.askNodes(CALL, ['a', 'b', 'c'], { pool: 'web' }))]).toEqual([['c', 3]])
 })
 
 test('a question to 200 nodes is one query that lists no names, and reaches each node directly', async () => {
   const nodes = Array.from({ length: 200 }, (_, index) => `web-${index}`)
-  const { peers, sent } = ringWith(Object.fromEntries(nodes.map(node => [node, '1'])))
+  const { peers, sent } = clusterWith(Object.fromEntries(nodes.map(node => [node, '1'])))
   expect((await peers.askNodes(CALL, nodes, { pool: 'web' })).size).toBe(200)
   await peers.askNodes(CALL, ['web-0'], { pool: 'web' })
   expect(sent.map(({ filters, directTo }) => ({ filters, directTo }))).toEqual([
@@ -52,7 +52,7 @@ test('a question to 200 nodes is one query that lists no names, and reaches each
 })
 
 test('a query has only the fields of its schema', async () => {
-  const { peers, sent } = ringWith({ a: '1' })
+  const { peers, sent } = clusterWith({ a: '1' })
   const request = { pool: 'web', command: 'a long text' }
   await peers.askNodes(CALL, ['a'], request)
   expect(Buffer.from(sent[0]?.payload ?? []).toString()).toBe('{"pool":"web"}')

@@ -1,6 +1,6 @@
 /**
  * Short questions between agents, sent as Serf queries with JSON. Use a query only if the question must
- * work without a ring key, get around a broken link between two hosts, or reach all hosts at once
+ * work without a cluster key, get around a broken link between two hosts, or reach all hosts at once
  * (docs/decisions/0048). For all other questions, use `requests.ts`.
  */
 import type * as z from 'zod'
@@ -11,7 +11,7 @@ import { BALANCER_ROLE } from '../tags/tags.ts'
 
 /** The prefix of Muster's queries, as `_serf_` is that of Serf's own. */
 const PREFIX = '_muster_'
-/** Serf's default limit for a query or an answer, with its header. */
+/** Serf's default limit for a query or a response, with its header. */
 const MESSAGE_BYTES_MAX = 1024
 /**
  * The most bytes for the list of node names in a query. If the list is longer, the query goes to all
@@ -19,48 +19,48 @@ const MESSAGE_BYTES_MAX = 1024
  */
 const NAMES_BYTES_MAX = 400
 
-/** One kind of question. Its request and its answer must each fit into about 900 bytes. */
-export interface Call<Request, Answer> {
+/** One kind of question. Its request and its response must each fit into about 900 bytes. */
+export interface Call<Request, Response> {
   readonly name: string
   readonly request: z.ZodType<Request>
-  readonly answer: z.ZodType<Answer>
-  /** The maximum wait for the answers. */
+  readonly response: z.ZodType<Response>
+  /** The maximum wait for the responses. */
   readonly timeoutMs: number
 }
 
-/** Called with each valid answer as soon as it arrives. */
-type OnAnswer<Answer> = (node: string, answer: Answer) => void
+/** Called with each valid response as soon as it arrives. */
+type OnResponse<Response> = (node: string, response: Response) => void
 
 /**
- * The part of `Peers` that uses Serf queries, and so needs no ring key. Questions and answers can get
+ * The part of `Peers` that uses Serf queries, and so needs no cluster key. Questions and responses can get
  * lost.
  */
 export interface PeerQueries {
   /**
    * Asks all alive balancers, also this node. Resolves as soon as all have answered.
-   * @returns the valid answers by the balancer's name
+   * @returns the valid responses by the balancer's name
    * @throws MusterError if gossip has stopped
    */
-  askBalancers<Request, Answer>(
-    call: Call<Request, Answer>,
+  askBalancers<Request, Response>(
+    call: Call<Request, Response>,
     request: NoInfer<Request>,
-  ): Promise<Map<string, Answer>>
+  ): Promise<Map<string, Response>>
   /** Like `askBalancers`, but asks these nodes, and never throws. */
-  askNodes<Request, Answer>(
-    call: Call<Request, Answer>,
+  askNodes<Request, Response>(
+    call: Call<Request, Response>,
     nodes: readonly string[],
     request: NoInfer<Request>,
-    onAnswer?: OnAnswer<Answer>,
-  ): Promise<Map<string, Answer>>
+    onResponse?: OnResponse<Response>,
+  ): Promise<Map<string, Response>>
   /**
    * Registers the handler for one kind of query. Invalid requests are ignored. If the handler fails,
-   * the sender gets no answer, and asks again.
-   * @param answer the handler. It returns undefined to send no answer
+   * the sender gets no response, and asks again.
+   * @param answer the handler. It returns undefined to send no response
    * @returns a function that removes the handler
    */
-  answer<Request, Answer>(
-    call: Call<Request, Answer>,
-    answer: (request: Request) => Promise<Answer> | undefined,
+  answer<Request, Response>(
+    call: Call<Request, Response>,
+    answer: (request: Request) => Promise<Response> | undefined,
   ): () => void
 }
 
@@ -68,7 +68,7 @@ export interface PeerQueries {
 export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: Log }): PeerQueries {
   return {
     async askBalancers(call, request) {
-      const answers = new Map<string, z.output<typeof call.answer>>()
+      const responses = new Map<string, z.output<typeof call.response>>()
       const filters = { tags: { role: `^${BALANCER_ROLE}$` } }
       await ask(
         serf,
@@ -76,13 +76,13 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
         request,
         filters,
         () => balancersIn(serf),
-        (node, answer) => answers.set(node, answer),
+        (node, response) => responses.set(node, response),
       )
-      return answers
+      return responses
     },
-    async askNodes(call, nodes, request, onAnswer) {
-      const answers = new Map<string, z.output<typeof call.answer>>()
-      if (nodes.length === 0) return answers
+    async askNodes(call, nodes, request, onResponse) {
+      const responses = new Map<string, z.output<typeof call.response>>()
+      if (nodes.length === 0) return responses
       const filters = Buffer.byteLength(nodes.join()) <= NAMES_BYTES_MAX ? { nodes } : {}
       await ask(
         serf,
@@ -90,15 +90,15 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
         request,
         filters,
         () => nodes,
-        (node, answer) => {
+        (node, response) => {
           if (!nodes.includes(node)) return
-          answers.set(node, answer)
-          onAnswer?.(node, answer)
+          responses.set(node, response)
+          onResponse?.(node, response)
         },
       ).catch((failure: unknown) =>
         log.debug({ reason: messageOf(failure) }, 'cannot ask other agents'),
       )
-      return answers
+      return responses
     },
     answer: (call, answer) =>
       serf.onEvent(event => {
@@ -106,7 +106,7 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
         const request = decode(call.request, event.payload)
         if (!request.success) return
         answer(request.data)
-          ?.then(value => event.respond(encode(call.answer, value)))
+          ?.then(value => event.respond(encode(call.response, value)))
           .catch(() => undefined)
       }),
   }
@@ -118,16 +118,16 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
 }
 
 /**
- * Sends a query, and passes each valid answer to `onAnswer`.
+ * Sends a query, and passes each valid response to `onResponse`.
  * @param expected returns the members to wait for. The wait ends early when all of them have answered
  */
-async function ask<Request, Answer>(
+async function ask<Request, Response>(
   serf: Serf,
-  { name, timeoutMs, ...schemas }: Call<Request, Answer>,
+  { name, timeoutMs, ...schemas }: Call<Request, Response>,
   request: Request,
   filters: NonNullable<Parameters<Serf['query']>[0]['filters']>,
   expected: () => readonly string[],
-  onAnswer: OnAnswer<Answer>,
+  onResponse: OnResponse<Response>,
 ): Promise<void> {
   // The query is also sent directly, because gossip is too slow.
   const directTo = expected().filter(node => node !== serf.local().name)
@@ -142,8 +142,8 @@ async function ask<Request, Answer>(
   for await (const { kind, from, payload } of await serf.query(query)) {
     if (kind === 'ack') continue
     responders.add(from)
-    const answer = decode(schemas.answer, payload)
-    if (answer.success) onAnswer(from, answer.data)
+    const response = decode(schemas.response, payload)
+    if (response.success) onResponse(from, response.data)
     if (expected().every(node => responders.has(node))) break
   }
 }

@@ -4,14 +4,14 @@ import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../bas
 import { startPeers } from './peers.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
-const RING_KEY = Buffer.alloc(32, 1)
+const CLUSTER_KEY = Buffer.alloc(32, 1)
 const BALANCER_KEY = Buffer.alloc(32, 2)
 
 /** Starts the agents `a` and `b`, both with these handlers. @returns the peers of `a` */
 async function twoAgents(
   scope: Scope,
   handlers: Record<string, () => unknown>,
-  keys: { ring?: Uint8Array; balancer?: Uint8Array } = { ring: RING_KEY },
+  keys: { cluster?: Uint8Array; balancer?: Uint8Array } = { cluster: CLUSTER_KEY },
 ) {
   const port = freePort(systemRandom)
   const memberOf = (name: string, ip: string) => ({ name, ip, port: 1, status: 'alive' })
@@ -28,7 +28,7 @@ async function twoAgents(
       log: silentLog,
       routes: ALL_ROUTES,
       serf,
-      ring: keys.ring && { keys: [keys.ring] },
+      cluster: keys.cluster && { keys: [keys.cluster] },
       backend,
     }
     return startPeers({ cluster, api: { peer_port: port } } as never, deps, scope)
@@ -37,7 +37,7 @@ async function twoAgents(
   return { peers: await start(a), time }
 }
 
-test('an answer arrives without the fields that its schema lacks', async () => {
+test('a response arrives without the fields that its schema lacks', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1', node: 'c' }) })
   expect(await peers.ask('b', 'GET /v1/version', {})).toEqual({ version: '1' })
@@ -46,18 +46,18 @@ test('an answer arrives without the fields that its schema lacks', async () => {
 test.each([
   ['too large', { version: 'x'.repeat(20_000) }],
   ['of the wrong type', { version: 1 }],
-])('a member whose answer is %s is asked again only after a growing pause', async (_, answer) => {
+])('a member whose response is %s is asked again only after a growing pause', async (_, response) => {
   await using scope = new Scope()
   const askedAtMs: number[] = []
   const { peers, time } = await twoAgents(scope, {
     'GET /v1/version': () => {
       askedAtMs.push(time.nowMs)
-      return answer
+      return response
     },
   })
   for (; time.nowMs <= 7_000; time.nowMs += 500)
     await expect(peers.ask('b', 'GET /v1/version', {})).rejects.toMatchObject({
-      code: 'API_INVALID_ANSWER',
+      code: 'API_INVALID_RESPONSE',
     })
   expect(askedAtMs).toEqual([0, 1_000, 3_000, 7_000])
 })
@@ -75,9 +75,9 @@ test("another agent's refusal arrives as one line, marked as that agent's words"
 test('an agent without a key can ask itself, and says that it needs the key for others', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) }, {})
-  const { answers, failures } = await peers.askEach(['a', 'b'], 'GET /v1/version', {})
-  expect([...answers]).toEqual([['a', { version: '1' }]])
-  expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', missing: 'ring' }]])
+  const { responses, failures } = await peers.askEach(['a', 'b'], 'GET /v1/version', {})
+  expect([...responses]).toEqual([['a', { version: '1' }]])
+  expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', missing: 'cluster' }]])
 })
 
 test('a request for balancers uses the balancer key', async () => {
@@ -90,8 +90,8 @@ test('a request for balancers uses the balancer key', async () => {
     )
     return await peers.ask('b', 'GET /internal/certificates', {})
   }
-  expect(await ask({ ring: RING_KEY, balancer: BALANCER_KEY })).toEqual({ node: 'b' })
-  await expect(ask({ ring: RING_KEY })).rejects.toMatchObject({ missing: 'balancer' })
+  expect(await ask({ cluster: CLUSTER_KEY, balancer: BALANCER_KEY })).toEqual({ node: 'b' })
+  await expect(ask({ cluster: CLUSTER_KEY })).rejects.toMatchObject({ missing: 'balancer' })
 })
 
 test('a node that hangs, is gone or is unknown fails by itself', async () => {

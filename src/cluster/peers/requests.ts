@@ -1,11 +1,11 @@
 /** Requests between agents. Each is a route of the API, and is sent over HTTPS with a pre-shared key. */
 import { setMaxListeners } from 'node:events'
 import {
-  type AnswerOf,
+  type ResponseOf,
   type ApiBackend,
   type AskOptions,
   type AskPeer,
-  InvalidAnswerError,
+  InvalidResponseError,
   KeyNeededError,
   type PeerEndpoint,
   PeerUnreachableError,
@@ -15,7 +15,7 @@ import {
 } from '../api/index.ts'
 import {
   ASK_TIMEOUT_MS,
-  checkAnswer,
+  checkResponse,
   type PeerClient,
   respondToSelf,
   type ApiRoute,
@@ -28,11 +28,11 @@ import {
   type Log,
   withTimeout,
 } from '../../base/tools/index.ts'
-import type { RingAlert } from '../node/sentences.ts'
+import type { ClusterAlert } from '../node/sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16
-/** The pause before a member is asked again after an invalid answer. */
+/** The pause before a member is asked again after an invalid response. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
 /**
  * The most backoff pauses that are remembered, because a hostile member can invent any number of node
@@ -45,22 +45,22 @@ const PAUSES_MAX = 10_000
  */
 const UNREACHED = { free: 50, msEach: 20 }
 
-export interface AskEachOptions<Answer> extends AskOptions {
+export interface AskEachOptions<Response> extends AskOptions {
   /**
-   * Called with each answer as soon as it arrives. If it throws, the error is recorded as that node's
+   * Called with each response as soon as it arrives. If it throws, the error is recorded as that node's
    * failure.
    */
-  readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
+  readonly onResponse?: ((node: string, response: Response) => void) | undefined
   /**
    * The feature that sends this request in the background, where no person sees an error. If it is set,
-   * `alerts()` reports that the ring key is missing, or that a node keeps failing.
+   * `alerts()` reports that the cluster key is missing, or that a node keeps failing.
    */
   readonly purpose?: Purpose | undefined
 }
 
-/** The answers and failures of several nodes. Each asked node is in one of the two maps. */
-export interface Replies<Answer> {
-  readonly answers: Map<string, Answer>
+/** The responses and failures of several nodes. Each asked node is in one of the two maps. */
+export interface Replies<Response> {
+  readonly responses: Map<string, Response>
   readonly failures: Map<string, Error>
 }
 
@@ -69,10 +69,10 @@ export interface PeerRequests {
   /** False if this agent lacks the key for asking other nodes. Then `ask` throws a KeyNeededError. */
   canAsk(endpoint: PeerEndpoint): boolean
   /**
-   * Sends a request to one node. The route's `rights` decide which key is used. The answer must fit the
-   * route's `answerBytesMax` and schema. A request to this node calls the handler directly, and needs
+   * Sends a request to one node. The route's `rights` decide which key is used. The response must fit the
+   * route's `responseBytesMax` and schema. A request to this node calls the handler directly, and needs
    * neither the network nor a key.
-   * @throws KeyNeededError, PeerUnreachableError, InvalidAnswerError, NotFoundError for an unknown node,
+   * @throws KeyNeededError, PeerUnreachableError, InvalidResponseError, NotFoundError for an unknown node,
    * or the remote handler's RefusedError, NotFoundError or ApiResponseError
    */
   readonly ask: AskPeer
@@ -81,9 +81,9 @@ export interface PeerRequests {
     nodes: readonly string[],
     endpoint: E,
     request: RequestOf<E>,
-    options?: AskEachOptions<AnswerOf<E>>,
-  ): Promise<Replies<AnswerOf<E>>>
-  alerts(): RingAlert[]
+    options?: AskEachOptions<ResponseOf<E>>,
+  ): Promise<Replies<ResponseOf<E>>>
+  alerts(): ClusterAlert[]
 }
 
 interface RequestDeps {
@@ -94,9 +94,9 @@ interface RequestDeps {
   readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
   /** @throws NotFoundError, PeerUnreachableError */
-  readonly addressOf: (node: string, key: 'ring' | 'balancer') => Address
+  readonly addressOf: (node: string, key: 'cluster' | 'balancer') => Address
   /** One client for each key that this agent has. */
-  readonly clients: Readonly<Record<'ring' | 'balancer', PeerClient | undefined>>
+  readonly clients: Readonly<Record<'cluster' | 'balancer', PeerClient | undefined>>
   /** The reason why a client is undefined. */
   readonly missing: KeyNeededError['missing']
 }
@@ -105,21 +105,21 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   const pauses = new Pauses(deps.clock)
   const outages = new Outages(deps.clock)
   const ask: AskPeer = async (node, endpoint, request, options = {}) => {
-    const answer =
+    const response =
       node === deps.node
         ? askSelf(deps, endpoint, request, options)
         : pauses.guard(`${endpoint} ${node}`, () => askOther(deps, node, endpoint, request, options))
-    return (await answer) as AnswerOf<typeof endpoint>
+    return (await response) as ResponseOf<typeof endpoint>
   }
   return {
     canAsk: endpoint => deps.clients[keyFor(deps.routes[endpoint])] !== undefined,
     ask,
-    async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onAnswer, purpose } = {}) {
+    async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onResponse, purpose } = {}) {
       // Node warns if a signal has more than ten listeners.
       const signal = given && AbortSignal.any([given])
       if (signal !== undefined) setMaxListeners(0, signal)
       const askOne = (node: string) => ask(node, endpoint, request, { timeoutMs, signal })
-      const replies = await collectReplies(nodes, askOne, onAnswer)
+      const replies = await collectReplies(nodes, askOne, onResponse)
       if (purpose !== undefined)
         for (const node of nodes) outages.note(purpose, node, replies.failures.get(node))
       return replies
@@ -128,19 +128,19 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   }
 }
 
-/** Asks the nodes, a limited number at a time, and separates the answers from the failures. */
-export async function collectReplies<Answer>(
+/** Asks the nodes, a limited number at a time, and separates the responses from the failures. */
+export async function collectReplies<Response>(
   nodes: readonly string[],
-  ask: (node: string) => Promise<Answer>,
-  onAnswer?: (node: string, answer: Answer) => void,
-): Promise<Replies<Answer>> {
-  const replies: Replies<Answer> = { answers: new Map(), failures: new Map() }
+  ask: (node: string) => Promise<Response>,
+  onResponse?: (node: string, response: Response) => void,
+): Promise<Replies<Response>> {
+  const replies: Replies<Response> = { responses: new Map(), failures: new Map() }
   const queue = new JobQueue(ASKED_AT_ONCE_MAX)
   const askOne = async (node: string) => {
     try {
-      const answer = await ask(node)
-      onAnswer?.(node, answer)
-      replies.answers.set(node, answer)
+      const response = await ask(node)
+      onResponse?.(node, response)
+      replies.responses.set(node, response)
     } catch (failure) {
       replies.failures.set(node, failure as Error)
     }
@@ -157,8 +157,8 @@ function askSelf<E extends PeerEndpoint>(
 ): Promise<unknown> {
   const timeoutError = () => new PeerUnreachableError(`the agent of ${node} has not answered in time`)
   if (signal.aborted) throw timeoutError()
-  const answer = respondToSelf(routes[endpoint], toRawRequest(endpoint, request), backend(), log)
-  return withTimeout(answer, { clock, timeoutMs, signal, timeoutError })
+  const response = respondToSelf(routes[endpoint], toRawRequest(endpoint, request), backend(), log)
+  return withTimeout(response, { clock, timeoutMs, signal, timeoutError })
 }
 
 async function askOther<E extends PeerEndpoint>(
@@ -172,18 +172,18 @@ async function askOther<E extends PeerEndpoint>(
   const address = addressOf(node, keyFor(route))
   const client = clients[keyFor(route)]
   if (client === undefined) throw new KeyNeededError(missing)
-  const answer = await client.send(node, address, toRawRequest(endpoint, request), options)
-  return await checkAnswer(route, answer, node)
+  const response = await client.send(node, address, toRawRequest(endpoint, request), options)
+  return await checkResponse(route, response, node)
 }
 
-function keyFor({ rights }: ApiRoute): 'ring' | 'balancer' {
-  return rights.includes('ring') ? 'ring' : 'balancer'
+function keyFor({ rights }: ApiRoute): 'cluster' | 'balancer' {
+  return rights.includes('cluster') ? 'cluster' : 'balancer'
 }
 
-/** Backs off from members that send invalid answers or none, so that they cannot use up this agent's time. */
+/** Backs off from members that send invalid responses or none, so that they cannot use up this agent's time. */
 class Pauses {
   readonly #clock: Clock
-  /** `count` is the number of invalid answers in a row. The oldest pause comes first. */
+  /** `count` is the number of invalid responses in a row. The oldest pause comes first. */
   readonly #pauses = new Map<string, { count: number; untilMs: number; error: Error }>()
 
   constructor(clock: Clock) {
@@ -197,12 +197,12 @@ class Pauses {
     const pause = this.#pauses.get(name)
     if (pause !== undefined && this.#clock.nowMs() < pause.untilMs) throw pause.error
     try {
-      const answer = await ask()
+      const response = await ask()
       this.#pauses.delete(name)
-      return answer
+      return response
     } catch (error) {
       const count = pause?.count ?? 0
-      if (error instanceof InvalidAnswerError)
+      if (error instanceof InvalidResponseError)
         this.#begin(name, count + 1, backoffMs(INVALID_BACKOFF, count), error)
       else if (error instanceof PeerUnreachableError)
         this.#begin(name, count, (this.#pauses.size - UNREACHED.free) * UNREACHED.msEach, error)
@@ -223,7 +223,7 @@ class Pauses {
   }
 }
 
-/** Copies an error. Its stack would keep the data of all callers in memory, such as the answers of other members. */
+/** Copies an error. Its stack would keep the data of all callers in memory, such as the responses of other members. */
 function withoutStack(error: Error): Error {
   const copy = Object.create(Object.getPrototypeOf(error) as object) as Error
   return Object.assign(copy, error, { message: error.message })

@@ -12,7 +12,7 @@ import { stateDigestIn } from '../tags/tags.ts'
 
 /**
  * The number of members that announce the same digest in their tags. Other members with that digest
- * announce nothing, so a write changes only a few tags, even in a large ring.
+ * announce nothing, so a write changes only a few tags, even in a large cluster.
  */
 const ANNOUNCERS = 3
 /**

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import type { Infer } from '../api/answers/common.ts'
+import type { Infer } from '../api/responses/common.ts'
 
 /** The limits of the state that all hosts share. Agents with different limits would never agree. */
 export const STATE_LIMITS = {

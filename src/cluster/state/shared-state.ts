@@ -1,7 +1,7 @@
 import * as z from 'zod'
-import { type AnswerOf, KeyNeededError, type RequestOf } from '../api/index.ts'
+import { type ResponseOf, KeyNeededError, type RequestOf } from '../api/index.ts'
 import { STATE_LIMITS, StateEntry } from './entry.ts'
-import type { RingKeys } from '../api/server.ts'
+import type { ClusterKeys } from '../api/server.ts'
 import {
   type Clock,
   Listeners,
@@ -33,8 +33,8 @@ interface StateDeps {
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
   readonly tags: { setScaleTags(part: string, tags: Tags): void }
-  /** Undefined without a ring key. */
-  readonly keyring: RingKeys | undefined
+  /** Undefined without a cluster key. */
+  readonly keyring: ClusterKeys | undefined
   readonly file: Pick<StateFile<SavedState>, 'read' | 'write' | 'whenWritten'>
 }
 
@@ -93,14 +93,14 @@ export class SharedState {
   }
 
   /**
-   * @throws KeyNeededError if the ring has other members, but this node lacks the key or the port to
+   * @throws KeyNeededError if the cluster has other members, but this node lacks the key or the port to
    * send them its writes
    */
   assertCanWrite(): void {
     const { serf, peers, keyring } = this.#deps
     const self = serf.local().name
     const isAlone = serf.members().every(({ name, status }) => name === self || status === 'left')
-    if (!isAlone && !peers.canAsk(SYNC)) throw new KeyNeededError(keyring ? 'port' : 'ring')
+    if (!isAlone && !peers.canAsk(SYNC)) throw new KeyNeededError(keyring ? 'port' : 'cluster')
   }
 
   /**
@@ -110,16 +110,16 @@ export class SharedState {
    */
   async syncWith(nodes: readonly string[]): Promise<string[]> {
     const { serf, log } = this.#deps
-    const { answers, failures } = await collectReplies(nodes, async node => {
+    const { responses, failures } = await collectReplies(nodes, async node => {
       if (node !== serf.local().name) await this.#pushPull(node)
     })
     for (const [member, failure] of failures)
       log.debug({ member, reason: messageOf(failure) }, 'cannot sync the shared state')
-    return nodes.filter(node => answers.has(node))
+    return nodes.filter(node => responses.has(node))
   }
 
   /** Answers another node's sync. */
-  async answer({ body }: RequestOf<typeof SYNC>): Promise<AnswerOf<typeof SYNC>> {
+  async answer({ body }: RequestOf<typeof SYNC>): Promise<ResponseOf<typeof SYNC>> {
     await this.#merge(body.entries)
     return body.digest === this.#map.digest ? {} : { entries: this.#entries }
   }
@@ -127,11 +127,11 @@ export class SharedState {
   async #pushPull(node: string): Promise<void> {
     const exchange = async (entries: readonly StateEntry[]) => {
       const body = { digest: this.#map.digest, entries }
-      const { answers, failures } = await this.#deps.peers.askEach([node], SYNC, { body }, ASKING)
-      const answer = answers.get(node)
-      if (answer === undefined) throw failures.get(node) ?? new Error('no answer')
-      await this.#merge(answer.entries ?? [])
-      return answer.entries
+      const { responses, failures } = await this.#deps.peers.askEach([node], SYNC, { body }, ASKING)
+      const response = responses.get(node)
+      if (response === undefined) throw failures.get(node) ?? new Error('no response')
+      await this.#merge(response.entries ?? [])
+      return response.entries
     }
     const theirs = await exchange([])
     const missing = theirs === undefined ? [] : this.#map.missingIn(theirs)
@@ -169,7 +169,7 @@ export class SharedState {
     } catch (failure) {
       log.warn(
         { reason: messageOf(failure) },
-        'cannot save the shared state; it stays in force, and the next agent gets it from other members',
+        'cannot save the shared state; it stays active, and the next agent gets it from other members',
       )
     }
   }

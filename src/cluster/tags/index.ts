@@ -26,7 +26,7 @@ export {
   applicationOf,
   deployNumberIn,
   isBalancer,
-  isOnTrial,
+  hasLease,
   isContainerAgent,
   mayHaveServers,
   poolsIn,

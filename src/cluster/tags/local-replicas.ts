@@ -23,7 +23,7 @@ export interface LocalReplicas {
   readonly max: number
   /** The pool of the service. Undefined for a worker, which gets no requests. */
   readonly pool: string | undefined
-  /** How many replicas the whole ring should run, as far as this host knows. */
+  /** How many replicas the whole cluster should run, as far as this host knows. */
   readonly desired: number
   /** The number of replicas that are ready, and not draining. */
   readonly serving: number
@@ -109,7 +109,7 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
   }
 }
 
-/** Another member of the ring. */
+/** Another member of the cluster. */
 export interface Peer {
   readonly name: string
   /** The member's status in gossip. A suspected member is still alive. */

@@ -6,14 +6,14 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 import { concurrenciesIn, localReplicasIn, localReplicasTags } from './scale.ts'
 import { poolTag } from './tags.ts'
 
-const inRing = fc.nat(REPLICAS_MAX)
+const inCluster = fc.nat(REPLICAS_MAX)
 const onHost = fc.nat(HOST_REPLICAS_MAX)
 
 const anyLocalReplicas = fc
   .record<LocalReplicas>({
-    min: inRing,
-    max: inRing,
-    desired: inRing,
+    min: inCluster,
+    max: inCluster,
+    desired: inCluster,
     pool: fc.constantFrom(undefined, 'web', 'shop-2'),
     serving: onHost,
     starting: onHost,

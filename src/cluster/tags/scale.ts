@@ -73,7 +73,7 @@ export function localReplicasTags(service: string, local: LocalReplicas): Tags {
 }
 
 /**
- * Encodes local replicas for the answer to a query. The format is that of the `scale.*` tag, but the
+ * Encodes local replicas for the response to a query. The format is that of the `scale.*` tag, but the
  * pool's name is never omitted.
  */
 export function localReplicasText(local: LocalReplicas): string {
@@ -87,7 +87,7 @@ export function parseLocalReplicas(text: string): LocalReplicas | undefined {
 
 /**
  * Returns a member's local replicas by the name of their service. Leaves out tags that are not valid.
- * Each pass of each loop calls this for all members. In a large ring, the parsing took a tenth of an agent's time.
+ * Each pass of each loop calls this for all members. In a large cluster, the parsing took a tenth of an agent's time.
  */
 export const localReplicasIn = memoize((tags: Tags): ReadonlyMap<string, LocalReplicas> => {
   const locals = scaledServicesIn(tags).flatMap(service => {

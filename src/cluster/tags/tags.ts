@@ -15,7 +15,7 @@ export const ROUTES_TAG = 'muster.routes'
 /** The tag that marks an agent as the main process of a container. Its services end when it ends. */
 export const CONTAINER_TAG = 'muster.container'
 /**
- * The tag that marks a member from which Traefik fetches the ring's servers. Before a service stops, its
+ * The tag that marks a member from which Traefik fetches the cluster's servers. Before a service stops, its
  * agent asks that member whether Traefik still uses the service.
  */
 export const TRAEFIK_TAG = 'muster.traefik'
@@ -126,7 +126,7 @@ export function applicationOf(fullName: string): string {
 
 /**
  * Returns the tag with the numbers of a host's deploys, or no tag.
- * @param tried the number of a deploy whose servers run on trial
+ * @param tried the number of a deploy whose servers run under a lease
  */
 export function deployTags(application: string, complete: number | undefined, tried?: number): Tags {
   const text = [complete ?? 0, ...(tried === undefined ? [] : [tried])].join()
@@ -144,7 +144,7 @@ export function completeNumberIn(tags: Tags, application: string): number | unde
 }
 
 /** True while a host tries a new release of an application. */
-export function isOnTrial(tags: Tags, application: string): boolean {
+export function hasLease(tags: Tags, application: string): boolean {
   return deployNumbersIn(tags, application).length > 1
 }
 

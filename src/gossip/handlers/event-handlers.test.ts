@@ -37,7 +37,7 @@ const user = (name: string, payload = ''): UserEvent => {
   return { kind: 'user', name, payload: Buffer.from(payload), ltime: 4, coalesce: true }
 }
 
-function query(answers: string[], respond?: QueryEvent['respond']): QueryEvent {
+function query(responses: string[], respond?: QueryEvent['respond']): QueryEvent {
   const fields = {
     kind: 'query',
     name: 'load',
@@ -46,7 +46,7 @@ function query(answers: string[], respond?: QueryEvent['respond']): QueryEvent {
     id: 1,
     sourceNode: 'x',
   } as const
-  const keep = async (payload: Uint8Array) => void answers.push(Buffer.from(payload).toString())
+  const keep = async (payload: Uint8Array) => void responses.push(Buffer.from(payload).toString())
   return { ...fields, deadlineMs: Infinity, respond: respond ?? keep }
 }
 
@@ -155,29 +155,29 @@ test('a script gets its arguments, environment and input, and its output answers
     join(dir, 'h.sh'),
     `echo "$1 $SERF_EVENT $SERF_SELF_NAME $SERF_TAG_DC" >> ${dir}/out; cat >> ${dir}/out`,
   )
-  const answers: string[] = []
+  const responses: string[] = []
   const handlers = handlersFor(
     [`member-join,user:deploy=sh ${dir}/h.sh arg`, 'query:load=echo 1.5; echo 2 >&2'],
     {
       tags: () => ({ dc: 'x' }),
     },
   )
-  for (const event of [join1, user('other'), user('deploy', 'v1'), query(answers)])
+  for (const event of [join1, user('other'), user('deploy', 'v1'), query(responses)])
     handlers.handle(event)
   await handlers.idle()
   expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(
     'arg member-join me x\nweb-1\t10.0.0.7\tweb\trole=web\narg user me x\nv1\n',
   )
-  expect(answers).toEqual(['1.5\n2\n'])
+  expect(responses).toEqual(['1.5\n2\n'])
 })
 
-test('a script that fails or has no output does not answer a query, and a refused answer is logged', async () => {
+test('a script that fails or has no output does not answer a query, and a refused response is logged', async () => {
   const { log, lines } = collectingLog()
-  const answers: string[] = []
+  const responses: string[] = []
   const handlers = handlersFor(['query=echo no; exit 3', 'query=true', 'query=echo late'], { log })
-  handlers.handle(query(answers, () => Promise.reject(new Error('response already sent'))))
+  handlers.handle(query(responses, () => Promise.reject(new Error('response already sent'))))
   await handlers.idle()
-  expect(answers).toEqual([])
+  expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
     'error invoking script: echo no; exit 3',
     'failed to respond to query: echo late',
@@ -288,10 +288,10 @@ test('a handler that is removed and added again does not run twice at the same t
 
 test('an event whose name is invalid in an environment variable is skipped, and the next event is handled', async () => {
   const { log, lines } = collectingLog()
-  const answers: string[] = []
+  const responses: string[] = []
   const handlers = handlersFor(['user,query=echo ok'], { log })
   handlers.handle(user('a\0b'))
-  handlers.handle(query(answers))
+  handlers.handle(query(responses))
   await handlers.idle()
-  expect([lines, answers]).toEqual([['error invoking script: echo ok'], ['ok\n']])
+  expect([lines, responses]).toEqual([['error invoking script: echo ok'], ['ok\n']])
 })

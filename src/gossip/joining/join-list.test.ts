@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type JoinMember, type RingView, isPeerJoined } from './join-list.ts'
+import { type JoinMember, type ClusterView, isPeerJoined } from './join-list.ts'
 
 const member = (name: string, ip: string, isAlive = true): JoinMember => ({
   name,
@@ -7,7 +7,7 @@ const member = (name: string, ip: string, isAlive = true): JoinMember => ({
   port: 7946,
   isAlive,
 })
-const cluster = (...others: JoinMember[]): RingView => ({
+const cluster = (...others: JoinMember[]): ClusterView => ({
   self: member('self', '10.0.0.1'),
   others,
 })
@@ -49,7 +49,7 @@ test('a host name is joined while all peers that answered for it are alive', () 
   ).toBe(false)
 })
 
-test('an address that no member announces is joined while all members from the time of its answer are alive', () => {
+test('an address that no member announces is joined while all members from the time of its response are alive', () => {
   const at = answered(['192.0.2.1'], ['b', 'c'])
   expect(isPeerJoined('192.0.2.1', at, cluster(member('b', '10.0.0.2'), member('c', '10.0.0.3')))).toBe(
     true,

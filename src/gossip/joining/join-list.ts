@@ -14,53 +14,53 @@ export interface JoinMember extends Address {
   readonly isAlive: boolean
 }
 
-/** The ring as this node sees it. */
-export interface RingView {
+/** The cluster as this node sees it. */
+export interface ClusterView {
   readonly self: JoinMember
   readonly others: readonly JoinMember[]
 }
 
-/** The last answer from an entry of the join list. A host name can have several addresses. */
-export interface PeerAnswer {
+/** The last response from an entry of the join list. A host name can have several addresses. */
+export interface PeerResponse {
   /** The addresses that answered. */
   readonly addresses: readonly Address[]
-  /** The names of the other members that were alive when the answer arrived. */
+  /** The names of the other members that were alive when the response arrived. */
   readonly aliveMembers: readonly string[]
 }
 
 /**
  * Checks whether a peer of the join list is in the cluster. Does not use the network. It looks for the
  * peer's IP address among the members. That fails for a host name, and for an address that no member
- * announces (NAT, load balancer). Then it uses `answer` to find the member.
+ * announces (NAT, load balancer). Then it uses `response` to find the member.
  * @param address `[name/]host[:port]`
- * @param answer the peer's last answer to a join
+ * @param response the peer's last response to a join
  */
 export function isPeerJoined(
   address: string,
-  answer: PeerAnswer | undefined,
-  cluster: RingView,
+  response: PeerResponse | undefined,
+  cluster: ClusterView,
 ): boolean {
   const ipAddress = parseIpAddress(address, cluster.self.port)
   const members =
     ipAddress === undefined ? [] : membersAt([ipAddress], [cluster.self, ...cluster.others])
   if (members.includes(cluster.self)) return true // the join list may contain this node itself
-  // Even a known member must answer once: `keepJoined` calls `onJoined` only after an answer.
-  if (answer === undefined) return false
-  const peers = members.length > 0 ? members : membersAt(answer.addresses, cluster.others)
+  // Even a known member must answer once: `keepJoined` calls `onJoined` only after a response.
+  if (response === undefined) return false
+  const peers = members.length > 0 ? members : membersAt(response.addresses, cluster.others)
   if (peers.length > 0) return areAddressesAlive(peers)
   // It is unknown which member answered. So all that were alive then must still be alive.
   const aliveNow = new Set(cluster.others.filter(member => member.isAlive).map(member => member.name))
-  return aliveNow.size > 0 && answer.aliveMembers.every(name => aliveNow.has(name))
+  return aliveNow.size > 0 && response.aliveMembers.every(name => aliveNow.has(name))
 }
 
 /**
- * Builds the `RingView` from a list of members.
+ * Builds the `ClusterView` from a list of members.
  * @param self this node. Its address is used as long as `members` does not contain this node
  */
-export function ringView(
+export function clusterView(
   members: readonly SerfMember[],
   self: Address & { readonly name: string },
-): RingView {
+): ClusterView {
   const all = members.map(toJoinMember)
   return {
     self: all.find(member => member.name === self.name) ?? { ...self, isAlive: true },

@@ -23,7 +23,7 @@ function instantClock(pauses: number[]): Clock {
   }
 }
 
-function cluster(answersAt: (attempt: number, address: string) => boolean) {
+function cluster(responsesAt: (attempt: number, address: string) => boolean) {
   const attempts: string[] = []
   const alive = new Map<string, boolean>()
   const state = {
@@ -34,7 +34,7 @@ function cluster(answersAt: (attempt: number, address: string) => boolean) {
     join(addresses: readonly string[]): ReturnType<Joinable['join']> {
       const address = addresses[0] as string
       attempts.push(address)
-      const good = answersAt(attempts.filter(tried => tried === address).length, address)
+      const good = responsesAt(attempts.filter(tried => tried === address).length, address)
       if (good) alive.set(address, true)
       const answered = good ? [member(address, true)] : []
       return Promise.resolve({
@@ -153,7 +153,7 @@ test('a peer that does not answer does not delay the stop of a node', async () =
   expect(ended.signal.aborted).toBe(true)
 })
 
-test('onJoined is called after the first answer, without waiting for another address', async () => {
+test('onJoined is called after the first response, without waiting for another address', async () => {
   const answering = cluster(() => true)
   const join: Joinable['join'] = addresses =>
     addresses[0] === 'silent' ? new Promise(() => undefined) : answering.join(addresses)
@@ -180,7 +180,7 @@ test('a peer that has gone is tried every second although others are alive, and 
   expect(tookMs).toBeLessThan(90_000) // this clock counts the pauses of both addresses
   expect(warnings).toEqual([])
   expect(infos).toEqual([
-    'a: joined the ring',
+    'a: joined the cluster',
     'b: a peer from the join list has gone; trying again until it is back',
     'b: a peer from the join list answers now',
   ])
@@ -201,10 +201,10 @@ test('a peer that does not answer is logged once although another has answered, 
   expect(warnings).toEqual([
     'typo: a peer from the join list does not answer; trying again until it does',
   ])
-  expect(infos).toEqual(['a: joined the ring', 'typo: a peer from the join list answers now'])
+  expect(infos).toEqual(['a: joined the cluster', 'typo: a peer from the join list answers now'])
 })
 
-test('no address is tried or logged while the node leaves the ring', async () => {
+test('no address is tried or logged while the node leaves the cluster', async () => {
   const target = cluster(() => false)
   let looks = 0
   target.canJoin = () => ++looks < 0

@@ -1,5 +1,5 @@
 import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
-import { isPeerJoined, type PeerAnswer, type RingView } from './join-list.ts'
+import { isPeerJoined, type PeerResponse, type ClusterView } from './join-list.ts'
 
 /** The functions of gossip that joining uses. */
 export interface Joinable {
@@ -14,9 +14,9 @@ export interface Joinable {
     answered: readonly Address[]
     errors: readonly JoinError[]
   }>
-  /** False as soon as this node begins to leave the ring. Then no address is tried. */
+  /** False as soon as this node begins to leave the cluster. Then no address is tried. */
   canJoin(): boolean
-  view(): RingView
+  view(): ClusterView
 }
 
 interface JoinError {
@@ -42,7 +42,7 @@ const FAST_RETRY_MS_MAX = 1_000
  * peer is tried less often.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
-/** How often the join list is compared with the ring. */
+/** How often the join list is compared with the cluster. */
 const CHECK_MS = 1_000
 /** A missing peer is logged only after this time, because it may just be starting. */
 const LOG_AFTER_MS = 3_000
@@ -50,10 +50,10 @@ const LOG_AFTER_MS = 3_000
 /** An address of the join list, and the results of joining it. */
 interface Peer {
   readonly address: string
-  lastAnswer?: PeerAnswer
-  /** Since when the peer has been missing. Undefined while the peer is in the ring. */
+  lastResponse?: PeerResponse
+  /** Since when the peer has been missing. Undefined while the peer is in the cluster. */
   missingSinceMs?: number
-  /** The errors of the last try. Undefined after an answer. */
+  /** The errors of the last try. Undefined after a response. */
   errors?: readonly string[]
   isLoggedAsMissing: boolean
   retryMs: number
@@ -64,8 +64,8 @@ interface Peer {
  * Joins the addresses of the list, and joins an address again whenever its member is missing.
  * So nodes can start in any order, and the agent also starts while a peer is down. A missing
  * member is tried even if others are alive, because after a restart that member may not find
- * the ring itself. Each problem is logged once, and once more when it is solved.
- * @param onJoined called when an address has answered and another member is alive. An answer
+ * the cluster itself. Each problem is logged once, and once more when it is solved.
+ * @param onJoined called when an address has answered and another member is alive. A response
  * alone is not enough: it may be from this node itself, because often all nodes have the same
  * list
  * @returns when `signal` is aborted. Never throws
@@ -87,7 +87,7 @@ class Joiner {
   readonly #deps: Deps
   readonly #serf: Joinable
   readonly #onJoined: () => void
-  #isInRing = false
+  #isInCluster = false
   #isAloneLogged = false
 
   constructor(config: JoinerConfig, deps: Deps, serf: Joinable, onJoined: () => void) {
@@ -111,15 +111,15 @@ class Joiner {
   }
 
   /**
-   * Compares a peer with the ring as it is now.
-   * @returns true if the peer is in the ring
+   * Compares a peer with the cluster as it is now.
+   * @returns true if the peer is in the cluster
    */
   #updatePeer(peer: Peer): boolean {
     const view = this.#serf.view()
     const isAlone = !view.others.some(member => member.isAlive)
-    if (isAlone) this.#isInRing = false
-    else if (!this.#isInRing && peer.lastAnswer !== undefined) this.#handleRingJoined(peer)
-    const isJoined = isPeerJoined(peer.address, peer.lastAnswer, view)
+    if (isAlone) this.#isInCluster = false
+    else if (!this.#isInCluster && peer.lastResponse !== undefined) this.#handleClusterJoined(peer)
+    const isJoined = isPeerJoined(peer.address, peer.lastResponse, view)
     if (isJoined) this.#handlePeerJoined(peer)
     else peer.missingSinceMs ??= this.#deps.clock.nowMs()
     return isJoined
@@ -136,25 +136,25 @@ class Joiner {
     if (result === undefined) return
     const nowMs = clock.nowMs()
     const hasAnswered = result.contacted > 0
-    // After an answer, fast retries are not needed. Either the peer is still joining, or the
+    // After a response, fast retries are not needed. Either the peer is still joining, or the
     // address is this node's own.
     const isUrgent = !hasAnswered && nowMs < (peer.missingSinceMs ?? nowMs) + FAST_RETRY_PERIOD_MS
     const retryMsMax = isUrgent ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax) : this.#retryMsMax
     peer.nextTryMs = nowMs + peer.retryMs * this.#jitter()
     peer.retryMs = Math.min(peer.retryMs * 2, retryMsMax)
-    if (hasAnswered) this.#handleAnswer(peer, result.answered)
+    if (hasAnswered) this.#handleResponse(peer, result.answered)
     else this.#handleFailure(peer, result.errors)
   }
 
-  #handleAnswer(peer: Peer, addresses: readonly Address[]): void {
+  #handleResponse(peer: Peer, addresses: readonly Address[]): void {
     const alive = this.#serf.view().others.filter(member => member.isAlive)
-    peer.lastAnswer = { addresses, aliveMembers: alive.map(member => member.name) }
+    peer.lastResponse = { addresses, aliveMembers: alive.map(member => member.name) }
     delete peer.errors
-    // The peer may need a moment until it is in the ring.
+    // The peer may need a moment until it is in the cluster.
     peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_MS)
     // If this node was alone, `#updatePeer` logs instead that this node has joined the
     // cluster.
-    if (peer.isLoggedAsMissing && this.#isInRing)
+    if (peer.isLoggedAsMissing && this.#isInCluster)
       this.#deps.log.info({ address: peer.address }, 'a peer from the join list answers now')
     peer.isLoggedAsMissing = false
     this.#updatePeer(peer)
@@ -174,7 +174,7 @@ class Joiner {
     if (peer.isLoggedAsMissing || missingForMs < LOG_AFTER_MS) return
     peer.isLoggedAsMissing = true
     const { address } = peer
-    if (peer.lastAnswer === undefined)
+    if (peer.lastResponse === undefined)
       log.warn(
         { address, errors },
         'a peer from the join list does not answer; trying again until it does',
@@ -189,8 +189,8 @@ class Joiner {
   #logAlone(): void {
     // Peers that were never missing, such as this node itself, are not tried. Do not wait for
     // them.
-    const awaitsFirstTry = ({ missingSinceMs, lastAnswer, errors }: Peer) =>
-      missingSinceMs !== undefined && lastAnswer === undefined && errors === undefined
+    const awaitsFirstTry = ({ missingSinceMs, lastResponse, errors }: Peer) =>
+      missingSinceMs !== undefined && lastResponse === undefined && errors === undefined
     if (this.#isAloneLogged || this.peers.some(awaitsFirstTry)) return
     const errors = this.peers.flatMap(peer => peer.errors ?? [])
     this.#deps.log.warn(
@@ -202,16 +202,19 @@ class Joiner {
     for (const peer of this.peers) peer.isLoggedAsMissing ||= peer.errors !== undefined
   }
 
-  #handleRingJoined(peer: Peer): void {
-    this.#isInRing = true
+  #handleClusterJoined(peer: Peer): void {
+    this.#isInCluster = true
     this.#isAloneLogged = false
-    this.#deps.log.info({ address: peer.address }, 'joined the ring')
+    this.#deps.log.info({ address: peer.address }, 'joined the cluster')
     this.#onJoined()
   }
 
   #handlePeerJoined(peer: Peer): void {
     if (peer.isLoggedAsMissing)
-      this.#deps.log.info({ address: peer.address }, 'a peer from the join list is in the ring again')
+      this.#deps.log.info(
+        { address: peer.address },
+        'a peer from the join list is in the cluster again',
+      )
     peer.isLoggedAsMissing = false
     peer.retryMs = RETRY_MS_MIN
     peer.nextTryMs = 0

@@ -221,7 +221,7 @@ export class Membership {
       log(
         'warn',
         { member: name, max: config.membersMax },
-        'ignoring new members, because the ring is full',
+        'ignoring new members, because the cluster is full',
       )
     return !isFull()
   }

@@ -29,7 +29,7 @@ export type SwimEffect =
       readonly ping: Ping
       readonly timeoutMs: number
     }
-  /** Exchange member lists with a peer (push/pull), and pass its answer to `Swim.merge`. */
+  /** Exchange member lists with a peer (push/pull), and pass its response to `Swim.merge`. */
   | {
       readonly kind: 'push-pull'
       readonly peer: Address

@@ -346,7 +346,7 @@ test('a suspect learns of the suspicion with the next ping (Lifeguard, buddy sys
   expect(probe?.messages).toHaveLength(2)
 })
 
-test('a node pings a member for another one, and sends a nack when there is no answer (6.7)', () => {
+test('a node pings a member for another one, and sends a nack when there is no response (6.7)', () => {
   const node = new TestNode(3, { probeIntervalMs: 1e6, gossipIntervalMs: 1e6 })
   const source = { sourceAddr: bytesOf('10.0.0.3'), sourcePort: 7946, sourceNode: 'm3' }
   const request = {

@@ -11,7 +11,7 @@ export interface ReceivedQuery {
   hasResponded: boolean
 }
 
-export interface QueryAnswer {
+export interface ReceivedResponse {
   readonly kind: 'ack' | 'response'
   readonly from: string
   readonly payload: Uint8Array
@@ -43,11 +43,11 @@ export type SerfEffect =
    * is done more often.
    */
   | { readonly kind: 'ping-failed-member'; readonly node: string; readonly to: Address }
-  /** Give an answer to the caller of `query`. */
-  | { readonly kind: 'query-answer'; readonly ltime: LTime; readonly answer: QueryAnswer }
-  /** Tell the caller of `query` that no more answers follow. */
+  /** Give a response to the caller of `query`. */
+  | { readonly kind: 'query-response'; readonly ltime: LTime; readonly response: ReceivedResponse }
+  /** Tell the caller of `query` that no more responses follow. */
   | { readonly kind: 'query-end'; readonly ltime: LTime }
-  /** The peer of this push/pull has a Lamport clock that no honest ring reaches. */
+  /** The peer of this push/pull has a Lamport clock that no honest cluster reaches. */
   | { readonly kind: 'poisoned-peer' }
   | { readonly kind: 'warning'; readonly sentence: string; readonly fields: LogFields }
 
@@ -57,5 +57,5 @@ export function warning(sentence: string, fields: LogFields = {}): SerfEffect {
 
 /** Returns the warning about a message whose time `LamportClock.witness` has refused. */
 export function tooFarAhead(type: string, ltime: LTime): SerfEffect[] {
-  return [warning('ignored a message with a Lamport time that no ring reaches', { type, ltime })]
+  return [warning('ignored a message with a Lamport time that no cluster reaches', { type, ltime })]
 }

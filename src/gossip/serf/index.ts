@@ -42,7 +42,7 @@ export { lastGoodKeyringPath, parseSecretJson } from './keys/drivers/keyring-fil
 export { Serf } from './drivers/serf.ts'
 export type { SerfConfig } from './drivers/serf-config.ts'
 export { startSerf } from './drivers/start-serf.ts'
-export type { QueryAnswer, SerfEffect } from './effects.ts'
+export type { ReceivedResponse, SerfEffect } from './effects.ts'
 export type { SerfAlert } from './serf-types.ts'
 export { encodeFilters, filtersMatch } from './core/query-filters.ts'
 export { decodeSerfMessage, encodeSerfMessage } from './messages.ts'

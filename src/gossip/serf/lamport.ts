@@ -22,7 +22,7 @@ export class LamportClock {
 
   /**
    * Moves the clock past `seen`, the time of a message from another node.
-   * @returns false if no honest ring can have counted so far, even with one step each millisecond. Then
+   * @returns false if no honest cluster can have counted so far, even with one step each millisecond. Then
    *   the clock is unchanged, and the message must be ignored
    */
   witness(seen: LTime): boolean {

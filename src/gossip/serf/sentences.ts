@@ -3,7 +3,7 @@ import { type AlertTypes, has, ifKnown, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 
 const OTHER_KEY =
-  'uses a ring key that this node does not have. All hosts need the same key. To compare: muster keys --list. On the wrong host, write the right one at `encrypt` in muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent'
+  'uses a cluster key that this node does not have. All hosts need the same key. To compare: muster keys --list. On the wrong host, write the right one at `encrypt` in muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent'
 
 export const SERF_ALERTS: AlertTypes<SerfAlert> = {
   'name-clash': {
@@ -28,13 +28,13 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ member }) => member,
     title: has('a forged Lamport clock'),
     sentence: ({ member }) =>
-      say`${member} has a Lamport clock that no honest ring reaches, so its queries, events and leaves are ignored. Somebody with the ring key has forged a message, and stock Serf agents keep such a time. See docs/guides/keys.md, "If a key was stolen"`,
+      say`${member} has a Lamport clock that no honest cluster reaches, so its queries, events and leaves are ignored. Somebody with the cluster key has forged a message, and stock Serf agents keep such a time. See docs/guides/keys.md, "If a key was stolen"`,
   },
   'key-mismatch': {
     topic: 'member',
     level: 'error',
     subject: ({ member, ip }) => member ?? ip,
-    title: has('another ring key'),
+    title: has('another cluster key'),
     sentence: ({ member, ip }) =>
       say`${ifKnown`${member} (${ip})` || ip} ${OTHER_KEY}. But give no key to a host that a thief has had`,
   },

@@ -15,7 +15,7 @@ export type SerfAlert =
       readonly address: string
       readonly rival: string
     }
-  /** A member has a Lamport clock that no honest ring reaches. Stock Serf takes any time, and keeps it. */
+  /** A member has a Lamport clock that no honest cluster reaches. Stock Serf takes any time, and keeps it. */
   | { readonly code: 'clock-poisoned'; readonly member: string }
   /** A node encrypts its messages with a key that this node does not have. */
   | { readonly code: 'key-mismatch'; readonly ip: string; readonly member: string | undefined }
@@ -48,7 +48,7 @@ export interface QueryParams extends DirectOptions {
   /** How many other members should relay each response, 0 to 255. Default 0. */
   readonly relayFactor?: number
   /**
-   * How long to wait for answers. If undefined or 0: gossip interval × 16 × ceil(log10(members + 1)).
+   * How long to wait for responses. If undefined or 0: gossip interval × 16 × ceil(log10(members + 1)).
    */
   readonly timeoutMs?: number
 }

@@ -42,7 +42,7 @@ interface NodeTagsDeps {
 
 /**
  * The tags of this node: `ownTags`, such as `role`, and one tag for each pool of its services.
- * A pool's tag lists the ready and draining endpoints. Every change is announced to the ring.
+ * A pool's tag lists the ready and draining endpoints. Every change is announced to the cluster.
  */
 export class NodeTags {
   readonly #deps: NodeTagsDeps

@@ -14,14 +14,14 @@ test("balancers and Traefik's agents are let in, and other members are not", () 
   expect(balancersAfter([], members, 0)).toEqual([LB, traefik])
 })
 
-test("an earlier agent's balancer is let in until its time is over, or the ring knows better", () => {
+test("an earlier agent's balancer is let in until its time is over, or the cluster knows better", () => {
   const saved = [{ ...LB, forgetAtMs: 100 }]
   expect(balancersAfter(saved, [], 99)).toEqual(saved)
   expect(balancersAfter(saved, [], 100)).toEqual([])
   expect(balancersAfter(saved, [{ ...LB, tags: {} }], 0)).toEqual([])
 })
 
-test('a balancer that the ring has forgotten is no longer let in', () => {
+test('a balancer that the cluster has forgotten is no longer let in', () => {
   expect(balancersAfter([LB], [], 0)).toEqual([])
 })
 

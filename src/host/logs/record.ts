@@ -36,7 +36,7 @@ export interface RequestFields {
   readonly host?: string | undefined
   readonly method: string
   readonly path: string
-  /** The status is undefined if there was no answer. */
+  /** The status is undefined if there was no response. */
   readonly status?: number | undefined
   readonly ms: number
   readonly pool: string

@@ -4,23 +4,23 @@ import { RelpError, RelpSession } from './relp.ts'
 
 const confirm = (number: number) => `${number} rsp 6 200 OK\n`
 
-test('a page is confirmed only by its last answer, in any order and however the answers are split', () => {
+test('a page is confirmed only by its last response, in any order and however the responses are split', () => {
   const orders = fc.shuffledSubarray([1, 2, 3, 4, 5], { minLength: 5 })
   fc.assert(
     fc.property(orders, fc.integer({ min: 1, max: 40 }), (order, size) => {
       const session = new RelpSession()
       expect(session.send(['é', 'b', 'c', 'd', 'e'])).toMatch(/^1 syslog 2 é\n2 syslog 1 b\n/)
-      const answers = Buffer.from(order.map(confirm).join(''))
-      for (let start = 0; start < answers.length; start += size) {
+      const responses = Buffer.from(order.map(confirm).join(''))
+      for (let start = 0; start < responses.length; start += size) {
         expect(session.isConfirmed).toBe(false)
-        session.receive(answers.subarray(start, start + size))
+        session.receive(responses.subarray(start, start + size))
       }
       expect(session.isConfirmed).toBe(true)
     }),
   )
 })
 
-test('at most 1,024 messages are without an answer', () => {
+test('at most 1,024 messages are without a response', () => {
   const session = new RelpSession()
   expect(session.send(Array(2_000).fill('x')).match(/syslog/g)).toHaveLength(1_024)
   expect(session.receive(Buffer.from(confirm(1)))).toBe('1025 syslog 1 x\n')
@@ -31,13 +31,13 @@ test.each([
   ['1 rsp 0\n', 'answers without a status'],
   ['0 serverclose 0\n', 'has closed the connection'],
   [confirm(1) + confirm(1), 'confirms a message that was not sent'],
-  ['1 rsp 999999999 ', 'sends an answer of 999999999 bytes'],
+  ['1 rsp 999999999 ', 'sends a response of 999999999 bytes'],
   ['1'.repeat(100), 'does not answer in RELP'],
   ['HTTP/1.1 400 Bad Request\r\n', 'does not answer in RELP, but with "HTTP/1.1 400 Bad Request.."'],
-])('the answer %j ends the session', (answer, problem) => {
+])('the response %j ends the session', (response, problem) => {
   const session = new RelpSession()
   session.send(['a', 'b'])
-  const receive = () => session.receive(Buffer.from(answer))
+  const receive = () => session.receive(Buffer.from(response))
   expect(receive).toThrow(
     expect.toSatisfy(error => error instanceof RelpError && error.message.includes(problem)),
   )

@@ -2,9 +2,9 @@
 import { quote, quoteLine } from '../../base/tools/index.ts'
 
 const OFFERS = 'relp_version=0\nrelp_software=muster\ncommands=syslog'
-/** The most messages that can be on their way without an answer. */
+/** The most messages that can be on their way without a response. */
 const WINDOW = 1_024
-const ANSWER_BYTES_MAX = 4_096
+const RESPONSE_BYTES_MAX = 4_096
 /** The number, the command and the length of the data. Without data, a newline follows at once. */
 const HEADER = /(\d{1,9}) ([a-z]{1,32}) (\d{1,9})(?: |(?=\n))/y
 const HEADER_LENGTH_MAX = 53
@@ -26,7 +26,7 @@ export class RelpSession {
   #number = 0
   readonly #unanswered = new Set<number>()
   /**
-   * The received part of an incomplete answer. It is decoded as latin1, so one character is one byte.
+   * The received part of an incomplete response. It is decoded as latin1, so one character is one byte.
    */
   #rest = ''
 
@@ -51,7 +51,7 @@ export class RelpSession {
     return this.#fillWindow()
   }
 
-  /** Reads answers. @returns the text to send now. @throws RelpError. Then the session is over */
+  /** Reads responses. @returns the text to send now. @throws RelpError. Then the session is over */
   receive(bytes: Buffer): string {
     const text = this.#rest + bytes.toString('latin1')
     let start = 0
@@ -77,8 +77,8 @@ export class RelpSession {
   }
 
   /**
-   * Parses the server's answer at `start`, and marks its message as confirmed.
-   * @returns the index after the answer, or undefined if the answer is incomplete
+   * Parses the server's response at `start`, and marks its message as confirmed.
+   * @returns the index after the response, or undefined if the response is incomplete
    */
   #read(text: string, start: number): number | undefined {
     HEADER.lastIndex = start
@@ -88,7 +88,7 @@ export class RelpSession {
       if (rest.length <= HEADER_LENGTH_MAX && /^(\d[\w ]*)?$/.test(rest)) return undefined
       throw notRelp(rest)
     }
-    if (Number(length) > ANSWER_BYTES_MAX) throw new RelpError(`sends an answer of ${length} bytes`)
+    if (Number(length) > RESPONSE_BYTES_MAX) throw new RelpError(`sends a response of ${length} bytes`)
     const end = start + header.length + Number(length)
     if (text.length <= end) return undefined
     if (command === 'serverclose') throw new RelpError('has closed the connection')

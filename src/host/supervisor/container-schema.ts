@@ -122,7 +122,7 @@ export const containerKeys = {
     .number('takes a number')
     .positive()
     .optional()
-    .describe('Maximum number of processors, such as `1.5`.'),
+    .describe('Maximum number of CPUs, such as `1.5`.'),
   pull_policy: z
     .enum(['missing', 'always'], 'takes missing or always')
     .optional()

@@ -45,8 +45,8 @@ export class ProbeExplainer {
     nowMs: number,
   ): Explanation {
     const elsewhere = failure === 'refused' ? this.#listensElsewhere(target, pid, nowMs) : undefined
-    const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
-    return elsewhere ?? { problem: isAnswer ? `GET ${target.path} ${problem}` : problem, advice }
+    const isResponse = target.kind === 'http' && (failure === 'status' || advice !== undefined)
+    return elsewhere ?? { problem: isResponse ? `GET ${target.path} ${problem}` : problem, advice }
   }
 
   #listensElsewhere({ ip, port }: ProbeTarget, pid: number, nowMs: number): Explanation | undefined {

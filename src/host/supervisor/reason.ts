@@ -60,7 +60,7 @@ export interface ReadyAdvice {
 
 /**
  * The reason why a passed readiness check proves little: it got only a redirect, or only an HTTP/2
- * answer.
+ * response.
  */
 export type CheckLimit =
   | { readonly code: 'ready-redirect'; readonly location: string }

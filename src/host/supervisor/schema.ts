@@ -61,7 +61,7 @@ const ready = settings({
   timeout: duration
     .optional()
     .describe(
-      'A service that is not ready within this time is restarted. Default `60s`. Without this setting, commands wait only 3 s while the check gets an answer such as 400, 401 or 404.',
+      'A service that is not ready within this time is restarted. Default `60s`. Without this setting, commands wait only 3 s while the check gets a response such as 400, 401 or 404.',
     ),
 })
 
@@ -329,7 +329,7 @@ export const service = settings({
   scale: serviceScale
     .optional()
     .describe(
-      'The number of replicas in the whole ring, shared by the hosts that have this service ([scaling.md](../guides/scaling.md)). ' +
+      'The number of replicas in the whole cluster, shared by the hosts that have this service ([scaling.md](../guides/scaling.md)). ' +
         '`3`: exactly three. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one.',
     ),
 }).transform((given, context) => {

@@ -62,7 +62,7 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   129: 'signal 1, SIGHUP',
   130: 'signal 2, SIGINT',
   131: 'signal 3, SIGQUIT',
-  132: 'signal 4, SIGILL: the program may be built for another processor',
+  132: 'signal 4, SIGILL: the program may be built for another CPU',
   134: 'signal 6, SIGABRT',
   135: 'signal 7, SIGBUS',
   136: 'signal 8, SIGFPE',
@@ -103,7 +103,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-other-host': ({ host }) =>
     say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, as in ALLOWED_HOSTS`,
   'ready-other-path':
-    'set `ready.http` to a path that answers 200 without a password. If this answer ends after the start, set `ready.timeout`',
+    'set `ready.http` to a path that answers 200 without a password. If this response ends after the start, set `ready.timeout`',
   'ready-other-request': ({ host }) =>
     say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, or \`ready.http\` to a path that is open to all`,
   'ready-other-port':

@@ -43,8 +43,8 @@ const PROBE_PAUSE_MS_MAX = 100
 const PROBE_TIMEOUT_MS = 2000
 const READY_TIMEOUT_MS = 60_000
 /**
- * If probes get the same wrong answer, such as 404, for this time, the problem is marked `isLasting`.
- * Some servers give such answers briefly while they start.
+ * If probes get the same wrong response, such as 404, for this time, the problem is marked `isLasting`.
+ * Some servers give such responses briefly while they start.
  */
 const LASTING_MS = 3_000
 /** Extra time after `stop.drain`: 5 s for the last requests, and 1 s as a reserve. */

@@ -25,7 +25,7 @@ export interface ServiceStatus {
   readonly restarts: number
   /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
   readonly failures?: number
-  /** True for a replica that stops because the ring no longer needs it. */
+  /** True for a replica that stops because the cluster no longer needs it. */
   readonly isSurplus?: boolean
   /**
    * Set if the instance's stop is not urgent. The longer timeouts of `gracefulStopOf` apply until this

@@ -19,7 +19,7 @@ export interface ManagedService {
   readonly mustRestart: boolean
   /** Set if the instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
-  /** True for a replica that the ring no longer needs. */
+  /** True for a replica that the cluster no longer needs. */
   readonly isSurplus?: boolean
   /**
    * The reason why the image for the next instance could not be pulled. Undefined if the pull has

@@ -40,7 +40,7 @@ export const hour = signal<TrafficHistory['hour']>([])
 
 /** The time that the user has chosen. Undefined: now. */
 export const wantedMs = signal<number>()
-/** The agent's answer about a chosen time. */
+/** The agent's response about a chosen time. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
 /** The view below the summary. `pool` is the name of the open pool. Empty: the overview. */
@@ -52,7 +52,7 @@ export interface PagePlace {
 export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
-export const charts = signal<{ readonly answer?: MetricHistory; readonly error?: string }>({})
+export const charts = signal<{ readonly response?: MetricHistory; readonly error?: string }>({})
 /** Maps the title of each fault that is muted in this browser to the time at which the mute ends. */
 export const mutes = signal<Readonly<Record<string, number>>>({})
 export const search = signal('')
@@ -78,7 +78,7 @@ export const traffic = computed((): TrafficSample | undefined => {
   const ready = Object.entries(servers ?? {}).filter(([id]) => readyIds.value.has(id))
   return {
     ...sample.value,
-    total: readyIds.value.size > 0 ? all : { ...all, answerMs: undefined, times: undefined },
+    total: readyIds.value.size > 0 ? all : { ...all, responseMs: undefined, times: undefined },
     servers: servers && Object.fromEntries(ready),
   }
 })

@@ -32,7 +32,7 @@ export function moment(atMs: number, hasDay: boolean): string {
   return hasDay ? `${day} ${clock(atMs).slice(0, 5)}` : clock(atMs)
 }
 
-/** Returns an answer time as a number and its unit. */
+/** Returns a response time as a number and its unit. */
 export function timeParts(ms: number): [number: string, unit: string] {
   return ms < 1000
     ? [ms < 1 ? '<1' : amount(ms), ' ms']

@@ -23,7 +23,7 @@ export type { Sources } from './why/sources.ts'
 export const loadReport = async () => ({
   ...(await import('./report/reporter.ts')),
   ...(await import('./report/hosts.ts')),
-  ...(await import('./report/ring-traffic.ts')),
+  ...(await import('./report/cluster-traffic.ts')),
   ...(await import('./traffic/traffic-store.ts')),
 })
 

@@ -1,45 +1,45 @@
 import * as z from 'zod'
 import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.ts'
 
-const answers = () => import('./answers.ts')
+const responses = () => import('./responses.ts')
 
 export const DIAGNOSTICS_ROUTES = {
   /** `what` is as for `GET /v1/why`. With `probe`, the agent also probes the services and servers. */
   'GET /internal/facts': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false, // the handler leaves out log lines
     query: z.object({ what: params.subject, probe: params.flag }),
-    answer: async () => (await answers()).HostFacts,
+    response: async () => (await responses()).HostFacts,
     hasSentences: true,
-    answerBytesMax: 512 * KIB,
+    responseBytesMax: 512 * KIB,
   },
   /** `changed` names a balancer whose own view has changed. This balancer then asks it. */
   'GET /internal/view': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false, // the handler leaves out log lines
     query: z.object({ changed: params.subject }),
-    answer: async () => (await answers()).BalancerView,
+    response: async () => (await responses()).BalancerView,
     hasSentences: true,
-    answerBytesMax: 512 * KIB,
+    responseBytesMax: 512 * KIB,
     isForBalancers: true,
   },
   /** Returns one second of this balancer's traffic: the last one, or the one `ago` ms before now. */
   'GET /internal/own-traffic': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object({ ago: params.wholeNumber().optional(), servers: params.flag }),
-    answer: async () => (await answers()).PeerMetrics,
-    answerBytesMax: MIB,
+    response: async () => (await responses()).PeerMetrics,
+    responseBytesMax: MIB,
     isForBalancers: true,
     showsSecrets: true,
   },
   /** Returns this balancer's part of `GET /v1/metric-history` and `GET /v1/failures`. */
   'GET /internal/own-metrics': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object({ range: params.range, pool: params.subject, each: params.flag }),
-    answer: async () => (await answers()).PeerMetrics,
-    answerBytesMax: 2 * MIB,
+    response: async () => (await responses()).PeerMetrics,
+    responseBytesMax: 2 * MIB,
     isForBalancers: true,
     showsSecrets: true,
   },

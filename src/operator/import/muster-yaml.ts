@@ -8,9 +8,9 @@ export interface YamlOptions {
   readonly path: string
   /** The file's present text. Undefined if there is none. */
   readonly text: string | undefined
-  /** The ring key to write into a new file. It is used only if the option `key` is not set. */
+  /** The cluster key to write into a new file. It is used only if the option `key` is not set. */
   readonly newKey: string
-  /** The ring key of the hosts in `join`. */
+  /** The cluster key of the hosts in `join`. */
   readonly key?: string | undefined
   /** Hosts that run Muster already. */
   readonly join?: readonly string[] | undefined
@@ -92,7 +92,7 @@ function newFile({ join, newKey }: YamlOptions): string {
   const example = join === undefined ? '\n  # join: 10.0.0.1 # a host that runs Muster already' : ''
   return `# What Muster does on this host. After a change: muster plan, then muster apply
 cluster:${example}
-  encrypt: ${newKey} # the ring key: a secret, the same on all hosts
+  encrypt: ${newKey} # the cluster key: a secret, the same on all hosts
 `
 }
 

@@ -12,10 +12,10 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
   const host: { layer?: Layer | undefined } = {}
   const application = new Application('shop', { complete: [OLD], offers: [] }, undefined, {
     clock,
-    completeInRing: () => undefined,
-    setCompleteInRing: async () => undefined,
+    completeInCluster: () => undefined,
+    setCompleteInCluster: async () => undefined,
     numbersOfOthers: () => [],
-    knowsRing: () => true,
+    knowsCluster: () => true,
     hasOldServers: () => false,
     save: async () => undefined,
     apply: async layer => void (host.layer = layer),
@@ -29,7 +29,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
 
 test('workers start after a boot, also if a member has filled the shared state', async () => {
   const { application, host } = booted({
-    setCompleteInRing: () => Promise.reject(new RefusedError('the shared state is full')),
+    setCompleteInCluster: () => Promise.reject(new RefusedError('the shared state is full')),
   })
   await application.pass().catch(() => undefined)
   expect(host.layer).toMatchObject({ complete: OLD.release, hasWorkers: true })
@@ -43,11 +43,11 @@ test('a host refuses a deploy whose number no later deploy could exceed', async 
 })
 
 test('a host that is about to complete a deploy has not missed it', async () => {
-  let inRing: typeof OLD | undefined
-  const { application, next } = booted({ completeInRing: () => inRing })
+  let inCluster: typeof OLD | undefined
+  const { application, next } = booted({ completeInCluster: () => inCluster })
   await application.offer(next)
-  inRing = next
+  inCluster = next
   expect(application.report().isOutdated).toBe(false)
-  inRing = { ...next, number: 3 }
+  inCluster = { ...next, number: 3 }
   expect(application.report().isOutdated).toBe(true)
 })

@@ -9,39 +9,39 @@ import {
 import { hasReached, type Layer } from './layer.ts'
 import type { Deploy, SavedApplication } from './schema.ts'
 
-export type TrialRequest = RequestOf<'POST /internal/trial'>
-/** A deploy as the ring knows it. */
+export type LeaseRequest = RequestOf<'POST /internal/lease'>
+/** A deploy as the cluster knows it. */
 export type DeployId = Pick<Deploy, 'number' | 'release'>
 
-/** A trial ends if its job has not renewed it for this long. So no lock is ever left. */
+/** A lease ends if its job has not renewed it for this long. So no lock is ever left. */
 export const LEASE_MS = 30_000
-/** No trial begins with an offer that is older than this. */
+/** No lease begins with an offer that is older than this. */
 const OFFER_MS = 3_600_000
 const OFFERS_MAX = 8
 const COMPLETE_MAX = 5
 /** After a boot, workers wait at most this long for another host of their application. */
 const ALONE_MS = 10_000
 
-/** The ring and the host, as one application sees them. */
+/** The cluster and the host, as one application sees them. */
 export interface ApplicationDeps {
   readonly clock: Clock
   /** Returns the last complete deploy in the shared state. Any member can forge it. */
-  readonly completeInRing: () => DeployId | undefined
-  readonly setCompleteInRing: (deploy: DeployId) => Promise<void>
+  readonly completeInCluster: () => DeployId | undefined
+  readonly setCompleteInCluster: (deploy: DeployId) => Promise<void>
   /** Returns the numbers of the complete deploys that the other members announce. */
   readonly numbersOfOthers: () => readonly number[]
   /** True if another host of the application is alive, and this host has that host's shared state. */
-  readonly knowsRing: () => boolean
+  readonly knowsCluster: () => boolean
   /** True while an instance with replaced settings takes requests. */
   readonly hasOldServers: () => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
-  /** Puts a layer in force, or removes it. The services change in the background. @throws if nothing has changed */
+  /** Activates a layer, or removes it. The services change in the background. @throws if nothing has changed */
   readonly apply: (layer: Layer | undefined, user: string) => Promise<void>
   readonly announce: (complete: number | undefined, tried: number | undefined) => void
   readonly onComplete: (deploy: Deploy) => void
 }
 
-interface OpenTrial {
+interface Lease {
   readonly deploy: Deploy
   readonly stage: Stage
   /** The host that runs the job. */
@@ -52,7 +52,7 @@ interface OpenTrial {
 /**
  * Decides which release of one application runs on this host (docs/decisions/0054). There is one rule:
  * run the newest complete release that root has put here. Run another one only while its job renews the
- * trial.
+ * lease.
  */
 export class Application {
   readonly name: string
@@ -61,24 +61,19 @@ export class Application {
   readonly #startedAtMs: number
   #saved: SavedApplication
   /** It is not saved, so a new agent begins with the complete release. */
-  #trial: OpenTrial | undefined
-  #inForce: Layer | undefined
+  #lease: Lease | undefined
+  #active: Layer | undefined
   #announced: readonly [complete: number | undefined, tried: number | undefined]
-  #hasCheckedRing: boolean
+  #hasCheckedCluster: boolean
   #problem: string | undefined
 
-  /** @param inForce the layer with which the agent has started */
-  constructor(
-    name: string,
-    saved: SavedApplication,
-    inForce: Layer | undefined,
-    deps: ApplicationDeps,
-  ) {
+  /** @param active the layer with which the agent has started */
+  constructor(name: string, saved: SavedApplication, active: Layer | undefined, deps: ApplicationDeps) {
     this.name = name
     this.#saved = saved
-    this.#inForce = inForce
+    this.#active = active
     this.#announced = [saved.complete[0]?.number, undefined]
-    this.#hasCheckedRing = inForce?.hasWorkers === true
+    this.#hasCheckedCluster = active?.hasWorkers === true
     this.#deps = deps
     this.#startedAtMs = deps.clock.nowMs()
   }
@@ -92,26 +87,26 @@ export class Application {
     return this.#announced[1] ?? this.#announced[0] ?? 0
   }
 
-  get isOnTrial(): boolean {
-    return this.#trial !== undefined
+  get hasLease(): boolean {
+    return this.#lease !== undefined
   }
 
   report(): ApplicationReport {
     const { complete, offers } = this.#saved
-    const trial = this.#trial && {
-      ...this.#trial.deploy,
-      stage: this.#trial.stage,
-      node: this.#trial.node,
+    const lease = this.#lease && {
+      ...this.#lease.deploy,
+      stage: this.#lease.stage,
+      node: this.#lease.node,
     }
-    const inRing = this.#deps.completeInRing()
-    // The ring hears of a completion a moment before this host has saved it.
-    const isCompleting = inRing && this.#offerOf(inRing) && this.#problem === undefined
+    const inCluster = this.#deps.completeInCluster()
+    // The cluster hears of a completion a moment before this host has saved it.
+    const isCompleting = inCluster && this.#offerOf(inCluster) && this.#problem === undefined
     const isOutdated = this.#isOutdated() && !isCompleting
-    return { name: this.name, complete, offers, trial, inRing, isOutdated, problem: this.#problem }
+    return { name: this.name, complete, offers, lease, inCluster, isOutdated, problem: this.#problem }
   }
 
   /**
-   * Notes a deploy that root allows. If the ring has completed it, this host switches to it.
+   * Notes a deploy that root allows. If the cluster has completed it, this host switches to it.
    * @throws RefusedError if its number is too low or too high; the errors of `pass`
    */
   offer(deploy: Deploy): Promise<void> {
@@ -131,14 +126,14 @@ export class Application {
   }
 
   /**
-   * Opens, renews, advances or ends a trial. Each request says all that the job wants, so requests can be
+   * Opens, renews, advances or ends a lease. Each request says all that the job wants, so requests can be
    * lost, repeated or late.
    * @throws RefusedError if root has not offered the deploy, or another one is open; the errors of `pass`
    */
-  follow(request: TrialRequest): Promise<void> {
+  follow(request: LeaseRequest): Promise<void> {
     return this.#queue.run(async () => {
       const { number, release, stage } = request
-      this.#endExpiredTrial()
+      this.#endExpiredLease()
       const offer = this.#offerOf({ number, release })
       if (stage === 'closed') await this.#withdraw(offer)
       else if (this.#saved.complete[0]?.number !== number) {
@@ -159,21 +154,21 @@ export class Application {
   }
 
   async #pass(): Promise<void> {
-    const { completeInRing, setCompleteInRing, apply } = this.#deps
+    const { completeInCluster, setCompleteInCluster, apply } = this.#deps
     try {
-      this.#endExpiredTrial()
-      const inRing = completeInRing()
-      const offer = inRing && this.#offerOf(inRing)
+      this.#endExpiredLease()
+      const inCluster = completeInCluster()
+      const offer = inCluster && this.#offerOf(inCluster)
       if (offer !== undefined) await this.#complete(offer)
       const [own] = this.#saved.complete
       // The true entry comes back after a new key, and after a member has deleted or lowered it.
       // A member can also fill the shared state. That must not keep this host from its rule.
-      if (own !== undefined && own.number > (inRing?.number ?? 0))
-        await setCompleteInRing({ number: own.number, release: own.release }).catch(() => undefined)
+      if (own !== undefined && own.number > (inCluster?.number ?? 0))
+        await setCompleteInCluster({ number: own.number, release: own.release }).catch(() => undefined)
       const layer = this.#wantedLayer()
-      if (!isDeepStrictEqual(layer, this.#inForce))
-        await apply(layer, (this.#trial?.deploy ?? own)?.user ?? 'deploy')
-      this.#inForce = layer
+      if (!isDeepStrictEqual(layer, this.#active))
+        await apply(layer, (this.#lease?.deploy ?? own)?.user ?? 'deploy')
+      this.#active = layer
       this.#announce()
       this.#problem = undefined
     } catch (failure) {
@@ -184,15 +179,15 @@ export class Application {
 
   async #try(deploy: Deploy, wanted: Stage, node: string): Promise<void> {
     const { clock } = this.#deps
-    const open = this.#trial
+    const open = this.#lease
     if (open !== undefined && open.deploy.number !== deploy.number)
       throw new RefusedError(`the deploy of ${open.deploy.user} is open here`)
     if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
       throw new RefusedError(`the offer of deploy ${deploy.number} is older than an hour`)
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
     if (hasReached(stage, 'prepared')) await this.#save(this.#databasesAfter(deploy))
-    this.#trial = { deploy, stage, node, untilMs: clock.nowMs() + LEASE_MS }
-    this.#hasCheckedRing = true // the job has come through the ring
+    this.#lease = { deploy, stage, node, untilMs: clock.nowMs() + LEASE_MS }
+    this.#hasCheckedCluster = true // the job has come through the cluster
   }
 
   async #complete(deploy: Deploy): Promise<void> {
@@ -202,14 +197,14 @@ export class Application {
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
       ...this.#databasesAfter(deploy),
     })
-    if (this.#trial !== undefined && this.#trial.deploy.number <= deploy.number) this.#trial = undefined
-    this.#hasCheckedRing = true
+    if (this.#lease !== undefined && this.#lease.deploy.number <= deploy.number) this.#lease = undefined
+    this.#hasCheckedCluster = true
     this.#deps.onComplete(deploy)
   }
 
   /** After this, no late request and no forged entry can start the rejected release. */
   async #withdraw(offer: Deploy | undefined): Promise<void> {
-    if (this.#trial?.deploy.number === offer?.number) this.#trial = undefined
+    if (this.#lease?.deploy.number === offer?.number) this.#lease = undefined
     const offers = this.#saved.offers.filter(other => other !== offer)
     // A full disk must not block the way back, or keep the offer.
     await this.#save({ offers }).catch(() => undefined)
@@ -220,8 +215,8 @@ export class Application {
     return keepsDatabases === true ? {} : { databases: release }
   }
 
-  #endExpiredTrial(): void {
-    if (this.#deps.clock.nowMs() >= (this.#trial?.untilMs ?? 0)) this.#trial = undefined
+  #endExpiredLease(): void {
+    if (this.#deps.clock.nowMs() >= (this.#lease?.untilMs ?? 0)) this.#lease = undefined
   }
 
   #offerOf({ number, release }: DeployId): Deploy | undefined {
@@ -230,7 +225,7 @@ export class Application {
 
   #wantedLayer(): Layer | undefined {
     const { complete, databases } = this.#saved
-    const { deploy, stage } = this.#trial ?? {}
+    const { deploy, stage } = this.#lease ?? {}
     const tried = deploy && stage && stage !== 'open' ? { release: deploy.release, stage } : undefined
     if (complete[0] === undefined && tried === undefined) return undefined
     const hasWorkers = stage === 'all' || this.#mayRunWorkers()
@@ -239,22 +234,23 @@ export class Application {
 
   /** An entry alone stops no worker, because it can be forged. A member must also announce that deploy as complete. */
   #mayRunWorkers(): boolean {
-    const { clock, knowsRing, numbersOfOthers, completeInRing } = this.#deps
-    this.#hasCheckedRing ||= knowsRing() || clock.nowMs() >= this.#startedAtMs + ALONE_MS
-    const isReplaced = this.#isOutdated() && numbersOfOthers().includes(completeInRing()?.number ?? 0)
-    return this.#hasCheckedRing && !isReplaced
+    const { clock, knowsCluster, numbersOfOthers, completeInCluster } = this.#deps
+    this.#hasCheckedCluster ||= knowsCluster() || clock.nowMs() >= this.#startedAtMs + ALONE_MS
+    const isReplaced =
+      this.#isOutdated() && numbersOfOthers().includes(completeInCluster()?.number ?? 0)
+    return this.#hasCheckedCluster && !isReplaced
   }
 
   #isOutdated(): boolean {
-    return (this.#saved.complete[0]?.number ?? 0) < (this.#deps.completeInRing()?.number ?? 0)
+    return (this.#saved.complete[0]?.number ?? 0) < (this.#deps.completeInCluster()?.number ?? 0)
   }
 
   /** A host that catches up keeps its old number until its old servers are out. Otherwise they would get requests. */
   #announce(): void {
-    const { completeInRing, hasOldServers, announce } = this.#deps
-    const tried = hasReached(this.#trial?.stage, 'servers') ? this.#trial?.deploy : undefined
+    const { completeInCluster, hasOldServers, announce } = this.#deps
+    const tried = hasReached(this.#lease?.stage, 'servers') ? this.#lease?.deploy : undefined
     const numbers = [this.#saved.complete[0]?.number, tried?.number] as const
-    const isCatchingUp = this.announced < (completeInRing()?.number ?? 0) && hasOldServers()
+    const isCatchingUp = this.announced < (completeInCluster()?.number ?? 0) && hasOldServers()
     if (isDeepStrictEqual(numbers, this.#announced) || isCatchingUp) return
     this.#announced = numbers
     announce(...numbers)

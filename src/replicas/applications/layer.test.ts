@@ -23,7 +23,7 @@ const settings = (layer: Partial<Layer>) =>
     id => RELEASES[id] as Release,
   )
 
-test('a trial switches servers before workers, removes nothing, and moves no domain', () => {
+test('an open deploy switches servers before workers, removes nothing, and moves no domain', () => {
   const { services, balancer } = settings({ tried: { release: 'next', stage: 'servers' } })
   expect(services).toMatchObject({ web: { v: 2 }, jobs: { v: 1 }, gone: { v: 1 } })
   expect(balancer?.pools).toEqual({ web: { domains: ['1.org'], allow_servers: ['a', 'b'] } })

@@ -1,14 +1,14 @@
 /** Says which settings an application adds to those of its host. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
-import type { TrialReport } from './answers.ts'
+import type { LeaseReport } from './responses.ts'
 import type { Release } from './schema.ts'
 
-/** The releases of one application that are in force on this host. */
+/** The releases of one application that are active on this host. */
 export interface Layer {
   /** The id of the last complete release. Undefined during the first deploy. */
   readonly complete?: string | undefined
-  /** The release of an open trial. `stage` says which of its services run. */
+  /** The release of an open lease. `stage` says which of its services run. */
   readonly tried?: { readonly release: string; readonly stage: Stage } | undefined
   /** The id of the release whose databases run. */
   readonly databases?: string | undefined
@@ -22,7 +22,7 @@ type Service = Settings['services'][string]
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
- * Returns the settings of a layer. A trial removes nothing and moves no domain, so that its way back is
+ * Returns the settings of a layer. An open deploy removes nothing and moves no domain, so that its way back is
  * always open.
  * @param read returns the release with an id
  */
@@ -47,8 +47,8 @@ export function settingsOf(layer: Layer, read: (id: string) => Release): Setting
   }
 }
 
-/** Lists the services of a release, and says when a trial switches each of them. */
-export function servicesOf(next: Release, old: Release = NO_RELEASE): TrialReport['services'] {
+/** Lists the services of a release, and says when a deploy switches each of them. */
+export function servicesOf(next: Release, old: Release = NO_RELEASE): LeaseReport['services'] {
   return Object.entries(next.settings.services).map(([name, service]) => ({
     name,
     pool: typeof service['pool'] === 'string' ? service['pool'] : undefined,

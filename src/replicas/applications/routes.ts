@@ -4,13 +4,13 @@ import { STAGES } from '../../cluster/api/index.ts'
 
 const deployNumber = params.wholeNumber(z.int().min(1))
 const release = z.string().regex(/^[0-9a-f]{12}$/, 'takes the id of a release')
-const answers = () => import('./answers.ts')
+const responses = () => import('./responses.ts')
 
 export const APPLICATION_ROUTES = {
   'GET /internal/application': {
     rights: ['socket'],
     query: z.object({ application: params.text }),
-    answer: async () => (await answers()).ApplicationHost,
+    response: async () => (await responses()).ApplicationHost,
     showsSecrets: true,
   },
   /** Checks a release in this host's files. With `number`, also allows its deploy. */
@@ -24,11 +24,11 @@ export const APPLICATION_ROUTES = {
       user: params.optionalText,
       keepsDatabases: params.flag,
     }),
-    answer: async () => (await answers()).OfferReport,
+    response: async () => (await responses()).OfferReport,
   },
-  /** Opens, renews, advances or ends the trial of an offered release on this host. */
-  'POST /internal/trial': {
-    rights: ['socket', 'ring'],
+  /** Opens, renews, advances or ends the lease for an offered release on this host. */
+  'POST /internal/lease': {
+    rights: ['socket', 'cluster'],
     isCommand: true,
     query: z.object({
       application: params.text,
@@ -37,13 +37,13 @@ export const APPLICATION_ROUTES = {
       job: z.string().regex(/^[\w.-]{1,128}$/), // the host that runs the job
       stage: z.enum([...STAGES, 'complete', 'closed']), // `closed`: the host goes back
     }),
-    answer: async () => (await answers()).TrialReport,
+    response: async () => (await responses()).LeaseReport,
     isIdempotent: true,
   },
   'GET /internal/service-context': {
     rights: ['socket'],
     query: z.object({ service: params.text }),
-    answer: async () => (await answers()).ServiceContext,
+    response: async () => (await responses()).ServiceContext,
     showsSecrets: true,
   },
 } as const satisfies InternalRoutes

@@ -36,7 +36,7 @@ const Settings = z.record(z.string(), z.unknown())
 export const Release = z.object({
   /** The id of the folder in `builds/` that has its code and images. */
   build: Id.optional(),
-  /** The address in the ring of each host of the application, by its name in the application's file. */
+  /** The address in the cluster of each host of the application, by its name in the application's file. */
   hosts: z.record(z.string(), z.string()).optional(),
   /** The services that run a pulled image and write to a volume. */
   databases: z.array(z.string()),
@@ -82,5 +82,5 @@ export function userOf(application: string): string {
   return `muster-${application}`
 }
 
-/** The id of the release without services, which `muster deploy --remove` puts in force. */
+/** The id of the release without services, which `muster deploy --remove` activates. */
 export const EMPTY_RELEASE = '0'.repeat(12)

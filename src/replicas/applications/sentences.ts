@@ -2,9 +2,9 @@
 import { type AlertTypes, has, say } from '../../base/tools/index.ts'
 
 export type ApplicationAlert =
-  /** The ring has completed a deploy that this host does not have. */
+  /** The cluster has completed a deploy that this host does not have. */
   | { readonly code: 'release-outdated'; readonly application: string; readonly release: string }
-  /** The release that should run cannot be put in force. */
+  /** The release that should run cannot be activated. */
   | { readonly code: 'release-not-applied'; readonly application: string; readonly problem: string }
 
 export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
@@ -18,7 +18,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-not-applied': {
     topic: 'host',
     level: 'warning',
-    title: has('a release that is not in force'),
+    title: has('a release that is not active'),
     sentence: ({ application, problem }) =>
       say`this host cannot switch ${application} to the release that should run, so its services stay as they are. It tries again each second. The reason: ${problem}`,
   },

@@ -64,7 +64,7 @@ export function requireReplicas(
   throw new NotFoundError(
     exists
       ? say`${name} has no \`scale\` for the cluster, so each host runs its own number of it. To share one number, write \`scale: 3\` in the service on its hosts, and run ${shell`muster apply`} there${others}`
-      : say`no host or balancer in the ring has \`scale\` for ${quote(name)}${hintFor(name, names) || others}`,
+      : say`no host or balancer in the cluster has \`scale\` for ${quote(name)}${hintFor(name, names) || others}`,
   )
 }
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { readBacklog, readTimes } from './drivers/processor.ts'
+import { readBacklog, readTimes } from './drivers/cpu.ts'
 import { loadOf } from './host-usage.ts'
 
 test.each([
@@ -21,7 +21,7 @@ test.each([
   expect(loadOf({ cores, times: timesOf(runMs, waitsMs) }, timesOf(0, [0, 0]), 1_000)).toEqual(load)
 })
 
-test('a real process shows its processor time, and the connections that it has not accepted', async () => {
+test('a real process shows its CPU time, and the connections that it has not accepted', async () => {
   const script = `require('net').createServer().listen(0, '127.0.0.1', function () {
     fs.writeSync(1, String(this.address().port))
     while (process.cpuUsage().user < 100_000) Array(1e4).fill(0)

@@ -1,13 +1,13 @@
 import { NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
-import type { ReplicaUsage } from './answers.ts'
+import type { ReplicaUsage } from './responses.ts'
 import { type Clock, sumOf } from '../../base/tools/index.ts'
 import type { ServiceSpec, ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
-import { type ProcessorTimes, readBacklog, readLimit, readTimes } from './drivers/processor.ts'
+import { type CpuTimes, readBacklog, readLimit, readTimes } from './drivers/cpu.ts'
 
 interface UsageDeps {
   readonly clock: Clock
   readonly supervisor: Pick<Supervisor, 'services'>
-  /** Returns the services of the configuration in force. */
+  /** Returns the services of the active configuration. */
   readonly specs: () => readonly ServiceSpec[]
   /** Returns the pids of each service, by its name. This reads all of /proc. */
   readonly findProcesses: (services: readonly ServiceStatus[]) => Promise<Map<string, number[]>>
@@ -16,7 +16,7 @@ interface UsageDeps {
 interface Replica {
   readonly pids: readonly number[]
   readonly cores: number
-  readonly times: ProcessorTimes
+  readonly times: CpuTimes
 }
 
 /** The serving replicas of a service at one moment. */
@@ -29,7 +29,7 @@ interface Sample {
 
 type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 
-/** The time for which a measurement is cached. All balancers that ask within it get the same answer. */
+/** The time for which a measurement is cached. All balancers that ask within it get the same response. */
 const SHARED_MS = 1_500
 /**
  * The maximum age of the sample that a measurement is compared with. A mean over a longer time would
@@ -47,7 +47,10 @@ export class HostUsage {
   readonly #deps: UsageDeps
   /** The last sample of each service, by its name. */
   readonly #samples = new Map<string, Sample>()
-  readonly #shared = new Map<string, { readonly atMs: number; readonly answer: Promise<Measurement> }>()
+  readonly #shared = new Map<
+    string,
+    { readonly atMs: number; readonly response: Promise<Measurement> }
+  >()
 
   constructor(deps: UsageDeps) {
     this.#deps = deps
@@ -64,11 +67,11 @@ export class HostUsage {
       for (const service of known.keys()) if (scaleOf(service) === undefined) known.delete(service)
     let shared = this.#shared.get(request.service)
     if (shared === undefined || clock.nowMs() - shared.atMs >= SHARED_MS) {
-      shared = { atMs: clock.nowMs(), answer: this.#measure(request) }
+      shared = { atMs: clock.nowMs(), response: this.#measure(request) }
       this.#shared.set(request.service, shared)
     }
     const settings = { downAfterMs: scale.down_after, concurrency: scale.concurrency }
-    return shared.answer.then(measurement => ({ ...settings, ...measurement }))
+    return shared.response.then(measurement => ({ ...settings, ...measurement }))
   }
 
   /**
@@ -133,11 +136,7 @@ export class HostUsage {
  * Returns a replica's load, from 0 to 1, in two parts: CPU use and CPU wait. The wait is part of the
  * load, because on a busy host even a fully loaded replica never gets all its cores.
  */
-export function loadOf(
-  { cores, times }: Omit<Replica, 'pids'>,
-  earlier: ProcessorTimes,
-  elapsedMs: number,
-) {
+export function loadOf({ cores, times }: Omit<Replica, 'pids'>, earlier: CpuTimes, elapsedMs: number) {
   const run = Math.max(0, times.runMs - earlier.runMs) / elapsedMs
   // Threads wait at the same time, so their waits do not add up.
   const waitsMs = [...times.waitsMs].map(([thread, ms]) => ms - (earlier.waitsMs.get(thread) ?? ms))

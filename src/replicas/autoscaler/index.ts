@@ -3,7 +3,7 @@
  * and falls slowly. It stops rising when more replicas do not help. The scaling rule is pure, and the
  * simulator runs it, too.
  */
-export type { Demand, DemandReason, DemandAlert } from './answers.ts'
+export type { Demand, DemandReason, DemandAlert } from './responses.ts'
 export { HostUsage } from './host-usage.ts'
 export { commandOrchestrator } from './orchestrators/command.ts'
 export { Orchestration } from './orchestrators/orchestration.ts'

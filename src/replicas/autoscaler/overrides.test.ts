@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type StateNode, StateRing } from '../../../lab/simulator/state/ring.ts'
+import { type StateNode, StateCluster } from '../../../lab/simulator/state/cluster.ts'
 import { Scope, seededRandom } from '../../base/tools/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
@@ -7,8 +7,8 @@ import { Overrides } from './overrides.ts'
 
 /** Starts a host of `web` with the number 8. `other` is the only other member. */
 async function startHost() {
-  const ring = await StateRing.start(1, seededRandom(1))
-  const state = (ring.nodes[0] as StateNode).agent?.state as SharedState
+  const cluster = await StateCluster.start(1, seededRandom(1))
+  const state = (cluster.nodes[0] as StateNode).agent?.state as SharedState
   const other = { name: 'other', status: 'alive', tags: { 'scale.web': 'a1b1@' } as SerfMember['tags'] }
   const listeners: (() => void)[] = []
   const serf = {
@@ -19,13 +19,13 @@ async function startHost() {
       return () => undefined
     },
   }
-  const overrides = new Overrides(['web'], { clock: ring.clock, serf, state }, new Scope())
+  const overrides = new Overrides(['web'], { clock: cluster.clock, serf, state }, new Scope())
   void overrides.set('web', 8)
   const removeOtherScale = () => {
     other.tags = {}
     for (const listener of listeners) listener()
   }
-  return { ring, overrides, removeOtherScale }
+  return { cluster, overrides, removeOtherScale }
 }
 
 test('a number ends when the last host has removed the `scale` of its service', async () => {
@@ -37,9 +37,9 @@ test('a number ends when the last host has removed the `scale` of its service', 
 })
 
 test('a host that has given up a service long ago does not end its number', async () => {
-  const { ring, overrides, removeOtherScale } = await startHost()
+  const { cluster, overrides, removeOtherScale } = await startHost()
   overrides.configure([])
-  await ring.run(120_000)
+  await cluster.run(120_000)
   removeOtherScale()
   expect(overrides.get('web')).toBe(8)
 })

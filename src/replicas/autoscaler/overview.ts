@@ -1,4 +1,4 @@
-import type { Demand, OwnScale } from './answers.ts'
+import type { Demand, OwnScale } from './responses.ts'
 import { peerOf } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -21,10 +21,10 @@ interface Problem {
 }
 
 /**
- * The timeout for other agents' answers. It is short, because a person waits, and the tags have the
+ * The timeout for other agents' responses. It is short, because a person waits, and the tags have the
  * numbers anyway.
  */
-const ANSWER_MS_MAX = 1_500
+const RESPONSE_MS_MAX = 1_500
 
 /**
  * Reports how many replicas there are, where they run, and why. It works on any node: it reads the
@@ -55,20 +55,20 @@ export class Overview {
    * @param name the service or pool to ask about. Default: all
    */
   async ask(name = ''): Promise<Replicas[]> {
-    const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
-    const { answers } = await this.#deps.peers.askEach(
+    const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
+    const { responses } = await this.#deps.peers.askEach(
       this.#nodesToAsk(name),
       'GET /internal/own-scale',
       {},
       options,
     )
     const own = this.#sources()
-    const others = [...answers.values()].flatMap(({ demands }) => demands)
+    const others = [...responses.values()].flatMap(({ demands }) => demands)
     return replicasIn({
       ...own,
       demands: this.#deps.demands?.() ?? others,
       detailOf: (host, service) =>
-        own.detailOf(host, service) ?? detailIn(answers.get(host)?.problems, service),
+        own.detailOf(host, service) ?? detailIn(responses.get(host)?.problems, service),
     })
   }
 

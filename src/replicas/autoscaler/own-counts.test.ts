@@ -6,7 +6,15 @@ const countsOf = (pool: Partial<PoolSample>, servers: { open: number; tunnels: n
   ownCountsOf({ ...NO_REQUESTS, ...pool }, servers, { spanMs: 2_000, concurrency: 4 })
 
 test('tunnels are not in flight, and a client that gives up has failed', () => {
-  const pool = { requests: 30, answers: 18, errors: 2, clientAborts: 2, open: 10, queued: 1, ready: 2 }
+  const pool = {
+    requests: 30,
+    responses: 18,
+    errors: 2,
+    clientAborts: 2,
+    open: 10,
+    queued: 1,
+    ready: 2,
+  }
   expect(countsOf(pool, [{ open: 9, tunnels: 5 }])).toEqual({
     arrived: 15,
     good: 8,

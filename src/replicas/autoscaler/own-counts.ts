@@ -28,7 +28,7 @@ export function ownCountsOf(
     : inFlight
   return {
     arrived: pool.requests / seconds,
-    good: Math.max(0, pool.answers - pool.errors) / seconds,
+    good: Math.max(0, pool.responses - pool.errors) / seconds,
     // A request whose client has given up has failed.
     failed: (pool.errors + pool.clientAborts) / seconds,
     inFlight,

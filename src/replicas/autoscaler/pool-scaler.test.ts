@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { localReplicasTags } from '../../cluster/tags/index.ts'
 import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
-import type { ReplicaUsage } from './answers.ts'
+import type { ReplicaUsage } from './responses.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 

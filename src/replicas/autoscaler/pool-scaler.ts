@@ -1,5 +1,5 @@
 import type { RequestOf } from '../../cluster/api/index.ts'
-import type { Demand, ReplicaUsage } from './answers.ts'
+import type { Demand, ReplicaUsage } from './responses.ts'
 import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
@@ -18,7 +18,7 @@ const USAGE_SECONDS_MAX = 5
 const ASK_SECONDS = { busy: 2, quiet: 30 }
 /** A pool is quiet after this many seconds without traffic. */
 const QUIET_SECONDS = 10
-/** A host is busy if its replicas wait for a processor for this share of their time. */
+/** A host is busy if its replicas wait for a CPU for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
 /**
@@ -35,7 +35,7 @@ export class PoolScaler {
   #askedAt = Number.NEGATIVE_INFINITY
   #isCrowded = false
   readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
-  /** The last answer of each host. */
+  /** The last response of each host. */
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
   /** The members whose replica count `takeOver` has already adopted. */
   #known: ReadonlySet<string> = new Set()
@@ -88,7 +88,7 @@ export class PoolScaler {
     this.#known = new Set([...this.#known, ...numbers.keys()])
   }
 
-  /** Forgets the members that the ring has forgotten. */
+  /** Forgets the members that the cluster has forgotten. */
   keepMembers(names: ReadonlySet<string>): void {
     this.#known = new Set([...this.#known].filter(name => names.has(name)))
   }
@@ -140,10 +140,10 @@ export class PoolScaler {
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
     const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
     const byHost = new Map(fresh.map(([host, { usage }]) => [host, usage]))
-    const { backlog, ...processors } = processorsOf(byHost, this.pool.locals)
+    const { backlog, ...cpus } = cpusOf(byHost, this.pool.locals)
     const second = {
       ...counts,
-      ...processors,
+      ...cpus,
       ready,
       queued: counts.queued + backlog,
       isDeploying: state.isDeploying,
@@ -180,10 +180,10 @@ export class PoolScaler {
   /** Merges the settings of the hosts. Where they differ, the value that gives more replicas wins. */
   #settings() {
     const { min, max, settings } = this.pool
-    const answers = [...this.#usages.values()].map(({ usage }) => usage)
+    const responses = [...this.#usages.values()].map(({ usage }) => usage)
     const downAfterMs =
-      answers.length > 0 ? Math.max(...answers.map(usage => usage.downAfterMs)) : DOWN_AFTER_MS
-    const [concurrency] = answers.flatMap(usage => usage.concurrency ?? []).sort((a, b) => a - b)
+      responses.length > 0 ? Math.max(...responses.map(usage => usage.downAfterMs)) : DOWN_AFTER_MS
+    const [concurrency] = responses.flatMap(usage => usage.concurrency ?? []).sort((a, b) => a - b)
     return {
       min,
       max,
@@ -202,12 +202,12 @@ export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): bo
  * Adds up the CPU usage that the hosts report. For the replicas of a host that has not answered, it
  * assumes the average of the measured replicas.
  */
-function processorsOf(
+function cpusOf(
   byHost: ReadonlyMap<string, ReplicaUsage>,
   locals: ReadonlyMap<string, LocalReplicas>,
 ): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
-  const answers = [...byHost.values()]
-  const [measured, backlog] = [sumOf(answers, 'measured'), sumOf(answers, 'backlog')]
+  const responses = [...byHost.values()]
+  const [measured, backlog] = [sumOf(responses, 'measured'), sumOf(responses, 'backlog')]
   if (measured === 0) return { cpu: undefined, backlog }
   const silent = [...locals].flatMap(([host, local]) => (byHost.has(host) ? [] : local))
   const factor = 1 + sumOf(silent, 'serving') / measured
@@ -218,8 +218,8 @@ function processorsOf(
   const withCapacity = [...locals].flatMap(([host, { capacity }]) => (capacity > 0 ? host : []))
   const areHostsBusy = withCapacity.length > 0 && withCapacity.every(isBusy)
   return {
-    cpu: factor * sumOf(answers, 'cpu'),
-    cpuWait: factor * sumOf(answers, 'cpuWait'),
+    cpu: factor * sumOf(responses, 'cpu'),
+    cpuWait: factor * sumOf(responses, 'cpuWait'),
     areHostsBusy,
     backlog,
   }

@@ -2,7 +2,7 @@
 import { count, ifKnown, say, sumOf } from '../../base/tools/index.ts'
 import { desiredReplicas } from '../placement/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
-import type { Demand } from './answers.ts'
+import type { Demand } from './responses.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
 
 /** The replicas of one service, or of one pool that has its own `scale` setting. */

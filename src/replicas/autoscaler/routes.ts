@@ -2,27 +2,27 @@ import * as z from 'zod'
 import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 
 const amount = z.number().min(0).max(1e12)
-const answers = () => import('./answers.ts')
+const responses = () => import('./responses.ts')
 
 export const AUTOSCALER_ROUTES = {
   /** Returns this node's part of `GET /v1/scale`. */
   'GET /internal/own-scale': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false, // the handler leaves out log lines
-    answer: async () => (await answers()).OwnScale,
+    response: async () => (await responses()).OwnScale,
     hasSentences: true,
-    answerBytesMax: 128 * KIB,
+    responseBytesMax: 128 * KIB,
   },
   /** Balancers ask every 2 s while there is traffic. `withBacklog` also reads the listen queues, which takes longer. */
   'GET /internal/usage': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object({ service: params.text, withBacklog: params.flag }),
-    answer: async () => (await answers()).ReplicaUsage,
+    response: async () => (await responses()).ReplicaUsage,
   },
   /** Tells a balancer one second of the sender's traffic in the pools with `scale`. */
   'POST /internal/counts': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     body: z.object({
       balancer: z.string(),
@@ -39,7 +39,7 @@ export const AUTOSCALER_ROUTES = {
         }),
       ),
     }),
-    answer: async () => (await answers()).CountsNoted,
+    response: async () => (await responses()).CountsNoted,
     isIdempotent: true,
     isForBalancers: true,
   },

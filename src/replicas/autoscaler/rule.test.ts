@@ -14,16 +14,16 @@ const TIMEOUT_SECONDS = 10
 /** A pool whose requests flow like water. A replica answers 20 a second. `lab/simulator/scaling` has single requests. */
 class Site {
   rate = 80
-  /** Multiplies the processor time of a request, or the time for which it keeps a worker. */
+  /** Multiplies the CPU time of a request, or the time for which it keeps a worker. */
   weight = 1
-  /** Multiplies the wait for the database, and limits its answers a second. */
-  database = { slowness: 1, answersMax: Number.POSITIVE_INFINITY }
+  /** Multiplies the wait for the database, and limits its responses a second. */
+  database = { slowness: 1, responsesMax: Number.POSITIVE_INFINITY }
   hasOnlyErrors = false
-  /** Clients repeat a failed request. */
+  /** Clients retry a failed request. */
   retries = false
-  /** If set, so many clients each send a request when they have the last answer. */
+  /** If set, so many clients each send a request when they have the last response. */
   clients: number | undefined
-  /** The processor time that each host has for its replicas. Only a host with a replica helps. */
+  /** The CPU time that each host has for its replicas. Only a host with a replica helps. */
   hosts: { count: number; cores: number } | undefined
   /** A new replica burns a core for this time. */
   burnSeconds = 0
@@ -73,16 +73,16 @@ class Site {
       Math.min(ready, cores) / cpuSeconds,
       this.#hasWorkers ? (4 * ready) / seconds : 1e9,
     )
-    const answersMax = Math.min(capacity, this.database.answersMax)
+    const responsesMax = Math.min(capacity, this.database.responsesMax)
     const visitors = this.clients === undefined ? this.rate * (0.9 + 0.2 * this.#random.float()) : 0
-    const inLoop = Math.min(answersMax, (this.clients ?? 0) / seconds)
+    const inLoop = Math.min(responsesMax, (this.clients ?? 0) / seconds)
     const arrived = visitors + inLoop + (this.retries ? (2 / 3) * this.#failed : 0)
     if (this.hasOnlyErrors)
       return { arrived, good: 0, failed: arrived, inFlight: 0, ready, cpu: 0.02 * ready }
-    const good = Math.min(answersMax, this.#waiting + arrived)
+    const good = Math.min(responsesMax, this.#waiting + arrived)
     this.#failed = Math.max(
       0,
-      this.#waiting + arrived - good - TIMEOUT_SECONDS * Math.max(answersMax, arrived / 4),
+      this.#waiting + arrived - good - TIMEOUT_SECONDS * Math.max(responsesMax, arrived / 4),
     )
     this.#waiting += arrived - good - this.#failed
     const inFlight = this.clients ?? this.#waiting + good * seconds
@@ -131,15 +131,15 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
   })
 
   test.each([
-    ['is ten times slower', { slowness: 10, answersMax: 1e9 }, false],
-    ['is full', { slowness: 1, answersMax: 60 }, false],
-    ['is slower and full, and clients retry', { slowness: 10, answersMax: 10 }, true],
+    ['is ten times slower', { slowness: 10, responsesMax: 1e9 }, false],
+    ['is full', { slowness: 1, responsesMax: 60 }, false],
+    ['is slower and full, and clients retry', { slowness: 10, responsesMax: 10 }, true],
   ])('the number stays below three times of what it was if the database %s', (_, database, retries) => {
     const site = Object.assign(settled(kind), { database, retries })
     expect(highest(site.run(1_800))).toBeLessThan(15)
   })
 
-  test('the number stays while all answers are 500', () => {
+  test('the number stays while all responses are 500', () => {
     const site = Object.assign(settled(kind), { hasOnlyErrors: true })
     expect(new Set(site.run(1_800))).toEqual(new Set([5]))
     expect(site.advice.reason).toEqual({ code: 'failing' })
@@ -218,7 +218,7 @@ test('a queue that is stuck on old replicas does not make the idle ones look ful
 })
 
 test('a full database gets no second doubling when new replicas take a moment to fill, or a host starts one too many', () => {
-  const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 50 } })
+  const site = Object.assign(settled('workers'), { database: { slowness: 1, responsesMax: 50 } })
   const doubled = highest(site.run(60))
   for (const more of [{ inFlight: 200, excess: 180 }, {}, { ready: doubled + 2 }, {}]) {
     site.more = more
@@ -227,7 +227,7 @@ test('a full database gets no second doubling when new replicas take a moment to
 })
 
 test('the advice says so when more replicas have not helped', () => {
-  const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 60 } })
+  const site = Object.assign(settled('workers'), { database: { slowness: 1, responsesMax: 60 } })
   site.run(120)
   expect(site.advice).toMatchObject({ reason: { code: 'no-help' }, alerts: ['no-help'] })
 })
@@ -239,7 +239,10 @@ test('workers without concurrency are named while requests pile up, and a slow e
   workers.rate = 20
   workers.run(60)
   expect(workers.advice.alerts).toEqual([])
-  const node = Object.assign(settled('node'), { rate: 40, database: { slowness: 10, answersMax: 1e9 } })
+  const node = Object.assign(settled('node'), {
+    rate: 40,
+    database: { slowness: 10, responsesMax: 1e9 },
+  })
   node.run(120)
   expect(node.advice.alerts).toEqual([])
 })
@@ -322,7 +325,7 @@ describe('connections that stay open', () => {
     return wanted
   }
 
-  test('new event streams or WebSockets add no replica while the processor idles', () => {
+  test('new event streams or WebSockets add no replica while the CPU idles', () => {
     expect([wantedAfter(undefined, 'inFlight'), wantedAfter(undefined, 'tunnels')]).toEqual([1, 1])
   })
 

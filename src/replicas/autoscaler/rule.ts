@@ -3,7 +3,7 @@
  * once and falls slowly. docs/decisions/0027 has the reasons.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import type { Demand, DemandReason, DemandAlert } from './answers.ts'
+import type { Demand, DemandReason, DemandAlert } from './responses.ts'
 import { Peaks } from './peaks.ts'
 
 export interface RuleSettings {
@@ -23,7 +23,7 @@ export interface Second {
   readonly good: number
   readonly failed: number
   /**
-   * The requests that have no complete answer yet, including queued requests. Tunnels are not included.
+   * The requests that have no complete response yet, including queued requests. Tunnels are not included.
    */
   readonly inFlight: number
   /**
@@ -79,7 +79,7 @@ const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /**
  * The limits of a `Trial`. It may double the replicas. It has helped if the replicas and the good
- * answers have both grown by 50 %.
+ * responses have both grown by 50 %.
  */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
 /**
@@ -106,11 +106,11 @@ type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'bus
  */
 interface Trial {
   readonly ready: number
-  /** The good answers per second before the trial added replicas. */
+  /** The good responses per second before the trial added replicas. */
   good: number
   seconds: number
   /**
-   * Counts the seconds in which the replicas were doubled, but the good answers had not grown enough.
+   * Counts the seconds in which the replicas were doubled, but the good responses had not grown enough.
    */
   secondsInVain: number
 }
@@ -243,16 +243,16 @@ export class ScalingRule {
   #needOf(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): number {
     const byCost = this.#needByCost(mean, second, settings)
     // The replicas can do at least what they are doing. In thin traffic the cost is mostly their idle time.
-    const byAnswers =
+    const byResponses =
       mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
     // WebSockets and other long connections cause work without arrivals. That work keeps its replicas.
     const areLasting = (second.tunnels ?? 0) > 0 || mean.inFlight > RATE_SECONDS * mean.arrived
     const byWork = areLasting ? Math.min(SPARE * mean.busy, this.#countedOn(second) / FALL_MARGIN) : 0
-    const need = Math.max(Math.min(byCost, byAnswers), byWork)
+    const need = Math.max(Math.min(byCost, byResponses), byWork)
     if (this.#trial === undefined) return need
     const trialMax = TRIAL.growthMax * this.#trial.ready
     const isUsed = mean.arrived > 0 || areLasting
-    const byTrial = isFull && isUsed && this.#trial.seconds > RATE_SECONDS ? byAnswers : 0
+    const byTrial = isFull && isUsed && this.#trial.seconds > RATE_SECONDS ? byResponses : 0
     // On busy hosts each new replica makes the others wait longer, which would raise the cost without end.
     const needMax = second.areHostsBusy === true ? Math.max(trialMax, this.#wanted / FALL_MARGIN) : need
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))

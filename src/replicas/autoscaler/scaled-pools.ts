@@ -1,4 +1,4 @@
-/** Finds the pools that a balancer scales, from its settings and from the tags of the ring. */
+/** Finds the pools that a balancer scales, from its settings and from the tags of the cluster. */
 import { groupBy } from '../../base/tools/index.ts'
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { PoolSettings } from '../../balancer/haproxy/index.ts'

@@ -10,7 +10,7 @@ import {
   type ServerSample,
 } from '../../balancer/metrics/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
-import type { Demand } from './answers.ts'
+import type { Demand } from './responses.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
@@ -33,7 +33,7 @@ interface ScalingDeps {
 }
 
 /**
- * The options for requests to other agents. An answer after the timeout is of no use, because the next
+ * The options for requests to other agents. A response after the timeout is of no use, because the next
  * request is under way.
  */
 const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
@@ -180,7 +180,7 @@ export class Scaling {
     const { serf, peers } = this.#deps
     void peers.askEach(hostsOf(serf, request.service), 'GET /internal/usage', request, {
       ...ASKING,
-      onAnswer: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
+      onResponse: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
     })
   }
 

@@ -7,7 +7,7 @@ interface RollbackDeps {
   readonly rolloutOf: (service: string) => Promise<RolloutReport>
   /** True while an instance with the old settings still exists. */
   readonly hasOutdated: () => boolean
-  /** Puts the previous configuration in force again. Never rejects. */
+  /** Activates the previous configuration again. Never rejects. */
   readonly undo: (reason: string) => Promise<void>
 }
 
@@ -57,7 +57,7 @@ export class AutomaticRollback {
       failure.service === service
         ? failure.sentence
         : `${failure.service} has failed: ${failure.sentence}`
-    return { ...failure, service, sentence: `${cause}. The previous configuration is in force again` }
+    return { ...failure, service, sentence: `${cause}. The previous configuration is active again` }
   }
 
   async #undo(report: RolloutReport): Promise<RolloutReport> {

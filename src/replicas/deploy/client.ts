@@ -5,7 +5,7 @@
  */
 import {
   AgentUnreachableError,
-  type AnswerOf,
+  type ResponseOf,
   apiRequest,
   ApiResponseError,
   type EndpointFor,
@@ -14,7 +14,7 @@ import {
   type RequestOf,
   type RolloutReport,
 } from '../../cluster/api/index.ts'
-import type { PreDeployEvent, PreDeployReport, RolloutOutcome } from './answers.ts'
+import type { PreDeployEvent, PreDeployReport, RolloutOutcome } from './responses.ts'
 import { type Clock, messageOf, shell, sleep } from '../../base/tools/index.ts'
 
 export { WATCH_MS_MAX } from './constants.ts'
@@ -28,7 +28,7 @@ export interface DeployTarget {
     endpoint: E,
     request: RequestOf<E>,
     signal?: AbortSignal,
-  ) => Promise<AnswerOf<E>>
+  ) => Promise<ResponseOf<E>>
 }
 
 /**
@@ -48,7 +48,7 @@ const PRE_DEPLOY_POLL_MS = 250
 /**
  * The rollout states in which `STALL_TIMEOUT_MS` runs, because the host cannot make progress alone. It
  * waits for another server to come back, for balancers to confirm the new instance, or for missing
- * replicas in the ring. Or its agent does not answer.
+ * replicas in the cluster. Or its agent does not answer.
  */
 const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent']
 

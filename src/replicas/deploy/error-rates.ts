@@ -1,4 +1,4 @@
-import type { PoolErrors } from './answers.ts'
+import type { PoolErrors } from './responses.ts'
 
 /** Says how far a host has switched its servers. */
 export type Switch = 'not-begun' | 'begun' | 'done'
@@ -19,15 +19,15 @@ const ERROR_SHARE_MIN = 0.05
  */
 const TIMES_OTHERS = 3
 
-/** Compares the answers of all new servers of one pool with those of all old ones. Pure. */
+/** Compares the responses of all new servers of one pool with those of all old ones. Pure. */
 export class ErrorRates {
   readonly fresh: Counts = { requests: 0, errors: 0 }
   readonly #old: Counts = { requests: 0, errors: 0 }
   readonly #before: Counts = { requests: 0, errors: 0 }
-  /** The counts of each balancer's last answer, by address. `isOld`: its first answer had the server. */
+  /** The counts of each balancer's last response, by address. `isOld`: its first response had the server. */
   readonly #last = new Map<string, Map<string, Counts & { readonly isOld: boolean }>>()
 
-  /** Takes the counts of one balancer. Its first answer should come before any host switches. */
+  /** Takes the counts of one balancer. Its first response should come before any host switches. */
   add(balancer: string, { servers, recent }: PoolErrors, switchOf: (node: string) => Switch): void {
     const last = this.#last.get(balancer)
     if (last === undefined) addTo(this.#before, recent)

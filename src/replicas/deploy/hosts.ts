@@ -3,7 +3,7 @@ import { isBalancer } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
 /**
- * The operations that a deploy needs on the hosts of the ring. For the local host, `ask` calls this
+ * The operations that a deploy needs on the hosts of the cluster. For the local host, `ask` calls this
  * agent's handlers directly.
  */
 export interface DeployHosts extends Pick<PeerRequests, 'ask' | 'askEach'> {

@@ -32,7 +32,7 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
   const steps: string[] = []
   const history: string[] = []
   const responses: Script = {
-    'POST /internal/trial': () => ({ services: [WEB] }),
+    'POST /internal/lease': () => ({ services: [WEB] }),
     'POST /internal/pre-deploy': () => ({ id: String(steps.push('migration')) }),
     'GET /internal/pre-deploy': () => ({ state: 'done', lines: [], count: 0 }),
     'GET /v1/rollout': () => READY,
@@ -126,7 +126,7 @@ test.each([
 ])('if host %s is lost after its switch, the deploy is %s', async (lost, end, expected) => {
   const isLost = (node: string): boolean => node === lost && steps.includes(lost)
   const { run, steps } = standUp({
-    'POST /internal/trial': node => (isLost(node) ? undefined : { services: [WEB] }),
+    'POST /internal/lease': node => (isLost(node) ? undefined : { services: [WEB] }),
     'GET /v1/rollout': node => (isLost(node) ? undefined : READY),
   })
   expect(await run()).toMatchObject({ end, missed: [{ node: lost }] })

@@ -1,5 +1,5 @@
 import { NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
-import type { DeployBegun, DeployReport } from './answers.ts'
+import type { DeployBegun, DeployReport } from './responses.ts'
 import { type Clock, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
@@ -77,7 +77,7 @@ export class DeployJobs {
     const running = this.#jobs.get(application)
     if (running !== undefined) return running.begun
     if (this.#agentStop.signal.aborted)
-      throw new RefusedError('this agent is stopping, or has left the ring')
+      throw new RefusedError('this agent is stopping, or has left the cluster')
     if (this.#jobs.size >= RUNNING_MAX) throw new RefusedError(`${RUNNING_MAX} deploys run already`)
     if (this.#records.has(id)) throw new RefusedError(`id: another deploy has the id ${id}`)
     const interrupt = new AbortController()
@@ -126,7 +126,7 @@ export class DeployJobs {
 
   /**
    * Looks for a deploy of the application that another host runs. Ignores hosts that do not answer. This
-   * is no lock: if two deploys begin in the same moment, the hosts refuse the trial of one.
+   * is no lock: if two deploys begin in the same moment, the hosts refuse the lease of one.
    */
   async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
     const { hosts, node } = this.#deps
@@ -134,8 +134,8 @@ export class DeployJobs {
     const others = hosts
       .members()
       .flatMap(({ name, status }) => (status === 'alive' && name !== node ? name : []))
-    const { answers } = await hosts.askEach(others, 'GET /internal/deploy', { service }, { signal })
-    const found = [...answers].find(([, { end }]) => end === undefined)
+    const { responses } = await hosts.askEach(others, 'GET /internal/deploy', { service }, { signal })
+    const found = [...responses].find(([, { end }]) => end === undefined)
     return found && { id: found[1].id, node: found[0] }
   }
 

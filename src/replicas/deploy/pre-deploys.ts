@@ -1,5 +1,5 @@
 import { NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
-import type { PreDeployReport } from './answers.ts'
+import type { PreDeployReport } from './responses.ts'
 import { type Random, shell } from '../../base/tools/index.ts'
 import { applicationOf } from '../../cluster/tags/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'

@@ -19,7 +19,7 @@ interface ProgressDeps {
 
 const REPORT_EVERY_MS = 1_000
 /**
- * The longest wait for a balancer's answer. After a timeout, the deploy does not wait for that balancer
+ * The longest wait for a balancer's response. After a timeout, the deploy does not wait for that balancer
  * until it answers again.
  */
 const SEND_TIMEOUT_MS = 500

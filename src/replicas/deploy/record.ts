@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import type { DeployEvent, DeployReport } from './answers.ts'
+import type { DeployEvent, DeployReport } from './responses.ts'
 import type { Clock } from '../../base/tools/index.ts'
 
 /** How far a deploy has come. */

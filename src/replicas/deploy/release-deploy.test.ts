@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
-import type { DeployEvent } from './answers.ts'
+import type { DeployEvent } from './responses.ts'
 import { DeployRecord } from './record.ts'
 import { ReleaseDeploy } from './release-deploy.ts'
 
@@ -17,7 +17,7 @@ async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): 
       isChanged: node !== unchangedHost,
     }))
     const code = running[node]?.includes(service) ? 'rollout-ready' : 'rollout-no-replica'
-    return endpoint === 'POST /internal/trial'
+    return endpoint === 'POST /internal/lease'
       ? { services }
       : { service, state: 'done', why: { code }, output: [] }
   }

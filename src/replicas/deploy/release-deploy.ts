@@ -1,8 +1,8 @@
 import { setMaxListeners } from 'node:events'
 import { type Clock, messageOf, poll, sumOf } from '../../base/tools/index.ts'
 import type { RequestOf, Stage } from '../../cluster/api/index.ts'
-import type { DeployEnd, HostOutcome, RolloutOutcome } from './answers.ts'
-import type { TrialReport } from '../applications/answers.ts'
+import type { DeployEnd, HostOutcome, RolloutOutcome } from './responses.ts'
+import type { LeaseReport } from '../applications/responses.ts'
 import { LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { type DeployTarget, isSilence, runPreDeploy, waitForRollout } from './client.ts'
@@ -32,11 +32,11 @@ interface Host {
   readonly node: string
   /** Aborted when the host has been silent for `SILENCE_MS`. */
   readonly loss: AbortController
-  /** Aborted by the loss, and when the trial is over. */
+  /** Aborted by the loss, and when the leases end. */
   readonly signal: AbortSignal
   stage: Stage
   servers: Switch
-  services: TrialReport['services']
+  services: LeaseReport['services']
   answeredAtMs: number
 }
 
@@ -46,14 +46,14 @@ const ASK_MS = 5_000
 const LOOK_MS = 500
 /**
  * The default watch. It takes at least `minMs`, for a crash in the first seconds. Then it ends when
- * `requests` were good, or when nobody asks the site. While the few answers are errors, it goes on until
+ * `requests` were good, or when nobody asks the site. While the few responses are errors, it goes on until
  * `doubtMs`.
  */
 const WATCH = { minMs: 3_000, maxMs: 10_000, doubtMs: 70_000, requests: 100 }
 
 /**
  * Tries an offered release on all hosts of an application, stage by stage (docs/decisions/0054). It keeps
- * no state that matters: if it dies, its trials expire, and the hosts go back by themselves.
+ * no state that matters: if it dies, its leases expire, and the hosts go back by themselves.
  */
 export class ReleaseDeploy {
   readonly #request: ReleaseRequest
@@ -61,9 +61,9 @@ export class ReleaseDeploy {
   readonly #deps: ReleaseDeps
   /** In the order of their names, so that two deploys cannot wait for each other. */
   readonly #hosts: readonly Host[]
-  /** Aborted by the first failure, and when the trial is over. */
+  /** Aborted by the first failure, and when the leases end. */
   readonly #over = new AbortController()
-  /** Aborted when the trial is over. After a failure it stays open until the migration has ended. */
+  /** Aborted when the leases end. After a failure they stay open until the migration has ended. */
   readonly #closing = new AbortController()
   readonly #signal: AbortSignal
   readonly #rates = new Map<string, ErrorRates>()
@@ -272,9 +272,14 @@ export class ReleaseDeploy {
       const rates = this.#rates.get(pool) ?? new ErrorRates()
       this.#rates.set(pool, rates)
       const balancers = aliveBalancers(hosts)
-      const { answers } = await hosts.askEach(balancers, 'GET /internal/pool-errors', { pool }, options)
-      for (const [balancer, answer] of answers)
-        rates.add(balancer, answer, node => switches.get(node) ?? 'not-begun')
+      const { responses } = await hosts.askEach(
+        balancers,
+        'GET /internal/pool-errors',
+        { pool },
+        options,
+      )
+      for (const [balancer, response] of responses)
+        rates.add(balancer, response, node => switches.get(node) ?? 'not-begun')
       const problem = rates.problem()
       if (problem !== undefined) this.#fail(`${pool}: ${problem}`)
     }
@@ -306,7 +311,7 @@ export class ReleaseDeploy {
     await Promise.all(services.map(waitForOne))
   }
 
-  /** Sends a host its stage, which also renews its trial. @returns true if the host has answered */
+  /** Sends a host its stage, which also renews its lease. @returns true if the host has answered */
   async #tell(host: Host): Promise<boolean> {
     const { clock, record } = this.#deps
     if (host.loss.signal.aborted) return false
@@ -337,7 +342,7 @@ export class ReleaseDeploy {
     await Promise.all(this.#hosts.map(tell))
   }
 
-  /** Closes all trials, and waits until the former release serves again. The disruption budget gives the hosts their turns. */
+  /** Closes all leases, and waits until the former release serves again. The disruption budget gives the hosts their turns. */
   async #goBack(): Promise<void> {
     const { record, agentStop } = this.#deps
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
@@ -358,7 +363,7 @@ export class ReleaseDeploy {
     )
   }
 
-  #ask(node: string, stage: RequestOf<'POST /internal/trial'>['stage'], timeoutMs = ASK_MS) {
+  #ask(node: string, stage: RequestOf<'POST /internal/lease'>['stage'], timeoutMs = ASK_MS) {
     const { number, release } = this.#deploy
     const request = {
       application: this.#request.application,
@@ -367,7 +372,7 @@ export class ReleaseDeploy {
       job: this.#deps.node,
       stage,
     }
-    return this.#deps.hosts.ask(node, 'POST /internal/trial', request, { timeoutMs })
+    return this.#deps.hosts.ask(node, 'POST /internal/lease', request, { timeoutMs })
   }
 
   /** Keeps the first reason. Later failures follow from it. */
@@ -398,7 +403,7 @@ export class ReleaseDeploy {
     record.update({ missed: [...record.state.missed, { node, problem }] })
   }
 
-  /** Repeats a step until the trial is over. */
+  /** Repeats a step until the leases end. */
   async #repeat(pauseMs: number, step: () => Promise<unknown>): Promise<void> {
     const { clock } = this.#deps
     const { signal } = this.#closing

@@ -102,7 +102,7 @@ export class Restarts {
   }
 }
 
-/** True while the ring has too few replicas, and the next one may go to this host. */
+/** True while the cluster has too few replicas, and the next one may go to this host. */
 function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   const staying = others.filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)

@@ -86,16 +86,16 @@ async function inTraffic(
   if (endpoint === undefined || balancers.length === 0) return report({ code: 'rollout-done', also })
   const { pool, port } = endpoint
   const ip = instance?.ip ?? serf.local().ip
-  const answers = await peers.askBalancers(POOL_CALL, { phase: 'in', ip, port, pool })
-  const withPool = [...answers].filter(([, { hasPool }]) => hasPool)
-  if (answers.size === balancers.length && withPool.length === 0)
+  const responses = await peers.askBalancers(POOL_CALL, { phase: 'in', ip, port, pool })
+  const withPool = [...responses].filter(([, { hasPool }]) => hasPool)
+  if (responses.size === balancers.length && withPool.length === 0)
     return report({ code: 'rollout-no-pool', pool }, { state: 'failed' })
   const ejecting = withPool.filter(([, { isEjected }]) => isEjected).map(([name]) => name)
   if (ejecting.length > 0)
     return report({ code: 'rollout-ejected', balancers: ejecting }, { state: 'failed' })
   const missing = balancers.filter(name => {
-    const answer = answers.get(name)
-    return answer === undefined || (answer.hasPool && !answer.isInTraffic && !answer.isDrained)
+    const response = responses.get(name)
+    return response === undefined || (response.hasPool && !response.isInTraffic && !response.isDrained)
   })
   if (missing.length > 0) return report({ code: 'rollout-entering', balancers: missing })
   if (withPool.some(([, { isDrained }]) => isDrained))

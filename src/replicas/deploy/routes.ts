@@ -8,7 +8,7 @@ const WAIT_MS_MAX = 5_000
 
 /** The number of first events or lines to leave out. */
 const after = params.wholeNumber().optional()
-const answers = () => import('./answers.ts')
+const responses = () => import('./responses.ts')
 
 export const DEPLOY_ROUTES = {
   /** Starts the deploy of an offered release. If a deploy of the application runs already, returns that one. */
@@ -23,11 +23,11 @@ export const DEPLOY_ROUTES = {
       watchFor: z.int().min(0).max(WATCH_MS_MAX).optional(), // in ms. Default: by the traffic
       skipsPreDeploy: z.boolean(),
     }),
-    answer: async () => (await answers()).DeployBegun,
+    response: async () => (await responses()).DeployBegun,
   },
   /** Returns the progress of a deploy. Only the agent that has started the deploy knows it. */
   'GET /internal/deploy': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: true, // it has the output of the migration
     query: z.object({
       service: params.text, // the application
@@ -35,18 +35,18 @@ export const DEPLOY_ROUTES = {
       after, // default: no events
       wait: params.wait(WAIT_MS_MAX), // with `after`: how long to wait for news
     }),
-    answer: async () => (await answers()).DeployReport,
-    answerBytesMax: 2 * MIB,
+    response: async () => (await responses()).DeployReport,
+    responseBytesMax: 2 * MIB,
   },
   /** Ends a deploy at once, as Ctrl-C does. A migration is stopped, and the hosts go back. */
   'POST /internal/deploy-interrupt': {
     rights: ['socket'],
     query: z.object({ id: params.shortText }),
-    answer: 'StopBegun',
+    response: 'StopBegun',
   },
   /** Tells a balancer how far a deploy is. */
   'POST /internal/deploy-progress': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: true,
     query: z
       .object({
@@ -61,39 +61,39 @@ export const DEPLOY_ROUTES = {
         end: z.enum(DEPLOY_ENDS).optional(),
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
-    answer: async () => (await answers()).DeployNoted,
+    response: async () => (await responses()).DeployNoted,
     isIdempotent: true,
   },
   /** Starts a service's command `pre_deploy`, as the offered deploy with the number `deploy` has it. */
   'POST /internal/pre-deploy': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: true,
     query: z.object({
       service: params.text,
       user: params.optionalText,
       deploy: params.wholeNumber(z.int().min(1)),
     }),
-    answer: async () => (await answers()).PreDeployBegun,
+    response: async () => (await responses()).PreDeployBegun,
   },
   'GET /internal/pre-deploy': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: true,
     query: z.object({ id: params.text, after }),
-    answer: async () => (await answers()).PreDeployReport,
-    answerBytesMax: 512 * KIB,
+    response: async () => (await responses()).PreDeployReport,
+    responseBytesMax: 512 * KIB,
   },
   'DELETE /internal/pre-deploy': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: true,
     query: z.object({ id: params.text }),
-    answer: 'StopBegun',
+    response: 'StopBegun',
   },
   'GET /internal/pool-errors': {
-    rights: ['socket', 'ring'],
+    rights: ['socket', 'cluster'],
     isCommand: false,
     isForBalancers: true,
     query: z.object({ pool: params.text }),
-    answer: async () => (await answers()).PoolErrors,
-    answerBytesMax: 512 * KIB,
+    response: async () => (await responses()).PoolErrors,
+    responseBytesMax: 512 * KIB,
   },
 } as const satisfies InternalRoutes

@@ -35,10 +35,10 @@ export type Rollout =
   | { readonly code: 'rollout-no-image'; readonly problem: string }
   /**
    * Only for a service with `scale`. `rollout-no-replica`: this host runs no replica, and needs none.
-   * `rollout-placing`: the ring has too few replicas, and this host may start one.
+   * `rollout-placing`: the cluster has too few replicas, and this host may start one.
    */
   | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
-  /** The new settings are in force, but the host has missed a deploy. */
+  /** The new settings are active, but the host has missed a deploy. */
   | { readonly code: 'rollout-outdated'; readonly application: string }
   /** This host gets the image for the replicas that it may start later. */
   | { readonly code: 'rollout-pulling' }

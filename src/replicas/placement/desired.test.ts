@@ -32,6 +32,6 @@ test('without a balancer the last number stays, and a rebooted host does not bri
   expect(desiredOf([host({ desired: 5 }), rebooted], [])).toBe(5)
 })
 
-test('after a power cut everywhere, a host that knows no number yet does not erase the saved one', () => {
+test('after a power loss everywhere, a host that knows no number yet does not erase the saved one', () => {
   expect(desiredOf([host(), host({ desired: 8, isSettling: true })], [])).toBe(8)
 })

@@ -11,7 +11,7 @@ interface DesiredSources {
 }
 
 /**
- * Returns how many replicas of a service the ring should have. The first source that exists decides:
+ * Returns how many replicas of a service the cluster should have. The first source that exists decides:
  * - the override from `muster scale`,
  * - the highest number that a balancer wants,
  * - the last number that the hosts have announced.

@@ -1,5 +1,5 @@
 /**
- * placement: decides which replicas this host starts or stops, so that the ring has the wanted number.
+ * placement: decides which replicas this host starts or stops, so that the cluster has the wanted number.
  * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
  */
 export { desiredReplicas } from './desired.ts'

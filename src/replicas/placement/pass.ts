@@ -22,7 +22,7 @@ export class Pass {
     this.nextAtMs = Math.min(this.nextAtMs ?? atMs, atMs)
   }
 
-  /** Asks hosts for their local replicas, and returns the id that their answers will have. */
+  /** Asks hosts for their local replicas, and returns the id that their responses will have. */
   ask(service: string, hosts: readonly string[]): number {
     const id = this.#nextId()
     this.effects.push({ kind: 'ask', id, service, hosts })

@@ -1,4 +1,4 @@
-/** One host's decisions, with peers that the test plays. `lab/simulator/placement` tests whole rings. */
+/** One host's decisions, with peers that the test plays. `lab/simulator/placement` tests whole clusters. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
@@ -41,8 +41,8 @@ class TestHost {
   service: OwnService
   expectsPeers = true
   local: LocalReplicas | undefined
-  /** Returns a peer's answer. By default, each peer answers with its announcement. */
-  answerOf = (name: string): LocalReplicas | undefined =>
+  /** Returns a peer's response. By default, each peer answers with its announcement. */
+  responseOf = (name: string): LocalReplicas | undefined =>
     this.peers.find(other => other.name === name)?.locals.get('web') ?? emptyLocalReplicas()
   readonly placement: Placement
 
@@ -65,8 +65,8 @@ class TestHost {
   }
 
   silence(...names: string[]): void {
-    const { answerOf } = this
-    this.answerOf = name => (names.includes(name) ? undefined : answerOf(name))
+    const { responseOf } = this
+    this.responseOf = name => (names.includes(name) ? undefined : responseOf(name))
   }
 
   /** Decides now, and whenever placement asks for it. Returns lines such as `300 start too-few`. */
@@ -102,7 +102,7 @@ class TestHost {
       })
     else
       for (const name of effect.hosts) {
-        const local = this.answerOf(name)
+        const local = this.responseOf(name)
         if (local !== undefined) this.placement.answered(effect.id, name, local, this.nowMs)
       }
   }
@@ -216,17 +216,17 @@ test('a member that claims a start for ever is not counted on for ever', () => {
   expect(host.run(80_000)).toEqual(['70300 start too-few'])
 })
 
-test('a replica is drained only if the answers confirm the surplus', () => {
-  const drainIf = (answer: Partial<LocalReplicas>) => {
+test('a replica is drained only if the responses confirm the surplus', () => {
+  const drainIf = (response: Partial<LocalReplicas>) => {
     const host = hostAtRest()
     host.set({ replicas: replicas('serving', 'serving') })
-    host.answerOf = name => peer(name, name === 'a' ? answer : {}).locals.get('web')
+    host.responseOf = name => peer(name, name === 'a' ? response : {}).locals.get('web')
     return host.run(30_000)
   }
 
   expect(drainIf({})).toEqual(['1000 stop too-many'])
-  for (const answer of [{ serving: 0 }, { marked: 1 }, { desired: 4 }, { isDrained: true }])
-    expect(drainIf(answer)).toEqual([])
+  for (const response of [{ serving: 0 }, { marked: 1 }, { desired: 4 }, { isDrained: true }])
+    expect(drainIf(response)).toEqual([])
 })
 
 test('a member that never answers delays a drain by 10 s', () => {

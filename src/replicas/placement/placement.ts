@@ -73,14 +73,14 @@ export class Placement {
     return { effects: pass.effects, locals, nextAtMs: pass.nextAtMs }
   }
 
-  /** Receives a host's answer to the `ask` effect with this id. */
+  /** Receives a host's response to the `ask` effect with this id. */
   answered(id: number, host: string, local: LocalReplicas, nowMs: number): void {
     this.#liveness.heard(host, nowMs)
     for (const service of this.#services.values()) service.answered(id, host, local)
   }
 
   /**
-   * Call it after this agent was suspended or cut off from the ring. Drops the state that may be stale.
+   * Call it after this agent was suspended or cut off from the cluster. Drops the state that may be stale.
    */
   wasAway(nowMs: number): void {
     this.#returns.add(nowMs)

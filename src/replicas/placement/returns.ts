@@ -5,7 +5,7 @@ const RETURNS_MAX = 2
 const WINDOW_MS = 120_000
 /**
  * Two returns of a host within this time count as one. The same return is often detected several times:
- * by the clock, by gossip, and by an answer.
+ * by the clock, by gossip, and by a response.
  */
 const SAME_RETURN_MS = 3_000
 

@@ -64,7 +64,7 @@ export class ServicePlacement {
     return this.#desired ?? 0
   }
 
-  /** Recomputes `desired`, the number of replicas that the ring should run. */
+  /** Recomputes `desired`, the number of replicas that the cluster should run. */
   updateNumber(own: OwnService, { world, isSettling }: Situation): void {
     const living = world.peers.filter(peer => peer.status === 'alive')
     const last = this.#desired ?? own.replicas.filter(replica => replica.state !== 'stopping').length
@@ -269,7 +269,7 @@ export class ServicePlacement {
 }
 
 /**
- * Returns how many replicas the ring still lacks. This host's starting and failed replicas count as
+ * Returns how many replicas the cluster still lacks. This host's starting and failed replicas count as
  * lacking.
  */
 function openPlaces({ hosts, self, desired }: PlacementView): number {

@@ -16,7 +16,7 @@ import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 const MARK_DELAY_MS = 1_000
 const ASK_AGAIN_MS = 500
 /**
- * After this many unanswered queries, which take 10 s, a host's last announcement is used as its answer.
+ * After this many unanswered queries, which take 10 s, a host's last announcement is used as its response.
  */
 const ASKS_MAX = 20
 /** The longer pause between asks after `ASKS_MAX`, while the drain is still blocked. */
@@ -27,7 +27,7 @@ interface Round {
   ids: number[]
   asks: number
   nextAskAtMs: number
-  readonly answers: Map<string, LocalReplicas>
+  readonly responses: Map<string, LocalReplicas>
 }
 
 /** Follows one service while it has too many replicas. */
@@ -44,12 +44,12 @@ export class Surplus {
   drainsDue(view: PlacementView): number {
     const { service, hosts, desired, self, pass } = view
     const count = dealDrains(service, hosts, total(hosts, 'serving') - desired).get(self.name) ?? 0
-    // Answers are valid only for the marks that were there before the ask.
+    // Responses are valid only for the marks that were there before the ask.
     if (count === 0 || count > this.#due.count) this.#round = undefined
     this.#due = { count, sinceMs: count > this.#due.count ? pass.nowMs : this.#due.sinceMs }
     if (count === 0 || !pass.hasReached(this.#due.sinceMs + MARK_DELAY_MS)) return 0
 
-    this.#round ??= { ids: [], asks: 0, nextAskAtMs: pass.nowMs, answers: new Map() }
+    this.#round ??= { ids: [], asks: 0, nextAskAtMs: pass.nowMs, responses: new Map() }
     const drains = Math.max(0, Math.min(count, confirmedSurplus(view, this.#round)))
     if (drains < count) askAgain(view, this.#round)
     this.#due.count -= drains
@@ -57,7 +57,7 @@ export class Surplus {
   }
 
   answered(id: number, host: string, local: LocalReplicas): void {
-    if (this.#round?.ids.includes(id)) this.#round.answers.set(host, local)
+    if (this.#round?.ids.includes(id)) this.#round.responses.set(host, local)
   }
 
   reset(): void {
@@ -77,17 +77,17 @@ function confirmedSurplus(
   const others = hosts.filter(host => host !== self)
   const hasTimedOut = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
   const certain = sumOf(others, ({ name, local }) => {
-    const answer = round.answers.get(name) ?? (hasTimedOut ? local : undefined)
-    if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.local)) return 0
+    const response = round.responses.get(name) ?? (hasTimedOut ? local : undefined)
+    if (response === undefined || leaveRankOf(response) > leaveRankOf(self.local)) return 0
     // A host that is back from a split answers before its servers get traffic again.
     return liveness.isDown(name)
       ? 0
-      : Math.max(0, Math.min(answer.serving - answer.marked, local.serving))
+      : Math.max(0, Math.min(response.serving - response.marked, local.serving))
   })
   const agreed = others
     .filter(({ name }) => !liveness.isSilent(name))
     .reduce(
-      (most, { name, local }) => Math.max(most, (round.answers.get(name) ?? local).desired),
+      (most, { name, local }) => Math.max(most, (round.responses.get(name) ?? local).desired),
       desired,
     )
   return self.local.serving + certain - agreed
@@ -100,10 +100,12 @@ function confirmedSurplus(
 function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: Round): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
   const holdsUp = ({ name, local }: PlacementHost) => {
-    const answer = round.answers.get(name)
-    if ((answer ?? local).desired > desired) return true
-    if (answer === undefined) return local.serving > 0
-    return answer.serving - answer.marked < local.serving || leaveRankOf(answer) !== leaveRankOf(local)
+    const response = round.responses.get(name)
+    if ((response ?? local).desired > desired) return true
+    if (response === undefined) return local.serving > 0
+    return (
+      response.serving - response.marked < local.serving || leaveRankOf(response) !== leaveRankOf(local)
+    )
   }
   const names = hosts.filter(host => host !== self && holdsUp(host)).map(host => host.name)
   if (names.length > 0) round.ids = [...round.ids.slice(-ASKS_MAX), pass.ask(service, names)]

@@ -30,7 +30,7 @@ export interface OwnService
   /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
   readonly took?: number
   /**
-   * True while this host has an open trial of a new release. Replicas must
+   * True while this host has a lease for a new release. Replicas must
    * not move then, because a move could replace a good version by an unproved version.
    */
   readonly isDeploying?: boolean
@@ -41,7 +41,7 @@ export interface OwnService
   readonly replicas: readonly Replica[]
 }
 
-/** This host's knowledge of itself and of the ring at one moment. */
+/** This host's knowledge of itself and of the cluster at one moment. */
 export interface World {
   readonly self: string
   readonly services: readonly OwnService[]
@@ -75,7 +75,7 @@ export type PlacementEffect =
       readonly cause: ReplicaCause
     }
   /**
-   * Asks nodes directly for their current local replicas. Each answer goes to `Placement.answered`.
+   * Asks nodes directly for their current local replicas. Each response goes to `Placement.answered`.
    * A node without the service answers with `emptyLocalReplicas()`, which shows that it lives.
    */
   | {

@@ -6,8 +6,8 @@ import { AllowedMembers } from './allowed-members.ts'
 
 const SHOP = { shop: { allow_servers: ['10.0.1.0/24'] }, blog: { allow_servers: ['10.0.2.1'] } }
 
-/** A ring with one shared state. `on` returns the view of one member. */
-function ringWith(liarTag: string) {
+/** A cluster with one shared state. `on` returns the view of one member. */
+function clusterWith(liarTag: string) {
   const members = [
     { name: 'lb-1', ip: '10.0.0.1', tags: { role: 'balancer' } },
     { name: 'lb-2', ip: '10.0.0.2', tags: { role: 'balancer' } },
@@ -41,7 +41,7 @@ function ringWith(liarTag: string) {
 test.each(['@shop', '@blog', '@other', ''])(
   'a refused member does not count for the hosts of a service, if its tag ends with "%s"',
   async pool => {
-    const { on, countedOn } = ringWith(`a9b9r9${pool}`)
+    const { on, countedOn } = clusterWith(`a9b9r9${pool}`)
     await on('lb-1').announce(SHOP)
     expect(countedOn('shop-1')).toEqual(['shop-1', 'shop-2'])
     // A balancer reads a tag with another limited pool only for that pool.
@@ -50,7 +50,7 @@ test.each(['@shop', '@blog', '@other', ''])(
 )
 
 test('all alive balancers must allow a member, and a removed list no longer counts', async () => {
-  const { members, on, countedOn } = ringWith('a9b9@shop')
+  const { members, on, countedOn } = clusterWith('a9b9@shop')
   await on('lb-1').announce(SHOP)
   await on('lb-2').announce({ shop: { allow_servers: ['10.0.1.1', '10.0.2.1'] } })
   expect(countedOn('shop-1')).toEqual(['shop-1'])

@@ -5,21 +5,21 @@ import type { SharedState, Table } from '../../cluster/state/index.ts'
 import { balancersIn, localReplicasIn, withoutServices } from '../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 
-type Ring = Pick<Serf, 'members' | 'local' | 'onChange'>
+type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
 
 /** The networks are one text with commas, because that is the shortest form in an entry. */
 const NetworkList = z.string().refine(text => networks.safeParse(split(text)).success)
 
 /**
- * The members of the ring, as they count for replicas and restarts (docs/decisions/0053). A member that a
+ * The members of the cluster, as they count for replicas and restarts (docs/decisions/0053). A member that a
  * pool does not allow lacks its tags for that pool. Each balancer writes its `allow_servers` into the
  * shared state, in the row `POOL/BALANCER`.
  */
-export class AllowedMembers implements Ring {
-  readonly #serf: Ring
+export class AllowedMembers implements Cluster {
+  readonly #serf: Cluster
   readonly #table: Table<string>
 
-  constructor(deps: { readonly serf: Ring; readonly state: Pick<SharedState, 'table'> }) {
+  constructor(deps: { readonly serf: Cluster; readonly state: Pick<SharedState, 'table'> }) {
     this.#serf = deps.serf
     this.#table = deps.state.table('allow', NetworkList)
   }
@@ -73,7 +73,7 @@ export class AllowedMembers implements Ring {
       if (balancer === self && !pools[pool]?.allow_servers) await this.#table.delete(`${pool}/${self}`)
     for (const [pool, { allow_servers: list }] of Object.entries(pools)) {
       if (list === null) continue
-      // The balancer reaches its own services on loopback. Other hosts know it by its address in the ring.
+      // The balancer reaches its own services on loopback. Other hosts know it by its address in the cluster.
       const value = (networkTest(list)('127.0.0.1') ? [...list, ip] : list).join()
       const name = `${pool}/${self}`
       if (this.#table.get(name)?.value !== value) await this.#table.set(name, value)

@@ -1,5 +1,5 @@
 import type { Handlers } from '../../cluster/api/index.ts'
-import type { OutlierOpinion } from './answers.ts'
+import type { OutlierOpinion } from './responses.ts'
 import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
 import { downTags, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'

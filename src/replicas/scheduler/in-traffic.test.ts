@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { InTraffic, serversInTraffic } from './in-traffic.ts'
 
-/** The host `a` in a ring with these balancers. Each has its servers' states by name, or is silent. */
+/** The host `a` in a cluster with these balancers. Each has its servers' states by name, or is silent. */
 function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) {
   const time = { nowMs: 0 }
   const members = Object.keys(balancers).map(name => ({
@@ -10,7 +10,7 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
     status: 'alive',
     tags: { role: 'balancer' },
   }))
-  const answers = Object.entries(balancers).flatMap(([balancer, states]) => {
+  const responses = Object.entries(balancers).flatMap(([balancer, states]) => {
     if (states === 'silent') return []
     const servers = Object.entries(states).map(([name, state]) => ({
       name,
@@ -22,7 +22,7 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
   const inTraffic = new InTraffic({
     clock: { nowMs: () => time.nowMs },
     serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Serf,
-    peers: { askEach: async () => ({ answers: new Map(answers) as never, failures: new Map() }) },
+    peers: { askEach: async () => ({ responses: new Map(responses) as never, failures: new Map() }) },
   })
   return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }
 }

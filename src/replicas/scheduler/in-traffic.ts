@@ -3,7 +3,7 @@
  * ready long before it gets traffic: its host may be just back from a freeze or a network split, or a
  * balancer may be slow.
  */
-import type { ServersInTraffic } from './answers.ts'
+import type { ServersInTraffic } from './responses.ts'
 import { type Clock, groupBy } from '../../base/tools/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
@@ -15,10 +15,10 @@ import type { Serf } from '../../gossip/serf/index.ts'
  * a host that does not answer.
  */
 const SILENT_MS_MAX = 10_000
-const ANSWER_MS_MAX = 1_000
+const RESPONSE_MS_MAX = 1_000
 
 /**
- * Counts the ready servers of a pool for each host. This is a balancer's answer to `GET /internal/in-traffic`.
+ * Counts the ready servers of a pool for each host. This is a balancer's response to `GET /internal/in-traffic`.
  */
 export function serversInTraffic(
   servers: readonly { name: string; port: number; state: string }[],
@@ -53,20 +53,22 @@ export class InTraffic {
    */
   async ask(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps
-    const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
-    const { answers } = await peers.askEach(
+    const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
+    const { responses } = await peers.askEach(
       balancersIn(serf),
       'GET /internal/in-traffic',
       { pool },
       options,
     )
     const nowMs = clock.nowMs()
-    const silent = balancersIn(serf).filter(name => !answers.has(name))
+    const silent = balancersIn(serf).filter(name => !responses.has(name))
     this.#silentSinceMs = new Map(silent.map(name => [name, this.#silentSinceMs.get(name) ?? nowMs]))
     if ([...this.#silentSinceMs.values()].some(sinceMs => nowMs - sinceMs < SILENT_MS_MAX))
       return () => 0
-    const counted = [...answers.values()].filter(answer => serversOf(serf.local().name, answer) > 0)
-    return host => Math.min(...counted.map(answer => serversOf(host, answer)))
+    const counted = [...responses.values()].filter(
+      response => serversOf(serf.local().name, response) > 0,
+    )
+    return host => Math.min(...counted.map(response => serversOf(host, response)))
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * scheduler: runs the local replicas of each service with `scale`. It passes the state of the ring and
+ * scheduler: runs the local replicas of each service with `scale`. It passes the state of the cluster and
  * of this host to `placement`, and lets the supervisor carry out the decisions. `scheduler.ts` has that
  * loop.
  */

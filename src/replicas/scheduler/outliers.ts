@@ -1,7 +1,7 @@
 /**
  * Replaces outliers: servers that hang or fail. Balancers detect an outlier, and its host replaces it.
  */
-import type { OutlierOpinion } from './answers.ts'
+import type { OutlierOpinion } from './responses.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
 import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
@@ -20,7 +20,7 @@ interface OutlierDeps {
   readonly supervisor: Pick<Supervisor, 'services' | 'replace' | 'answersReadyProbe'>
 }
 
-const ANSWER_MS_MAX = 1_000
+const RESPONSE_MS_MAX = 1_000
 const ASK_PAUSE_MS = 2_000
 /**
  * The upper limit for a drain time that comes from a balancer's timeout. The limit is needed because any
@@ -58,7 +58,7 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
 /**
  * Returns the opinion that confirms a server's fault, or undefined if the fault is not confirmed. A
  * balancer that sends no requests to the server does not affect the result. A balancer that gets good
- * answers vetoes the fault: the server is then only busy, or the reporting balancer is at fault.
+ * responses vetoes the fault: the server is then only busy, or the reporting balancer is at fault.
  */
 export function confirmedIn(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
   if (opinions.some(({ isAnswering }) => isAnswering)) return undefined
@@ -86,9 +86,14 @@ async function replaceIfConfirmed(
   if (state !== 'ready' || instance === undefined || endpoint === undefined) return
   const { pool, port } = endpoint
   const request = { pool, host: serf.local().name, port }
-  const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'replace' } as const
-  const { answers } = await peers.askEach(balancersIn(serf), 'GET /internal/outlier', request, options)
-  const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...answers.values()]) ?? {}
+  const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'replace' } as const
+  const { responses } = await peers.askEach(
+    balancersIn(serf),
+    'GET /internal/outlier',
+    request,
+    options,
+  )
+  const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...responses.values()]) ?? {}
   if (cause === undefined) return
   // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.
   if (!isEjected && (await supervisor.answersReadyProbe(instance.id))) return

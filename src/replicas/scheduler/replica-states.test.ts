@@ -11,21 +11,21 @@ type Balancer = 'silent' | 'refuses' | 'uses'
 /** Makes a host with one ready replica. @returns a function that lets time pass, and tells the replica's state */
 function readyReplica() {
   const clock = new VirtualClock()
-  const answers = new Map<string, object>()
+  const responses = new Map<string, object>()
   const states = new ReplicaStates({
     clock,
     serf: {
       members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
       local: () => ({ name: 'a' }),
     } as unknown as Serf,
-    peers: { askBalancers: async () => answers } as unknown as PeerQueries,
+    peers: { askBalancers: async () => responses } as unknown as PeerQueries,
     onChange: () => {},
   })
   const status = { name: 'web', state: 'ready', instance: { id: '1' }, endpoint: { pool: 'web' } }
   const stateNow = () => states.of([status as ServiceStatus], () => false)[0]?.state
   return async (balancer: Balancer, seconds: number) => {
-    if (balancer === 'silent') answers.clear()
-    else answers.set('lb', { hasPool: true, isInTraffic: balancer === 'uses' })
+    if (balancer === 'silent') responses.clear()
+    else responses.set('lb', { hasPool: true, isInTraffic: balancer === 'uses' })
     for (let tenths = 0; tenths < seconds * 10; tenths++) {
       stateNow()
       clock.advance(100)

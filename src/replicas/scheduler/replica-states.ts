@@ -1,7 +1,7 @@
 import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
-import { POOL_CALL, type PoolAnswer } from '../../balancer/drain/index.ts'
+import { POOL_CALL, type PoolResponse } from '../../balancer/drain/index.ts'
 import type { Replica } from '../placement/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
@@ -103,11 +103,11 @@ export class ReplicaStates {
 
   #follow(id: string, status: ServiceStatus): ReadyInstance {
     const { clock, serf } = this.#deps
-    const needsNoAnswer =
+    const needsNoResponse =
       status.adopted || status.endpoint === undefined || balancersIn(serf).length === 0
-    const ready = { sinceMs: clock.nowMs(), isInTraffic: needsNoAnswer }
+    const ready = { sinceMs: clock.nowMs(), isInTraffic: needsNoResponse }
     this.#ready.set(id, ready)
-    if (!needsNoAnswer) void this.#askUntilInTraffic(id, status, ready)
+    if (!needsNoResponse) void this.#askUntilInTraffic(id, status, ready)
     return ready
   }
 
@@ -123,18 +123,18 @@ export class ReplicaStates {
     for (let pauseMs = ASK_PAUSE_MS_MIN; ; pauseMs = Math.min(ASK_PAUSE_MS_MAX, pauseMs * 1.5)) {
       await sleep(clock, pauseMs)
       if (this.#ready.get(id) !== ready) return
-      const answers = await peers
+      const responses = await peers
         .askBalancers(POOL_CALL, request)
-        .catch(() => new Map<string, PoolAnswer>())
-      const withPool = balancersIn(serf).filter(name => answers.get(name)?.hasPool !== false)
+        .catch(() => new Map<string, PoolResponse>())
+      const withPool = balancersIn(serf).filter(name => responses.get(name)?.hasPool !== false)
       const using = withPool.filter(name => {
-        const { isInTraffic, isDrained, isEjected } = answers.get(name) ?? {}
+        const { isInTraffic, isDrained, isEjected } = responses.get(name) ?? {}
         return isInTraffic || isDrained || isEjected
       })
       const isLate = clock.nowMs() - ready.sinceMs >= ALL_BALANCERS_MS
       const isConfirmed = using.length === withPool.length || (isLate && using.length > 0)
-      // Silent balancers say nothing against the replica. But only an answer is final.
-      const isAssumed = isLate && !withPool.some(name => answers.has(name))
+      // Silent balancers say nothing against the replica. But only a response is final.
+      const isAssumed = isLate && !withPool.some(name => responses.has(name))
       if (ready.isInTraffic && !isAssumed) ready.sinceMs = clock.nowMs()
       ready.isInTraffic = isConfirmed || isAssumed
       if (isConfirmed) return onChange()

@@ -10,7 +10,7 @@ const SavedService = z.object({
 export type SavedService = z.output<typeof SavedService>
 
 /**
- * The scheduler's state file. It holds the facts that a restarted agent cannot get from the ring at
+ * The scheduler's state file. It holds the facts that a restarted agent cannot get from the cluster at
  * once.
  */
 export const SavedReplicas = z.object({

@@ -31,7 +31,7 @@ interface ServiceDeps {
   readonly onChange: () => void
 }
 
-/** The facts of the ring and the host that all services share in one pass. */
+/** The facts of the cluster and the host that all services share in one pass. */
 export interface SharedFacts {
   readonly peers: readonly Peer[]
   /** The views of all alive balancers. This node can be one of them. */

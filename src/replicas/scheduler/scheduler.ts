@@ -70,7 +70,7 @@ interface SchedulerDeps {
 const LOCAL_REPLICAS_CALL: Call<string, string> = {
   name: 'local-replicas',
   request: z.string().refine(isPoolName),
-  answer: z.string(),
+  response: z.string(),
   timeoutMs: 1_000,
 }
 
@@ -374,7 +374,7 @@ export class Scheduler {
       this.wake()
     }
     let counted: ReturnType<InTraffic['ask']> | undefined
-    const onAnswer = (host: string, local: LocalReplicas) => {
+    const onResponse = (host: string, local: LocalReplicas) => {
       const { pool, marked = 0 } = this.#locals.get(service) ?? {}
       if (pool === undefined || marked === 0) return tell(host, local)
       // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
@@ -386,7 +386,7 @@ export class Scheduler {
     }
     await peers.askNodes(LOCAL_REPLICAS_CALL, hosts, service, (host, text) => {
       const local = parseLocalReplicas(text)
-      if (local !== undefined) onAnswer(host, local)
+      if (local !== undefined) onResponse(host, local)
     })
   }
 

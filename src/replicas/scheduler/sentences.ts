@@ -20,7 +20,7 @@ export const REPLICA_SENTENCES: Sentences<ReplicaMessage> = {
   'replica-stops': ({ replica, cause }) =>
     say`replica ${replica} stops${ifKnown`, because ${placementCause(cause)}`}`,
   'replica-unreachable':
-    'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
+    'it was ready on its host, but the balancers got no good response from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
 }
 
 export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
@@ -31,9 +31,9 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
 function placementCause(cause: ReplicaCause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':
-      return say`the ring has fewer than ${cause.desired}`
+      return say`the cluster has fewer than ${cause.desired}`
     case 'too-many':
-      return say`the ring has more than ${cause.desired}`
+      return say`the cluster has more than ${cause.desired}`
     case 'host-lost':
       return say`${cause.host} is lost`
     case 'host-drained':
@@ -45,7 +45,7 @@ function placementCause(cause: ReplicaCause | undefined): string | undefined {
     case 'starts-fail':
       return 'a replica fails again and again'
     case 'not-needed':
-      return 'the ring has enough without it'
+      return 'the cluster has enough without it'
     default:
       return undefined
   }

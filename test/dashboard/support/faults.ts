@@ -17,7 +17,7 @@ export interface Fault extends ShopOptions {
   readonly status?: Status
   /** The step that the page advises. */
   readonly next?: RegExp
-  /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
+  /** Checks an effect on users that the cluster's own load cannot see. @returns the result in words */
   readonly confirm?: (shop: Shop) => Promise<string>
   /** True if the fault ends by itself within seconds. */
   readonly isShort?: boolean
@@ -154,7 +154,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     cause: async shop => {
       for (const server of SERVERS) await drain(shop, server, '--force', '--reason', 'a test')
     },
-    summary: /Users get no answer\..* Pool web has no server\./, // requests do not wait for a planned stop
+    summary: /Users get no response\..* Pool web has no server\./, // requests do not wait for a planned stop
     detail: /drained by/,
     next: /muster drain --undo web-\d$/,
     status: 'outage',
@@ -183,7 +183,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     confirm: confirmExpiry,
     status: 'outage',
   },
-  'ring split': {
+  'cluster split': {
     cause: shop => Promise.all([3, 4].map(host => shop.hosts.cutLink(host, ['gossip']))),
     summary: /The agents of web-2 and web-3 do not answer\./,
   },

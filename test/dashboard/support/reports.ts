@@ -1,4 +1,4 @@
-/** Hand-written states of a site, which a real ring shows only with much effort. */
+/** Hand-written states of a site, which a real cluster shows only with much effort. */
 import type {
   ReportPool,
   HealthReport,
@@ -227,7 +227,7 @@ export const REPORTS = {
       },
     ],
     pools: [
-      pool('web', 3, { 2: { ...crashed, unreachable: 'the ring has no key' } }),
+      pool('web', 3, { 2: { ...crashed, unreachable: 'the cluster has no key' } }),
       pool('api', 2, { 1: { needsLook: true, note: 'slow' }, 2: { member: undefined } }),
     ],
     routes: [

@@ -230,7 +230,7 @@ function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample
     const rateOf = (some: readonly ReportServer[]) =>
       Math.round((rate * some.length) / (pools.length > 9 ? 20 : 1))
     const requests = rateOf(servers.filter(({ state }) => state === 'ready'))
-    const times = { medianMs: rate / 2.5, p95Ms: rate, answers: 10 * requests, windowMs: 10_000 }
+    const times = { medianMs: rate / 2.5, p95Ms: rate, responses: 10 * requests, windowMs: 10_000 }
     return {
       requests,
       failed: rateOf(servers.filter(isErring)),

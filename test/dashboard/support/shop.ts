@@ -85,7 +85,7 @@ export class Shop implements AsyncDisposable {
     return page
   }
 
-  /** Counts the requests of the load that have got no good answer. */
+  /** Counts the requests of the load that have got no good response. */
   failedCount(): number {
     const { lost, unknown } = this.load.stats()
     return lost + unknown

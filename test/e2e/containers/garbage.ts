@@ -13,14 +13,14 @@ interface Garbage {
 }
 
 async function listen(socket: string, garbage: () => Garbage): Promise<void> {
-  const proxy = createServer((asked, answer) => {
+  const proxy = createServer((asked, response) => {
     const { method, url: path = '', headers } = asked
-    if (garbage().path.test(path)) return void answer.end(garbage().body)
+    if (garbage().path.test(path)) return void response.end(garbage().body)
     const passed = request({ socketPath: docker.socket, method, path, headers, agent: false }, real =>
-      real.pipe(answer.writeHead(real.statusCode ?? 500)),
+      real.pipe(response.writeHead(real.statusCode ?? 500)),
     )
-    asked.pipe(passed).on('error', () => answer.destroy())
-    answer.on('close', () => passed.destroy())
+    asked.pipe(passed).on('error', () => response.destroy())
+    response.on('close', () => passed.destroy())
   })
   await new Promise<void>(resolve => void proxy.listen(socket, resolve))
   onTestFinished(() => proxy.close().closeAllConnections())
@@ -43,17 +43,17 @@ test('an engine that answers garbage gives a sentence, and the agent goes on', a
       () => agent.status(),
       ({ services }) => text.test(`${services[0]?.state} ${services[0]?.reason}`),
     )
-  await untilStatus(/its answer to \/version is not that of Docker's API/)
+  await untilStatus(/its response to \/version is not that of Docker's API/)
   await eventually(
     () => agent.status(),
-    status => String(sentencesIn(status)).includes('its answer to /version'),
+    status => String(sentencesIn(status)).includes('its response to /version'),
   )
   garbage = { path: /containers\/json|events/, body: '[null]\n' }
-  await untilStatus(/its answer to \/containers\/json is not/)
+  await untilStatus(/its response to \/containers\/json is not/)
   garbage = { path: /create/, body: '{"Id":7}' }
-  await untilStatus(/its answer to \/containers\/create is not/)
+  await untilStatus(/its response to \/containers\/create is not/)
   garbage = { path: /containers\/\w+\/json/, body: '{"State":{}}' }
-  await untilStatus(/its answer to \/containers\/\w+\/json is not/)
+  await untilStatus(/its response to \/containers\/\w+\/json is not/)
 
   // Without its log, the container runs, and its end is seen.
   garbage = { path: /logs/, body: 'this is not a frame' }

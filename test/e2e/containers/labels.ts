@@ -22,10 +22,12 @@ const discovers = () => ({ docker: { socket: docker.socket, discover: true } })
 /** Returns the page of a site, or the status if it is not 200. */
 function pageOf({ site }: Pick<Tier, 'site'>, host: string, path = '/'): Promise<string> {
   return new Promise((resolve, reject) => {
-    const sent = request(site, { agent: false, path, headers: { host } }, answer => {
+    const sent = request(site, { agent: false, path, headers: { host } }, response => {
       let body = ''
-      answer.on('data', chunk => (body += String(chunk)))
-      answer.on('end', () => resolve(answer.statusCode === 200 ? body.trim() : `${answer.statusCode}`))
+      response.on('data', chunk => (body += String(chunk)))
+      response.on('end', () =>
+        resolve(response.statusCode === 200 ? body.trim() : `${response.statusCode}`),
+      )
     })
     sent.on('error', reject)
     sent.end()
@@ -131,7 +133,7 @@ test('the balancer of another host learns the host names of containers, and forg
   await untilAlerts(balancer, /container thief on web-2 .* add "bank.test" to balancer.labels.hosts/)
   await eventually(
     () => apiRequest(host.socket, 'GET /v1/why'),
-    report => JSON.stringify(report).includes('lb has not taken its labels'),
+    report => JSON.stringify(report).includes('lb has not accepted its route labels'),
   )
   docker.docker('rm -f shop')
   await eventually(

@@ -192,9 +192,9 @@ test('a health check that hangs ends at its time limit, so that the next one can
 
 test('a login that has expired gives advice', async () => {
   const logins = new Set<string | undefined>()
-  const registry = createHttpServer(({ headers }, answer) => {
+  const registry = createHttpServer(({ headers }, response) => {
     logins.add(headers.authorization)
-    answer.writeHead(401, { 'www-authenticate': 'Basic realm="test"' }).end()
+    response.writeHead(401, { 'www-authenticate': 'Basic realm="test"' }).end()
   })
   await new Promise<void>(resolve => void registry.listen(0, '127.0.0.1', resolve))
   onTestFinished(() => void registry.close())

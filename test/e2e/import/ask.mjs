@@ -1,7 +1,7 @@
 // node ask.mjs TIMES REQUEST…
 //
 // Sends each request several times, such as `http://10.0.0.1/ POST Host: a.example; Cookie: b=c`.
-// Prints a JSON list: for each request, the different answers that came, sorted.
+// Prints a JSON list: for each request, the different responses that came, sorted.
 import { request } from 'node:http'
 import { request as requestTls } from 'node:https'
 
@@ -20,26 +20,26 @@ function send(line) {
     rejectUnauthorized: false,
   }
   return new Promise(resolve => {
-    const outgoing = (url.startsWith('https') ? requestTls : request)(url, options, answer => {
+    const outgoing = (url.startsWith('https') ? requestTls : request)(url, options, response => {
       let body = ''
-      answer.setEncoding('latin1')
-      answer.on('data', text => (body += text))
-      answer.on('error', error => resolve(`${error.code}`))
-      answer.on('end', () => {
-        const { date: _, age: __, ...others } = answer.headers
-        resolve(`${answer.statusCode} ${JSON.stringify(others)}\n${body}`)
+      response.setEncoding('latin1')
+      response.on('data', text => (body += text))
+      response.on('error', error => resolve(`${error.code}`))
+      response.on('end', () => {
+        const { date: _, age: __, ...others } = response.headers
+        resolve(`${response.statusCode} ${JSON.stringify(others)}\n${body}`)
       })
     })
-    outgoing.setTimeout(10_000, () => outgoing.destroy(new Error('no answer in time')))
+    outgoing.setTimeout(10_000, () => outgoing.destroy(new Error('no response in time')))
     outgoing.on('error', error => resolve(`${error.code ?? error.message}`))
     outgoing.end()
   })
 }
 
-const answers = []
+const responses = []
 for (const line of requests) {
   const different = new Set()
   for (let i = 0; i < Number(times); i++) different.add(await send(line))
-  answers.push([...different].sort((a, b) => (a < b ? -1 : 1)))
+  responses.push([...different].sort((a, b) => (a < b ? -1 : 1)))
 }
-console.log(JSON.stringify(answers))
+console.log(JSON.stringify(responses))

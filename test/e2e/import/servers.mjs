@@ -1,6 +1,6 @@
 // node servers.mjs CERTIFICATE
 //
-// Web servers on all addresses of this host. Each answer has the server's address, and the request
+// Web servers on all addresses of this host. Each response has the server's address, and the request
 // as the server has seen it.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'

@@ -16,19 +16,19 @@ const NEW = '10.0.1.99'
 /** Sends each request so often that all servers of a backend answer. */
 const TIMES = '12'
 
-type Answers = readonly (readonly string[])[]
+type Responses = readonly (readonly string[])[]
 
-async function ask(site: Tier, requests: readonly string[]): Promise<Answers> {
+async function ask(site: Tier, requests: readonly string[]): Promise<Responses> {
   const script = join(import.meta.dirname, 'ask.mjs')
   const { output } = await outcomeOf(site, [process.execPath, script, TIMES, ...requests])
-  return JSON.parse(output) as Answers
+  return JSON.parse(output) as Responses
 }
 
 /** Waits until a frontend listens, or until none does. */
 async function untilListens(site: Tier, isServing: boolean, request = ''): Promise<void> {
   await eventually(
     () => ask(site, [request]),
-    ([answers = []]) => isServing === !answers.some(answer => answer.startsWith('ECONN')),
+    ([responses = []]) => isServing === !responses.some(response => response.startsWith('ECONN')),
   )
 }
 
@@ -94,6 +94,6 @@ for (const { path, text } of CONFIGS)
     site.spawn([...serf, ...joining], {}, SERVERS_HOST)
     await eventually(
       () => ask(site, [request]),
-      ([answers = []]) => answers.some(answer => answer.includes(`\n${NEW}:`)),
+      ([responses = []]) => responses.some(response => response.includes(`\n${NEW}:`)),
     )
   })

@@ -43,7 +43,7 @@ refused 'denied|Failed to connect to bus' 'systemctl restart muster'
 refused 'permissions' 'journalctl -u muster'
 refused "$denied" "kill -HUP $(systemctl show -P MainPID muster)"
 
-# An agent of its own, without the key. The test compares the ring afterwards.
+# An agent of its own, without the key. The test compares the cluster afterwards.
 own=$(as_user 'mktemp -d')
 echo '{}' >"$own/muster.yaml"
 refused 'no peer from the join list' \

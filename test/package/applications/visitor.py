@@ -1,7 +1,7 @@
 """python3 visitor.py http|grpc always|once COMMAND…
 
 Keeps slow pages, uploads and streams open while COMMAND deploys version 2. With `once`, they begin only before COMMAND.
-Writes the id of each request to the file `sent`. Fails if an answer is missing or is not whole.
+Writes the id of each request to the file `sent`. Fails if a response is missing or is not whole.
 """
 import subprocess
 import sys

@@ -103,7 +103,7 @@ a second line"
   sed -i 's/^hosts: .*/hosts: [lb-1, web-1, web-2]/' muster.yaml
   under_load 'a third host' 0 5
   echo "// another build, for $application" >>~/muster/dist/main.js
-  # web-2 is as after a power cut in its last upgrade.
+  # web-2 is as after a power loss in its last upgrade.
   ssh web-2 "sudo sed -i '/^Package: muster$/ { n; s/ok installed/reinstreq half-installed/ }' /var/lib/dpkg/status
     sudo touch /var/lib/dpkg/updates/0000; sudo mkdir -p /var/tmp/muster.before"
   under_load 'another build of Muster' 0 5

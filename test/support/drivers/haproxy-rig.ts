@@ -92,7 +92,7 @@ export async function rig(
 export async function web(
   ip: string,
   port = freshPort(),
-  onRequest: RequestListener = (_, answer) => answer.end(ip),
+  onRequest: RequestListener = (_, response) => response.end(ip),
 ): Promise<{ server: WantedServer; http: HttpServer }> {
   const http = createServer(onRequest)
   await new Promise<void>(resolve => http.listen(port, ip, resolve))
@@ -112,10 +112,10 @@ export function get(port: number, method = 'GET'): Promise<{ status: number; bod
   return new Promise((resolve, reject) => {
     const outgoing = request(
       { host: '127.0.21.1', port, method, agent: new Agent({ keepAlive: false }) },
-      answer => {
+      response => {
         let body = ''
-        answer.on('data', chunk => (body += chunk))
-        answer.on('end', () => resolve({ status: answer.statusCode ?? 0, body }))
+        response.on('data', chunk => (body += chunk))
+        response.on('end', () => resolve({ status: response.statusCode ?? 0, body }))
       },
     )
     outgoing.on('error', reject)

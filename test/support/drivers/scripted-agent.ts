@@ -8,7 +8,7 @@ import {
   Raw,
 } from '../../../src/base/codec/index.ts'
 
-/** Writes the header of an answer, or of a pushed record, and the bodies behind it. */
+/** Writes the header of a response, or of a pushed record, and the bodies behind it. */
 export type Say = (error: string, ...bodies: MsgpackValue[]) => void
 /** Answers one RPC command in the place of an agent. */
 export type Script = (

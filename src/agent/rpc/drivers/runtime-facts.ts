@@ -5,13 +5,13 @@ const GO_NAMES: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
 
 /** Returns the section `runtime` of `serf info`. `goroutines` counts open resources. */
 export function runtimeFacts(): Record<string, string> {
-  const processors = String(availableParallelism())
+  const cpus = String(availableParallelism())
   return {
     os: platform(),
     arch: GO_NAMES[arch()] ?? arch(),
     version: process.version,
-    cpu_count: processors,
-    max_procs: processors,
+    cpu_count: cpus,
+    max_procs: cpus,
     goroutines: String(process.getActiveResourcesInfo().length),
   }
 }

@@ -33,7 +33,7 @@ beforeAll(async () => {
 })
 afterEach(async () => {
   await scope.move()[Symbol.asyncDispose]()
-  Object.assign(authority, { answer: undefined, beforeAnswer: undefined })
+  Object.assign(authority, { response: undefined, beforeResponse: undefined })
   authority.paths.length = 0
 })
 afterAll(async () => {
@@ -43,7 +43,7 @@ afterAll(async () => {
 
 const settings = () => ({ ...authority.settings, dns_hook: 'true' })
 
-/** @param askOthers returns the answers of the other balancers */
+/** @param askOthers returns the responses of the other balancers */
 async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = () => []) {
   const node = `lb-${++started}`
   const files = new CertificateFiles(join(tier.directory, node))
@@ -63,11 +63,11 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
     record: ({ command, outcome }) => history.push(`${command}: ${outcome}`),
     runCommand: () => Promise.resolve(undefined),
     askOthers: async () => {
-      const nameOf = (answer: unknown) => (answer as { node?: string } | null)?.node ?? 'other'
-      const asked = (await askOthers()).map(answer => ({
-        name: nameOf(answer),
+      const nameOf = (response: unknown) => (response as { node?: string } | null)?.node ?? 'other'
+      const asked = (await askOthers()).map(response => ({
+        name: nameOf(response),
         ip: '10.0.0.9',
-        answer,
+        response,
       }))
       return { asked, isJoining: false }
     },
@@ -101,7 +101,7 @@ test('two balancers that announce an order at the same moment make only one', as
   const both: Certificates[] = []
   const haveAnnounced = deferred()
   let isMet = false
-  // The first balancer that wants to order gets no answer until the second one wants that, too.
+  // The first balancer that wants to order gets no response until the second one wants that, too.
   const askOtherOf = (self: number) => async () => {
     const wanting = both.filter(balancer => balancer.sharedState().ordering !== undefined)
     isMet ||= wanting.length === 2
@@ -228,15 +228,16 @@ const requestFor = (host: string) => {
   }
 }
 
-const FAULTS: Readonly<Record<string, [code: string, answer: (response: ServerResponse) => unknown]>> =
-  {
-    'closes the connection': ['acme-unreachable', response => response.destroy()],
-    'is down': ['acme-unreachable', response => response.writeHead(503).end('<h1>down</h1>')],
-    refuses: ['acme-refused', response => response.writeHead(403).end('{"detail": "no"}')],
-    'answers HTML': ['acme-bad-answer', response => response.end('<html>')],
-    'answers null': ['acme-bad-answer', response => response.end('null')],
-    'answers 5 MB': ['acme-unreachable', response => response.end('x'.repeat(5e6))],
-  }
+const FAULTS: Readonly<
+  Record<string, [code: string, response: (response: ServerResponse) => unknown]>
+> = {
+  'closes the connection': ['acme-unreachable', response => response.destroy()],
+  'is down': ['acme-unreachable', response => response.writeHead(503).end('<h1>down</h1>')],
+  refuses: ['acme-refused', response => response.writeHead(403).end('{"detail": "no"}')],
+  'answers HTML': ['acme-bad-response', response => response.end('<html>')],
+  'answers null': ['acme-bad-response', response => response.end('null')],
+  'answers 5 MB': ['acme-unreachable', response => response.end('x'.repeat(5e6))],
+}
 
 test.for(Object.entries(FAULTS))(
   'an order ends with a reason at each step if the authority %s',
@@ -247,7 +248,7 @@ test.for(Object.entries(FAULTS))(
       authority.answer = ({ url = '' }, response) => url.startsWith(step) && Boolean(answer(response))
       const ordering = orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
       const codeOf = (failure: unknown) =>
-        failure instanceof OrderError ? failure.problem.code : 'acme-bad-answer'
+        failure instanceof OrderError ? failure.problem.code : 'acme-bad-response'
       expect(await ordering.then(() => 'ordered', codeOf), step).toBe(code)
     }
   },

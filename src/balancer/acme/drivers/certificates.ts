@@ -56,16 +56,16 @@ interface CertificatesDeps extends Deps, OrderDeps {
   }) => void
   /**
    * Asks the other balancers for their `sharedState`. Never rejects.
-   * @returns the balancers that were asked. `answer` is undefined if a balancer has not answered.
-   * `isJoining` is true while this node still looks for its ring
+   * @returns the balancers that were asked. `response` is undefined if a balancer has not answered.
+   * `isJoining` is true while this node still looks for its cluster
    */
   readonly askOthers: () => Promise<{
-    asked: readonly { name: string; ip: string; answer: unknown }[]
+    asked: readonly { name: string; ip: string; response: unknown }[]
     isJoining: boolean
   }>
 }
 
-/** The facts from the last answer of another balancer. They are kept while that balancer is silent. */
+/** The facts from the last response of another balancer. They are kept while that balancer is silent. */
 export interface LastKnown {
   /** How far this balancer's clock is ahead of the other balancer's clock. Negative if it is behind. */
   readonly aheadMs: number
@@ -104,7 +104,7 @@ export class Certificates {
    */
   #hosts: readonly string[] = []
   #settings: AcmeSettings
-  /** The last answer of each other balancer. */
+  /** The last response of each other balancer. */
   #others: ReadonlyMap<string, AcmeState> = new Map()
   /** Maps each other balancer to its clock offset and to the expiry times of its certificates. */
   readonly #lastKnown = new Map<string, LastKnown>()
@@ -158,7 +158,7 @@ export class Certificates {
     }
     if (added.length === 0) return
     const { problem } = await this.#save()
-    if (problem === undefined) for (const state of added) state.inForce = state.certificate
+    if (problem === undefined) for (const state of added) state.active = state.certificate
   }
 
   /** Sets the host names that HAProxy serves now. Call `prepare` with these names first. */
@@ -192,7 +192,7 @@ export class Certificates {
   async run(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     signal.addEventListener('abort', () => this.wake())
-    // In this time, a restarted agent finds its former ring.
+    // In this time, a restarted agent finds its former cluster.
     await sleep(clock, PASS_INTERVAL_MS_MIN, signal).catch(() => undefined)
     while (!signal.aborted) {
       this.#wake = new AbortController()
@@ -216,8 +216,8 @@ export class Certificates {
 
   /** Returns the certificates and order attempts that the other balancers may copy. */
   sharedState(): AcmeState {
-    const hosts = [...this.#states.values()].map(({ host, certificate, inForce, attempt }) => {
-      return { host, pem: certificate?.pem, inForce: inForce?.fingerprint, attempt }
+    const hosts = [...this.#states.values()].map(({ host, certificate, active, attempt }) => {
+      return { host, pem: certificate?.pem, active: active?.fingerprint, attempt }
     })
     const { node, clock } = this.#deps
     return { node, nowMs: clock.wallMs(), ordering: this.#ordering?.host, hosts }
@@ -226,9 +226,9 @@ export class Certificates {
   status(): CertificateStatus[] {
     const { node, files, clock } = this.#deps
     return this.#wantedStates().map(state => {
-      const { host, inForce: certificate } = state
+      const { host, active: certificate } = state
       const others = [...this.#others].filter(([, { hosts }]) =>
-        hosts.some(({ inForce }) => inForce === certificate?.fingerprint),
+        hosts.some(({ active }) => active === certificate?.fingerprint),
       )
       const balancers = certificate === undefined ? [] : [node, ...others.map(([name]) => name)].sort()
       const orderedBy = this.#ordering?.host === host ? node : this.#otherOrdering(host)
@@ -251,7 +251,7 @@ export class Certificates {
 
   /** Returns the balancers that have not answered for a while. They may order the same certificates. */
   silentBalancers(): readonly string[] {
-    return this.#hosts.length === 0 || this.#waitsForAnswer() ? [] : this.#silent
+    return this.#hosts.length === 0 || this.#waitsForResponse() ? [] : this.#silent
   }
 
   #shownProblem(state: HostState): CertificateStatus['problem'] {
@@ -266,7 +266,7 @@ export class Certificates {
     await this.#copyFromOthers()
     if (signal.aborted) return
     const { account, problem: diskProblem } = await this.#save()
-    const haproxyProblem = account && (await this.#putInForce(account, updateHaproxy))
+    const haproxyProblem = account && (await this.#activate(account, updateHaproxy))
     this.#setOwnProblem(haproxyProblem ?? diskProblem)
     if (account === undefined || diskProblem !== undefined) return
     const due = this.#wantedStates().filter(state => state.isDue(clock.wallMs()))
@@ -287,8 +287,8 @@ export class Certificates {
     const { asked, isJoining } = await askOthers()
     const ownRoots = ca === undefined ? '' : await readRegularFile(ca, CA_BYTES_MAX).catch(() => '')
     const others = new Map<string, AcmeState>()
-    for (const { name, ip, answer } of asked) {
-      const { data: other } = sharedStateSchema.safeParse(answer)
+    for (const { name, ip, response } of asked) {
+      const { data: other } = sharedStateSchema.safeParse(response)
       if (other?.node !== name) continue
       others.set(name, other)
       if (other.ordering !== undefined) this.#changedAtMs = clock.nowMs()
@@ -309,10 +309,10 @@ export class Certificates {
   }
 
   #remember({ node, nowMs, hosts }: AcmeState): void {
-    const ends = hosts.flatMap(({ host, inForce }) => {
-      const { certificate, inForce: own } = this.#states.get(host) ?? {}
+    const ends = hosts.flatMap(({ host, active }) => {
+      const { certificate, active: own } = this.#states.get(host) ?? {}
       const same = [certificate, own].find(
-        known => inForce !== undefined && known?.fingerprint === inForce,
+        known => active !== undefined && known?.fingerprint === active,
       )
       const endsAtMs = same?.endsAtMs ?? this.#lastKnown.get(node)?.endsAtMs.get(host)
       return endsAtMs === undefined ? [] : [[host, endsAtMs] as const]
@@ -410,7 +410,7 @@ export class Certificates {
   }
 
   /** Gives HAProxy the newest certificates, also those that could not be saved. */
-  async #putInForce(
+  async #activate(
     { thumbprint }: AcmeAccount,
     updateHaproxy: UpdateHaproxy,
   ): Promise<OrderProblem | undefined> {
@@ -418,7 +418,7 @@ export class Certificates {
     const newest = states.map(({ certificate }) => certificate) // an order can end meanwhile
     try {
       await updateHaproxy(this.#deps.files.textsFor(thumbprint, states))
-      for (const [index, state] of states.entries()) state.inForce = newest[index]
+      for (const [index, state] of states.entries()) state.active = newest[index]
       return undefined
     } catch (failure) {
       return makeProblem('acme-not-loaded', messageOf(failure))
@@ -497,9 +497,11 @@ export class Certificates {
       log.info({ host, until: new Date(certificate.endsAtMs).toISOString() }, 'got a certificate')
     } catch (failure) {
       if (signal.aborted) return // the next agent, or another balancer, continues the order
-      // `acme-client` throws errors of its own for answers that it does not expect.
+      // `acme-client` throws errors of its own for responses that it does not expect.
       const error =
-        failure instanceof OrderError ? failure : new OrderError('acme-bad-answer', messageOf(failure))
+        failure instanceof OrderError
+          ? failure
+          : new OrderError('acme-bad-response', messageOf(failure))
       state.recordFailure(attempt, error, clock.wallMs())
       log.warn(
         { host, reason: error.problem.detail },
@@ -509,7 +511,7 @@ export class Certificates {
   }
 
   #mayOrder(state: HostState): boolean {
-    if (this.#waitsForAnswer() || this.#otherOrdering(state.host) !== undefined) return false
+    if (this.#waitsForResponse() || this.#otherOrdering(state.host) !== undefined) return false
     return this.#isOrderDue(state)
   }
 
@@ -518,7 +520,7 @@ export class Certificates {
     return state.isDue(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
   }
 
-  #waitsForAnswer(): boolean {
+  #waitsForResponse(): boolean {
     const sinceMs = this.#haveAllAnswered ? undefined : this.#silentSinceMs
     return sinceMs !== undefined && this.#deps.clock.nowMs() - sinceMs < SILENCE_MS_MAX
   }

@@ -74,7 +74,7 @@ export class CertificateFiles {
         if (await putAsideUnless(isGood, path))
           log.warn(
             { path, movedTo: `${path}.damaged` },
-            'a file of the certificates is damaged; it is made anew',
+            'a file of the certificates is damaged; it is made again',
           )
     })
   }

@@ -31,8 +31,8 @@ export interface OrderDeps {
   readonly runCommand: (command: string, signal: AbortSignal) => Promise<string | undefined>
 }
 
-const ANSWER_MS_MAX = 30_000
-const ANSWER_BYTES_MAX = 2 ** 20
+const RESPONSE_MS_MAX = 30_000
+const RESPONSE_BYTES_MAX = 2 ** 20
 /** The maximum wait for the authority to check a challenge, or to sign. */
 const STATUS_MS_MAX = 120_000
 /**
@@ -53,7 +53,7 @@ const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
 
 /**
  * Gets a certificate. Only one order can run in a process, because `acme-client` has one HTTP client.
- * @throws OrderError, or an error of `acme-client` for an answer that it does not expect
+ * @throws OrderError, or an error of `acme-client` for a response that it does not expect
  */
 export async function orderCertificate(
   request: OrderRequest,
@@ -118,7 +118,10 @@ class Ordering {
     const certificate = readCertificate(host, pemOf(settings.directory, String(chain), key))
     if (certificate !== undefined && certificate.renewAtMs > this.#deps.authorityMs())
       return certificate
-    throw new OrderError('acme-bad-answer', 'the certificate is damaged, too old, or for another name')
+    throw new OrderError(
+      'acme-bad-response',
+      'the certificate is damaged, too old, or for another name',
+    )
   }
 
   async #logIn(): Promise<void> {
@@ -160,15 +163,15 @@ class Ordering {
     return { order, key }
   }
 
-  /** Proves that the host name belongs to this ring. HAProxy answers HTTP-01 without the agent. */
+  /** Proves that the host name belongs to this cluster. HAProxy answers HTTP-01 without the agent. */
   async #authorize(order: Order, { status, url, challenges }: Authorization): Promise<void> {
     if (status === 'valid') return
     const type = this.#request.host.startsWith('*.') ? 'dns-01' : 'http-01'
     const challenge = challenges.find(offered => offered.type === type)
     if (challenge === undefined) throw new OrderError('acme-refused', `it offers no challenge ${type}`)
-    const answer = await this.#client.getChallengeKeyAuthorization(challenge)
+    const response = await this.#client.getChallengeKeyAuthorization(challenge)
     try {
-      if (type === 'dns-01') await this.#runHook('present', answer)
+      if (type === 'dns-01') await this.#runHook('present', response)
       if (challenge.status === 'pending') await this.#client.completeChallenge(challenge)
       const read = async () =>
         (await this.#client.getAuthorizations({ ...order, authorizations: [url] }))[0]
@@ -182,7 +185,7 @@ class Ordering {
       )
     } finally {
       // A record that stays does no harm.
-      if (type === 'dns-01') await this.#runHook('cleanup', answer).catch(() => undefined)
+      if (type === 'dns-01') await this.#runHook('cleanup', response).catch(() => undefined)
     }
   }
 
@@ -214,7 +217,7 @@ class Ordering {
     for (let pauses = 0; clock.nowMs() < untilMs; pauses++) {
       const resource = await read()
       if (typeof resource?.status !== 'string')
-        throw new OrderError('acme-bad-answer', 'it has no status')
+        throw new OrderError('acme-bad-response', 'it has no status')
       if (resource.status !== status) return resource
       await sleep(clock, backoffMs(POLL_BACKOFF, pauses), this.#signal)
     }
@@ -238,7 +241,7 @@ function unlessRefused<T>(asking: Promise<T>): Promise<T | undefined> {
 }
 
 function readCa(path: string): Promise<string> {
-  return readRegularFile(path, ANSWER_BYTES_MAX).catch((failure: unknown) => {
+  return readRegularFile(path, RESPONSE_BYTES_MAX).catch((failure: unknown) => {
     throw new OrderError('acme-ca-file', messageOf(failure), { cause: failure })
   })
 }
@@ -246,24 +249,29 @@ function readCa(path: string): Promise<string> {
 /**
  * Limits the time, size and number of the HTTP requests of `acme-client`, and turns their errors into an
  * `OrderError`.
- * @returns a function that returns the `Date` header of the authority's last answer, in ms since 1970
+ * @returns a function that returns the `Date` header of the authority's last response, in ms since 1970
  */
 function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   const { interceptors } = acme.axios
-  // Removes the interceptors of the last order, and those of the library. These would repeat requests, after
+  // Removes the interceptors of the last order, and those of the library. These would retry requests, after
   // pauses of any length that nothing can end.
   interceptors.request.clear()
   interceptors.response.clear()
-  const limits = { maxContentLength: ANSWER_BYTES_MAX, maxRedirects: 0, httpsAgent: new Agent({ ca }) }
+  const limits = {
+    maxContentLength: RESPONSE_BYTES_MAX,
+    maxRedirects: 0,
+    httpsAgent: new Agent({ ca }),
+  }
   let authorityMs = clock.wallMs()
   let requests = 0
   interceptors.request.use(config => {
-    // If an answer lacks the account's URL, the library would ask for ever.
-    if (++requests > REQUESTS_MAX) throw new OrderError('acme-bad-answer', 'the order does not advance')
-    // The option `timeout` does not end an answer that comes byte by byte.
-    const timeout = AbortSignal.timeout(ANSWER_MS_MAX)
+    // If a response lacks the account's URL, the library would ask for ever.
+    if (++requests > REQUESTS_MAX)
+      throw new OrderError('acme-bad-response', 'the order does not advance')
+    // The option `timeout` does not end a response that comes byte by byte.
+    const timeout = AbortSignal.timeout(RESPONSE_MS_MAX)
     return Object.assign(config, limits, {
-      timeout: ANSWER_MS_MAX,
+      timeout: RESPONSE_MS_MAX,
       signal: AbortSignal.any([signal, timeout]),
     })
   })
@@ -272,7 +280,7 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
       authorityMs = Date.parse(String(response.headers['date'])) || clock.wallMs()
       const { status, data, headers } = response
       const isBadNonce = typeOf(data) === 'urn:ietf:params:acme:error:badNonce'
-      if (status < 300 || isBadNonce) return response // the library repeats that request at once
+      if (status < 300 || isBadNonce) return response // the library retries that request at once
       const code = status < 500 ? 'acme-refused' : 'acme-unreachable'
       const pauseMs =
         retryAfterMs(headers['retry-after'], authorityMs) ??
@@ -283,7 +291,7 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
       if (failure instanceof OrderError) throw failure
       const isLate = failure.code === 'ERR_CANCELED' || failure.code === 'ECONNABORTED'
       const detail = isLate
-        ? `no answer within ${ANSWER_MS_MAX / 1000} s`
+        ? `no response within ${RESPONSE_MS_MAX / 1000} s`
         : failure.message || failure.code
       throw new OrderError('acme-unreachable', detail ?? '', { cause: failure })
     },

@@ -24,13 +24,13 @@ export async function selfCheck(
     const target = { kind: 'http', ip, port: 80, path, host } as const
     const { code, body, failure, problem = '' } = await probe(target, { ...options, bodyCharsMax: 200 })
     if (body === `${TOKEN}.${thumbprint}`) return undefined
-    if (code !== undefined) return makeProblem('acme-wrong-answer', `status ${code}`, ip)
-    return makeProblem('acme-no-answer', failure === 'refused' ? 'connection refused' : problem, ip)
+    if (code !== undefined) return makeProblem('acme-wrong-response', `status ${code}`, ip)
+    return makeProblem('acme-no-response', failure === 'refused' ? 'connection refused' : problem, ip)
   }
   try {
     const addresses = await addressesOf(host, options)
     const problems = await Promise.all(addresses.slice(0, ADDRESSES_MAX).map(askAddress))
-    const otherServer = problems.find(problem => problem?.code === 'acme-wrong-answer')
+    const otherServer = problems.find(problem => problem?.code === 'acme-wrong-response')
     const ip = addresses[problems.indexOf(undefined)]
     return { problem: otherServer ?? (ip === undefined ? problems[0] : undefined), ip }
   } catch (failure) {
@@ -57,5 +57,5 @@ async function addressesOf(
   const addresses = [v4, v6].flatMap(result => (result.status === 'fulfilled' ? result.value : []))
   if (addresses.length > 0) return addresses
   const code = v4.status === 'rejected' ? (v4.reason as NodeJS.ErrnoException).code : undefined
-  throw new Error(code === 'ECANCELLED' ? 'no answer in time' : (code ?? 'no record'))
+  throw new Error(code === 'ECANCELLED' ? 'no response in time' : (code ?? 'no record'))
 }

@@ -56,9 +56,9 @@ test('a server that fails a wrong check gets traffic when the check is corrected
   const made = await rig({ pools: poolsOf({ web: { check: { http: '/wrong' } } }) })
   const balancer = await started(made)
   const { server, http } = await web('127.0.21.2')
-  http.removeAllListeners('request').on('request', (asked, answer) => {
-    answer.statusCode = asked.url === '/up' ? 200 : 404
-    answer.end()
+  http.removeAllListeners('request').on('request', (asked, response) => {
+    response.statusCode = asked.url === '/up' ? 200 : 404
+    response.end()
   })
   balancer.setServers([server])
   await until(() => balancer.status().pools[0]?.servers[0]?.state === 'entering')
@@ -138,7 +138,7 @@ test('apply refuses a plan that is out of date, and changes nothing', async () =
   expect(balancer.status().reloads).toBe(0)
 })
 
-test('if HAProxy refuses a configuration, the previous one stays in force', async () => {
+test('if HAProxy refuses a configuration, the previous one stays active', async () => {
   const made = await rig({ reloadSpacingMs: 1 })
   const balancer = await started(made)
   const a = await web('127.0.21.2')
@@ -551,7 +551,7 @@ test('the status lists old workers with their connections, and the oldest is end
     new Promise<void>((resolve, reject) => {
       const agent = new Agent({ keepAlive: true, maxSockets: 1 })
       kept.push(agent)
-      const answered = (answer: IncomingMessage) => answer.resume().on('end', resolve)
+      const answered = (response: IncomingMessage) => response.resume().on('end', resolve)
       request({ host: '127.0.21.1', port: made.port, agent }, answered).on('error', reject).end()
     })
   for (let i = 0; i < 4; i++) {
@@ -577,21 +577,21 @@ test('the number of requests on a server includes those of all old workers', asy
   const a = await web('127.0.21.2')
   const waiting: (() => void)[] = []
   a.http.removeAllListeners('request')
-  a.http.on('request', (_, answer) => waiting.push(() => answer.end('slow')))
+  a.http.on('request', (_, response) => waiting.push(() => response.end('slow')))
   balancer.setServers([a.server])
   await until(() => balancer.status().pools[0]?.servers[0]?.state === 'ready')
   const endpoint = `127.0.21.2:${a.server.port}`
   const leftOn = requestCounter(socketPaths(made.config), systemClock)
   const left = async () => (await leftOn([endpoint], 'ages')).get(endpoint)?.sessions
-  const answers: Promise<{ body: string }>[] = []
+  const responses: Promise<{ body: string }>[] = []
   for (let i = 1; i <= 10; i++) {
-    answers.push(get(made.port))
+    responses.push(get(made.port))
     await until(() => waiting.length === i)
     await balancer.apply({ ...made.config, pools: poolsWith(`${600 + i}s`) }, ORDER)
   }
   expect(await left()).toBe(10)
   for (const answer of waiting) answer()
-  expect(new Set((await Promise.all(answers)).map(({ body }) => body))).toEqual(new Set(['slow']))
+  expect(new Set((await Promise.all(responses)).map(({ body }) => body))).toEqual(new Set(['slow']))
   await until(async () => (await left()) === 0)
 })
 

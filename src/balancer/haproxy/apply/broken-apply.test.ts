@@ -19,7 +19,7 @@ afterEach(endAll)
 const BREAKS = [
   'killed before it',
   'killed during it',
-  'done, and no answer',
+  'done, and no response',
   'done, and garbage answered',
   'disk full',
 ] as const
@@ -64,7 +64,7 @@ class BreakingControl extends HaproxyControl {
     const working = work()
     if (plan.how === 'killed during it') this.kill()
     const done = await working
-    if (plan.how === 'done, and no answer') throw new RuntimeSocketError('no answer within 2000 ms')
+    if (plan.how === 'done, and no response') throw new RuntimeSocketError('no response within 2000 ms')
     if (plan.how === 'done, and garbage answered') throw new UnknownReplyError('HAProxy answered "?"')
     return done
   }

@@ -21,7 +21,7 @@ function poolWith(
     const { requests = 0, open = 0, long = 0, uploads = 0, maxconn } = given
     const backends = [{ backend: 'web', server: 'slot1', open, long, uploads, maxconn }]
     const idle = {
-      answers: 0,
+      responses: 0,
       errors: 0,
       broken: 0,
       retries: 0,
@@ -37,10 +37,10 @@ function poolWith(
   }
 }
 
-const FULL = { requests: 10, answers: 10, open: 2 }
+const FULL = { requests: 10, responses: 10, open: 2 }
 
 test('an event loop gets no limit, however many requests it has', () => {
-  expect(poolWith({})({ requests: 5_000, answers: 5_000, open: 900 })).toBeUndefined()
+  expect(poolWith({})({ requests: 5_000, responses: 5_000, open: 900 })).toBeUndefined()
 })
 
 test('a server with slots keeps its limit in an overload, and WebSockets do not count', () => {
@@ -65,10 +65,10 @@ test('a server whose backlog overflows gets a limit, until no request has waited
   expect(afterSurge.slice(-2)).toEqual([5, HIGH_MAXCONN])
 })
 
-test('that limit rises while requests wait, as long as it brings more answers', () => {
+test('that limit rises while requests wait, as long as it brings more responses', () => {
   const second = poolWith({})
   second(OVERFLOW)
-  expect([10, 14, 18, 18, 18].map(answers => second({ ...FULL, answers }, 30))).toEqual([
+  expect([10, 14, 18, 18, 18].map(responses => second({ ...FULL, responses }, 30))).toEqual([
     7, 9, 12, 12, 12,
   ])
 })
@@ -77,7 +77,7 @@ test('requests that are sent again because the application has closed their conn
   expect(poolWith({})({ ...OVERFLOW, downs: 0 })).toBeUndefined()
 })
 
-test('a queue whose visitors leave before their answer serves the newest first, until it is empty', () => {
+test('a queue whose visitors leave before their response serves the newest first, until it is empty', () => {
   const limits = new ConnectionLimits()
   const second = poolWith({ concurrency: 2 }, limits)
   const isLifo = (clientAborts: number, queued: number) => {
@@ -93,7 +93,7 @@ test('a queue whose visitors leave before their answer serves the newest first, 
 })
 
 test('a server that has died gets no limit', () => {
-  expect(poolWith({})({ answers: 10, retries: 20, downs: 1 })).toBeUndefined()
+  expect(poolWith({})({ responses: 10, retries: 20, downs: 1 })).toBeUndefined()
 })
 
 test('a limit that a former agent has set for a surge does not stay', () => {
@@ -105,10 +105,10 @@ test("a backend with the user's own maxconn, or without timeout queue, is left a
     expect(poolWith({ concurrency: 2, line })({ ...FULL, maxconn: 7 })).toBeUndefined()
 })
 
-test('a late check is forgotten only while its server gives good answers', () => {
-  const commandsFor = (answers: number, errors: number, isCheckLate = true) => {
+test('a late check is forgotten only while its server gives good responses', () => {
+  const commandsFor = (responses: number, errors: number, isCheckLate = true) => {
     const backends = [{ backend: 'web', server: 'slot1', isCheckLate }]
-    const servers = [{ answers, errors, backends } as unknown as ServerTraffic]
+    const servers = [{ responses, errors, backends } as unknown as ServerTraffic]
     return lateCheckCommands({ spanMs: 1_000, servers, pools: new Map() })
   }
   expect(commandsFor(9, 1)).toEqual([{ kind: 'health-up', server: 'web/slot1' }])

@@ -17,7 +17,7 @@ export interface ServerTraffic extends Traffic {
   /**
    * The server's counters, with one entry for each HAProxy backend that contains the server. `open`
    * counts all sessions. It includes `long` (tunnels and streams) and `uploads`, which do not wait for
-   * an answer.
+   * a response.
    */
   readonly backends: readonly {
     readonly backend: string
@@ -49,7 +49,7 @@ interface Unworked {
 interface Overflow {
   readonly slots: number
   /**
-   * The server's rate of answers, per second, at the last raise of the limit. The next raise needs a
+   * The server's rate of responses, per second, at the last raise of the limit. The next raise needs a
    * higher rate.
    */
   readonly bestRate: number
@@ -127,7 +127,7 @@ export class ConnectionLimits {
       }
     }
     this.lifoPools = [...groupBy(servers, ({ pool }) => pool)].flatMap(([pool, all]) => {
-      const isDeserted = sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'answers'))
+      const isDeserted = sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'responses'))
       const hasQueue = (pools.get(pool)?.queued ?? 0) > 0
       return hasQueue && (isDeserted || this.lifoPools.includes(pool)) ? pool : []
     })
@@ -189,7 +189,7 @@ export class ConnectionLimits {
  */
 export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand[] {
   return servers
-    .flatMap(({ answers, errors, backends }) => (answers > errors ? backends : []))
+    .flatMap(({ responses, errors, backends }) => (responses > errors ? backends : []))
     .filter(({ isCheckLate }) => isCheckLate)
     .map(({ backend, server }) => ({ kind: 'health-up', server: `${backend}/${server}` }))
 }
@@ -225,7 +225,7 @@ function serversToLimit(
  *
  * A busy server gets this limit if it still answers, but failed connections have taken it out of
  * traffic. That is the sign of a full listen backlog. The first limit is only an estimate. So the limit
- * rises while requests wait in the queue, as long as each raise brings more answers.
+ * rises while requests wait in the queue, as long as each raise brings more responses.
  */
 function overflowAfter(
   before: Overflow | undefined,
@@ -233,17 +233,17 @@ function overflowAfter(
   queued: number,
   spanMs: number,
 ): Overflow | undefined {
-  const { downs, retries, answers, meanMs } = traffic
+  const { downs, retries, responses, meanMs } = traffic
   if (downs > 0 && retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
-    const working = (answers * meanMs) / spanMs // Little's law
+    const working = (responses * meanMs) / spanMs // Little's law
     const slots = Math.min(1.5 * working + 2, 0.75 * (before?.slots ?? Number.POSITIVE_INFINITY))
     return { slots: Math.ceil(slots), bestRate: before?.bestRate ?? 0, ageMs: 0, calmMs: 0 }
   }
   if (before === undefined) return undefined
   const [ageMs, calmMs] = [before.ageMs + spanMs, queued > 0 ? 0 : before.calmMs + spanMs]
   if (calmMs >= OVERFLOW_CALM_MS || ageMs >= OVERFLOW_MS_MAX) return undefined
-  const rate = (answers * 1_000) / spanMs
-  // Without any answer, long polls may hold all slots.
+  const rate = (responses * 1_000) / spanMs
+  // Without any response, long polls may hold all slots.
   const mayRise = queued > 0 && (rate === 0 || rate > 1.1 * before.bestRate)
   const next = mayRise && { slots: Math.ceil(1.25 * before.slots), bestRate: rate }
   return { ...before, ...next, ageMs, calmMs }

@@ -73,7 +73,7 @@ export class Decisions {
   readonly backupKeys = new Set<string>()
   /** Retries by pool, since this agent's start or HAProxy's last reload. */
   readonly retries = new Map<string, number>()
-  /** The time at which this node first joined the ring, in ms of the clock. */
+  /** The time at which this node first joined the cluster, in ms of the clock. */
   joinedAtMs: number | undefined
   readonly #deps: DecisionDeps
   readonly #prober: Prober
@@ -251,7 +251,7 @@ export class Decisions {
 
   /**
    * Takes over the servers of a former agent. If it is unknown which servers in HAProxy belong
-   * to members, nothing is changed until this node has joined the ring.
+   * to members, nothing is changed until this node has joined the cluster.
    */
   takeOver(former: FormerState): void {
     const { loaded, servers, savedServers } = former

@@ -43,7 +43,7 @@ interface ReconcilerDeps extends DecisionDeps {
   readonly control: HaproxyControl
 }
 
-/** An order to put another configuration in force. */
+/** An order to activate another configuration. */
 export interface Order extends Author {
   /** The `id` of the `Preview` that the operator has approved. A change with another id is refused. */
   readonly expected?: string | undefined
@@ -91,7 +91,7 @@ const OLD_FILE_AT_RESTART =
 const OWN_SERVERS_UNKNOWN: HaproxyProblem = {
   code: 'BALANCER_BLIND',
   message:
-    'it is unknown which servers in HAProxy are ours; nothing is changed until the ring has been joined',
+    'it is unknown which servers in HAProxy are ours; nothing is changed until the cluster has been joined',
 }
 const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
   code: 'BALANCER_NO_PLACE',
@@ -109,7 +109,7 @@ export class Reconciler {
   readonly drift: Drift
   readonly files: AttachedFiles
   readonly receiptListeners: Listeners<Receipt>
-  /** The configuration in force, with the place of every server. */
+  /** The active configuration, with the place of every server. */
   layout: Layout
   problem: HaproxyProblem | undefined
   reloadCount = 0
@@ -187,7 +187,7 @@ export class Reconciler {
   /**
    * Runs one pass: observe, decide, plan, apply.
    * @returns when the next pass is due even if nothing happens, ms of the clock. May be infinite
-   * @throws if the pass fails. Sent commands stay in force. The next pass does the rest
+   * @throws if the pass fails. Sent commands stay active. The next pass does the rest
    */
   async run(signal: AbortSignal): Promise<number> {
     const observed = await this.#observe()
@@ -398,7 +398,7 @@ export class Reconciler {
       if (problem.message !== this.problem?.message)
         log.error(
           { error: problem.message, reasons },
-          'the new configuration is not in force; the old one still serves',
+          'the new configuration is not active; the old one still serves',
         )
       this.problem = problem
     }
@@ -506,7 +506,7 @@ export class Reconciler {
   }
 
   /**
-   * Puts another configuration in force. If it is refused, the old one stays in force.
+   * Activates another configuration. If it is refused, the old one stays active.
    * @param isDown HAProxy does not run. The supervisor will start it with the new file
    * @returns undefined if there was nothing to change
    * @throws PlanStaleError, ConfigRefusedError, ReloadFailedError, BindError, TemplateError,

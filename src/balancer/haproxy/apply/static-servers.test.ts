@@ -104,7 +104,7 @@ async function balancerWith(lines: string) {
   const servers = () => balancer.status().pools[0]?.servers ?? []
   const answers = async () =>
     new Set(await Promise.all([1, 2, 3, 4, 5, 6].map(async () => (await get(made.port)).body)))
-  return { made, path, balancer, servers, answers }
+  return { made, path, balancer, servers, responses: answers }
 }
 
 test.for(['server parked ADDRESS check disabled', 'default-server disabled\n  server parked ADDRESS'])(
@@ -112,9 +112,12 @@ test.for(['server parked ADDRESS check disabled', 'default-server disabled\n  se
   async lines => {
     const [old, parked] = [await web('127.0.21.44'), await web('127.0.21.45')]
     const own = `  server old 127.0.21.44:${old.server.port}\n  ${lines}`
-    const { path, balancer, servers, answers } = await balancerWith(
-      own.replace('ADDRESS', `127.0.21.45:${parked.server.port}`),
-    )
+    const {
+      path,
+      balancer,
+      servers,
+      responses: answers,
+    } = await balancerWith(own.replace('ADDRESS', `127.0.21.45:${parked.server.port}`))
     balancer.setServers([parked.server])
     await until(() => !['new', 'unproven', undefined].includes(servers()[0]?.reason.code))
     await balancer.whenIdle()

@@ -35,7 +35,7 @@ export interface AcmeFiles {
   readonly certificates: ReadonlyMap<string, string>
   /**
    * The path of a map file for HAProxy. Its key `thumbprint` has the ACME account's thumbprint, which is
-   * the end of each answer to a challenge.
+   * the end of each response to a challenge.
    */
   readonly accountMap: string
 }
@@ -67,10 +67,10 @@ export function retriesOf({ retries, mode }: PoolSettings): number {
   return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
 }
 
-/** Returns the values of `retry-on` for a backend whose requests may be repeated `repeatsMax` times. */
-export function retryOnOf({ hold }: PoolSettings, repeatsMax: number): string {
-  const afterDeath = repeatsMax === 0 ? '' : ' empty-response'
-  const afterWait = hold.time === 0 ? '' : ' 425' // the request queue's answer when a server is up again
+/** Returns the values of `retry-on` for a backend whose requests may be retried `retriesMax` times. */
+export function retryOnOf({ hold }: PoolSettings, retriesMax: number): string {
+  const afterDeath = retriesMax === 0 ? '' : ' empty-response'
+  const afterWait = hold.time === 0 ? '' : ' 425' // the request queue's response when a server is up again
   return `conn-failure${afterDeath}${afterWait}`
 }
 
@@ -94,10 +94,10 @@ export const HIGH_MAXCONN = 49_000
 export const QUEUE_MAXCONN = 2_000_000_000
 export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
 /**
- * The size limit of a request that HAProxy can repeat. HAProxy has room for 15 KiB, and 1 KiB is
+ * The size limit of a request that HAProxy can retry. HAProxy has room for 15 KiB, and 1 KiB is
  * reserved for the headers that HAProxy adds.
  */
-export const REPEATABLE_BYTES_MAX = 14 * 1024
+export const RETRYABLE_BYTES_MAX = 14 * 1024
 
 /**
  * Returns the probe that the agent itself sends to a server. Normally this is the HTTP request of

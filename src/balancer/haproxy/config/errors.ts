@@ -1,7 +1,7 @@
 import { messageOf, MusterError } from '../../../base/tools/index.ts'
 
 /**
- * Says what is wrong, for example why a configuration is not in force or a file cannot be
+ * Says what is wrong, for example why a configuration is not active or a file cannot be
  * written.
  */
 export interface HaproxyProblem {
@@ -35,7 +35,7 @@ export class HaproxyTooOldError extends MusterError {
   }
 }
 
-/** HAProxy's check has refused the new file. The previous one stays in force. */
+/** HAProxy's check has refused the new file. The previous one stays active. */
 export class ConfigRefusedError extends MusterError {
   readonly code = 'BALANCER_CONFIG_REFUSED'
   /** @param message HAProxy's error message */

@@ -62,12 +62,12 @@ const retries = section({
   attempts: count(10)
     .default(1)
     .describe(
-      'How often a GET, HEAD or OPTIONS is sent again after its server has died without an answer. ' +
+      'How often a GET, HEAD or OPTIONS is sent again after its server has died without a response. ' +
         '0: never. Failed connections do not count.',
     ),
   unsafe: flag
     .default(false)
-    .describe('Repeat POST and all other methods, too. The application must tolerate a request twice.'),
+    .describe('Retry POST and all other methods, too. The application must tolerate a request twice.'),
 })
 
 const cookieName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'is not a cookie name')
@@ -125,7 +125,7 @@ const pool = settings({
       '`http://NAME` gets only the route. `"*"` makes it the pool for all other names.',
   ),
   from: orNull(from).describe(
-    'Where the servers come from ([providers.md](../guides/providers.md)). Default: the ring.',
+    'Where the servers come from ([providers.md](../guides/providers.md)). Default: the cluster.',
   ),
   allow_servers: orNull(allowedServers).describe(
     'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all.',
@@ -223,7 +223,7 @@ const pool = settings({
       ),
   }),
   max_connections: orNull(count(1e6).min(1)).describe(
-    "Maximum number of requests that a server works on at one time. Others wait in the queue. WebSockets and answers that have begun do not count. Default: the `scale.concurrency` of the pool's service, else no limit.",
+    "Maximum number of requests that a server works on at one time. Others wait in the queue. WebSockets and responses that have begun do not count. Default: the `scale.concurrency` of the pool's service, else no limit.",
   ),
   slots: count(10_000)
     .min(1)
@@ -454,10 +454,10 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   checkAddresses(frontends, report)
   if (given.plain_pool !== undefined) checkName('pool', ['plain_pool'], given.plain_pool, names, report)
   for (const name of given.labels.pools) checkName('pool', ['labels', 'pools'], name, names, report)
-  for (const name of given.labels.pools.filter(name => pools[name]?.from?.ring === false))
+  for (const name of given.labels.pools.filter(name => pools[name]?.from?.cluster === false))
     report(
       ['labels', 'pools'],
-      `containers can enter pool ${name} only with "ring: true" in its "from"`,
+      `containers can enter pool ${name} only with "cluster: true" in its "from"`,
     )
   for (const name of Object.keys(given.extra.pools))
     checkName('pool', ['extra', 'pools', name], name, names, report)
@@ -622,7 +622,7 @@ const HOUR_MS = 3_600_000
 const HOLD_MS_MAX = 600_000
 /**
  * The minimum gap between `hold.time` and the longer `timeouts.server`. A waiting request must get its
- * answer before HAProxy ends it at `timeouts.server`.
+ * response before HAProxy ends it at `timeouts.server`.
  */
 const HOLD_SPARE_MS = 500
 
@@ -684,7 +684,7 @@ function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   if (given.protocol !== 'h1') report(['protocol'], 'mode tcp forwards bytes unchanged')
   if (given.error_page !== null) report(['error_page'], 'mode tcp cannot answer with a page')
   if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot share connections')
-  if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp repeats connections only')
+  if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp retries connections only')
   if (/^(?:uri|url_param|hdr)/.test(balance)) report(['balance'], 'mode tcp cannot see requests')
 }
 

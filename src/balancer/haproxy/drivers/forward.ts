@@ -10,14 +10,14 @@ interface CompleteRequest {
 
 export interface ForwardLimits {
   readonly connectMs: number
-  /** Maximum time from the connection to the first byte of the answer. */
-  readonly answerMs: number
+  /** Maximum time from the connection to the first byte of the response. */
+  readonly responseMs: number
 }
 
 /**
- * - `done`: the client got the answer, or a part of it, or has closed the connection
+ * - `done`: the client got the response, or a part of it, or has closed the connection
  * - `unsent`: no byte of the request has reached the server
- * - `lost`: the server closed the connection without an answer. It may have executed the request
+ * - `lost`: the server closed the connection without a response. It may have executed the request
  * - `late`: the server did not answer in time. It may have executed the request
  */
 export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
@@ -25,7 +25,7 @@ export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 /**
  * An HTTP header that only HAProxy and the `RequestQueue` exchange.
  * - In a request, it contains the pid of HAProxy's worker.
- * - In an answer, it makes HAProxy show its own 503 page.
+ * - In a response, it makes HAProxy show its own 503 page.
  */
 export const WORKER_PID_HEADER = 'x-muster-queue'
 
@@ -37,7 +37,7 @@ const HOP_BY_HOP = 'connection keep-alive proxy-connection te trailer transfer-e
   ' ',
 )
 
-/** Sends a request to `ip:port` over a new connection, and the answer back to the client. */
+/** Sends a request to `ip:port` over a new connection, and the response back to the client. */
 export function forward(
   { request, response, body }: CompleteRequest,
   address: string,
@@ -69,7 +69,7 @@ export function forward(
       socket.once('connect', () => {
         failure = 'lost'
         timer.cancel()
-        timer = clock.after(limits.answerMs, () => {
+        timer = clock.after(limits.responseMs, () => {
           failure = 'late'
           abort()
         })
@@ -88,7 +88,7 @@ export function forward(
   })
 }
 
-/** @returns false if Node.js refuses a character in the answer's headers */
+/** @returns false if Node.js refuses a character in the response's headers */
 function sendBack(answer: IncomingMessage, response: ServerResponse, onEnd: () => void): boolean {
   const makesHaproxyRetry = answer.statusCode === 425 // the retry would only reach the `RequestQueue` again
   const status = makesHaproxyRetry ? 503 : (answer.statusCode ?? 502)

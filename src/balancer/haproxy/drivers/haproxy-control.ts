@@ -120,8 +120,8 @@ export class HaproxyControl {
       const servers = parseServersState(shown, this.#lastServers)
       this.#lastServers = servers
       const more = withStatistics.size === 0 ? [] : showStatisticsOf(withStatistics, shown)
-      for (const answer of await Promise.all(more.map(line => session.command(line))))
-        addStatistics(servers, answer)
+      for (const response of await Promise.all(more.map(line => session.command(line))))
+        addStatistics(servers, response)
       return { workerPid, servers }
     })
   }
@@ -212,7 +212,7 @@ export class HaproxyControl {
   /**
    * Replaces the file without `haproxy -c`, which takes 30 ms. Use this only for changes of
    * server lines, whose values have been checked. The directory is not synced: after a power
-   * cut, the old file may be back. HAProxy can start with either file.
+   * loss, the old file may be back. HAProxy can start with either file.
    * @throws the system's error
    */
   async write(text: string): Promise<void> {
@@ -255,8 +255,7 @@ export class HaproxyControl {
   }
 
   /**
-   * Records the worker's configuration. Call it when runtime commands have put that configuration in
-   * force.
+   * Records the worker's configuration. Call it when runtime commands have activate that configuration.
    */
   setLoaded(structure: Structure): void {
     this.#loaded = structure
@@ -379,6 +378,6 @@ function failureOf(write: Promise<void>): Promise<string | undefined> {
 
 async function pidOf(session: RuntimeSession): Promise<number> {
   const pid = numberIn(await session.command('show info'), 'Pid')
-  if (pid === undefined) throw new RuntimeSocketError("HAProxy's answer to `show info` has no pid")
+  if (pid === undefined) throw new RuntimeSocketError("HAProxy's response to `show info` has no pid")
   return pid
 }

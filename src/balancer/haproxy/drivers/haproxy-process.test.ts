@@ -56,11 +56,11 @@ test('a failed reload is reported at once, the old worker serves, and the next r
 
 test('an ended worker is reported at once, also if HAProxy keeps the connection open', async () => {
   const { socket } = await startHaproxy()
-  const answer = await askMaster(socket, '@!99999999 show stat', {
+  const response = await askMaster(socket, '@!99999999 show stat', {
     timeoutMs: 5_000,
     clock: systemClock,
   })
-  expect(answer).toContain("Can't find the target PID")
+  expect(response).toContain("Can't find the target PID")
 })
 
 /** A real HAProxy whose worker serves. */

@@ -159,7 +159,7 @@ async function configPathOf(pid: number): Promise<string | undefined> {
 }
 
 /**
- * Reads the answers to `show proc` and `@1 show info`. The second one comes from the serving
+ * Reads the responses to `show proc` and `@1 show info`. The second one comes from the serving
  * worker. `show proc` alone is not enough: since HAProxy 3.1 it names a new worker too early,
  * and after a failed reload it lists the serving worker among the old ones.
  */
@@ -203,7 +203,7 @@ export async function reload(
 }
 
 /**
- * Sends `reload`. HAProxy 2.6 closes the connection without an answer. Later versions answer
+ * Sends `reload`. HAProxy 2.6 closes the connection without a response. Later versions answer
  * when the reload has succeeded or failed. Since 3.1 the master refuses a reload while another
  * one runs. Then `reload` is sent again, because the other reload may have read the old file.
  */
@@ -214,11 +214,11 @@ async function sendReload(
   signal?: AbortSignal,
 ): Promise<void> {
   for (;;) {
-    const answer = await askMaster(master, 'reload', { timeoutMs: 5_000, clock }).catch(() => '')
-    const hasFailed = answer.startsWith('Success=0')
+    const response = await askMaster(master, 'reload', { timeoutMs: 5_000, clock }).catch(() => '')
+    const hasFailed = response.startsWith('Success=0')
     if (!hasFailed) return
-    if (!answer.includes('reload is still in progress') || clock.nowMs() >= deadlineMs) {
-      const alerts = answer.split('\n').filter(line => line.startsWith('[ALERT]'))
+    if (!response.includes('reload is still in progress') || clock.nowMs() >= deadlineMs) {
+      const alerts = response.split('\n').filter(line => line.startsWith('[ALERT]'))
       throw new ReloadFailedError(
         `HAProxy could not load the new file\n${alerts.join('\n').slice(0, 1_000)}`.trimEnd(),
       )

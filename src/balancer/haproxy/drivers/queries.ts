@@ -221,7 +221,7 @@ export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingP
     })
 }
 
-/** Reads the answer to `show info`. Undefined if it lacks the pid or the uptime. */
+/** Reads the response to `show info`. Undefined if it lacks the pid or the uptime. */
 export function workerOf(info: string): { readonly pid: number; readonly ageMs: number } | undefined {
   const [pid, seconds] = [numberIn(info, 'Pid'), numberIn(info, 'Uptime_sec')]
   return pid === undefined || seconds === undefined ? undefined : { pid, ageMs: seconds * 1_000 }

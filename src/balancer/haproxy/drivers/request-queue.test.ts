@@ -15,7 +15,7 @@ import { until } from '../../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 
-interface Answer {
+interface Response {
   readonly status: number
   readonly retryAfter: string | undefined
   readonly cookies: readonly string[]
@@ -37,7 +37,7 @@ const ALONE = new Agent({ keepAlive: false })
 function ask(
   where: { host: string; port: number } | { socketPath: string },
   o: Asked = {},
-): Promise<Answer> {
+): Promise<Response> {
   const { method = 'GET', path = '/', body, chunked = false, signal, headers = {}, agent = ALONE } = o
   const length = body === undefined || chunked ? {} : { 'content-length': String(body.length) }
   return new Promise((resolve, reject) => {
@@ -50,11 +50,11 @@ function ask(
         headers: { ...length, ...headers },
         ...(signal === undefined ? {} : { signal }),
       },
-      answer => {
-        answer.resume()
-        const { 'retry-after': retryAfter, 'set-cookie': cookies = [] } = answer.headers
-        answer.on('end', () => resolve({ status: answer.statusCode ?? 0, retryAfter, cookies }))
-        answer.on('error', reject)
+      response => {
+        response.resume()
+        const { 'retry-after': retryAfter, 'set-cookie': cookies = [] } = response.headers
+        response.on('end', () => resolve({ status: response.statusCode ?? 0, retryAfter, cookies }))
+        response.on('error', reject)
       },
     )
     sent.on('error', reject)
@@ -65,14 +65,14 @@ function ask(
 }
 
 /** Counts what it executes, `POST /x 2000`; can go and come back. */
-async function ledgerServer(ip: string, respond = (answer: ServerResponse) => void answer.end()) {
+async function ledgerServer(ip: string, respond = (response: ServerResponse) => void response.end()) {
   const executed: string[] = []
-  const http = createServer((asked, answer) => {
+  const http = createServer((asked, response) => {
     let bytes = 0
     asked.on('data', (chunk: Buffer) => (bytes += chunk.length))
     asked.on('end', () => {
       executed.push(`${asked.method} ${asked.url} ${bytes}`)
-      respond(answer)
+      respond(response)
     })
   })
   const port = freshPort()
@@ -134,7 +134,7 @@ test.each(['slots', 'named'] as const)(
       ['POST /g 400000', { method: 'POST', path: '/g', body: body(400_000) }],
       ['POST /h 400000', { method: 'POST', path: '/h', body: body(400_000), chunked: true }],
     ]
-    const answers = kept.map(([, asked]) => ask(site, asked))
+    const responses = kept.map(([, asked]) => ask(site, asked))
     const leaver = new AbortController()
     const left = ask(site, { method: 'POST', path: '/left', body: 'x', signal: leaver.signal }).catch(
       () => 'left',
@@ -144,8 +144,8 @@ test.each(['slots', 'named'] as const)(
     expect(await left).toBe('left')
     await until(() => balancer.status().pools[0]?.waiting === 5)
     await come()
-    const seen = await Promise.all(answers)
-    expect(seen.map(answer => answer.status)).toEqual(kept.map(() => 200))
+    const seen = await Promise.all(responses)
+    expect(seen.map(response => response.status)).toEqual(kept.map(() => 200))
     expect(executed.filter(line => !line.includes('/up')).toSorted()).toEqual(
       kept.map(([line]) => line).toSorted(),
     )
@@ -161,7 +161,7 @@ test('a new server in a free slot gets the waiting requests without a reload', a
   const { server, executed } = await ledgerServer('127.0.182.32')
   const waiting = [ask({ host: IP, port }), ask({ host: IP, port }, { method: 'POST', body: 'x' })]
   balancer.setServers([server])
-  expect((await Promise.all(waiting)).map(answer => answer.status)).toEqual([200, 200])
+  expect((await Promise.all(waiting)).map(response => response.status)).toEqual([200, 200])
   expect(executed.toSorted()).toEqual(['GET / 0', 'POST / 1'])
   expect(balancer.status().reloads).toBe(0)
 })
@@ -178,12 +178,12 @@ test.each(['slots', 'named'] as const)(
     let [isDying, broken] = [false, 0]
     const used = new WeakSet<Socket>()
     const asking: ServerResponse[] = []
-    const { server } = await ledgerServer('127.0.182.36', answer => {
-      const { socket } = answer.req
+    const { server } = await ledgerServer('127.0.182.36', response => {
+      const { socket } = response.req
       const isKept = used.has(socket)
       used.add(socket)
-      if (!isDying) return void asking.push(answer)
-      if (!isKept) return void answer.end()
+      if (!isDying) return void asking.push(response)
+      if (!isKept) return void response.end()
       broken++
       socket.destroy()
     })
@@ -192,7 +192,7 @@ test.each(['slots', 'named'] as const)(
     const site = { host: IP, port }
     const before = Array.from({ length: 30 }, () => ask(site))
     await until(() => asking.length === 30)
-    for (const answer of asking) answer.end()
+    for (const response of asking) response.end()
     await Promise.all(before)
     isDying = true
     const statuses = await Promise.all(
@@ -219,8 +219,8 @@ test('a thousand waiting requests are each served once, and one more gets a 503 
   await until(() => balancer.status().pools[0]?.waiting === 1_000)
   expect(await ask({ host: IP, port })).toMatchObject({ status: 503, retryAfter: '1' })
   balancer.setServers([server])
-  const answers = await Promise.all(waiting)
-  expect(answers.filter(answer => answer.status !== 200)).toEqual([])
+  const responses = await Promise.all(waiting)
+  expect(responses.filter(response => response.status !== 200)).toEqual([])
   expect(executed.length).toBe(1_000)
   expect(new Set(executed).size).toBe(1_000)
 })
@@ -236,16 +236,16 @@ test('a request over the time or number limit gets a 503 with Retry-After and ke
   const headers = { cookie: 'SRV=824e975f21cc67d1' }
   const times = Array.from({ length: 3 }, async () => {
     const startMs = performance.now()
-    const answer = await ask({ host: IP, port }, { headers })
-    return { ...answer, ms: performance.now() - startMs }
+    const response = await ask({ host: IP, port }, { headers })
+    return { ...response, ms: performance.now() - startMs }
   })
   await Promise.race(times)
   await until(() => balancer.status().pools[0]?.waiting === 2) // one has gone, and has not waited for the others
-  const answers = (await Promise.all(times)).toSorted((a, b) => a.ms - b.ms)
-  expect(answers).toMatchObject(
+  const responses = (await Promise.all(times)).toSorted((a, b) => a.ms - b.ms)
+  expect(responses).toMatchObject(
     Array.from({ length: 3 }, () => ({ status: 503, retryAfter: '1', cookies: [] })),
   )
-  expect(answers[1]?.ms).toBeGreaterThanOrEqual(4_900)
+  expect(responses[1]?.ms).toBeGreaterThanOrEqual(4_900)
 })
 
 test.each(['slots', 'named'] as const)(
@@ -298,10 +298,10 @@ test('many requests go on waiting while the agent is replaced, and each runs onc
   const before = askMany('before', 800)
   await until(() => first.status().pools[0]?.waiting === 800)
   await first.stop({ keepHaproxy: true })
-  const answers = Promise.all([...before, ...askMany('between', 2)])
+  const responses = Promise.all([...before, ...askMany('between', 2)])
   const second = await start()
   second.setServers([server])
-  expect((await answers).filter(({ status }) => status !== 200)).toEqual([])
+  expect((await responses).filter(({ status }) => status !== 200)).toEqual([])
   expect([executed.length, new Set(executed).size]).toEqual([802, 802])
 })
 
@@ -312,9 +312,9 @@ test('if neither an agent nor a server comes, requests get a 503', async () => {
   })
   const balancer = await start()
   await balancer.stop({ keepHaproxy: true })
-  const answers = [{}, { method: 'POST', body: 'x' }].map(asked => ask({ host: IP, port }, asked))
-  for (const answer of await Promise.all(answers))
-    expect(answer).toMatchObject({ status: 503, retryAfter: '1' })
+  const responses = [{}, { method: 'POST', body: 'x' }].map(asked => ask({ host: IP, port }, asked))
+  for (const response of await Promise.all(responses))
+    expect(response).toMatchObject({ status: 503, retryAfter: '1' })
 })
 
 /** Requests may wait longer than by default, because a busy machine needs seconds for a reload. */
@@ -334,7 +334,7 @@ async function clientsOf(site: { host: string; port: number }, hasPosts: boolean
     const agent = nth % 2 === 0 ? ALONE : (agents[(nth >> 1) % agents.length] as Agent)
     asked.push(
       ask(site, { path: `/${nth}`, agent, ...post }).then(
-        answer => `${answer.status}`,
+        response => `${response.status}`,
         (error: Error) => error.message,
       ),
     )
@@ -430,14 +430,14 @@ async function queueFor(served: () => Promise<ServingPools>) {
     () => rm(directory, { recursive: true }),
     () => queue.stop(),
   )
-  const forwardLimits = { connectMs: 250, answerMs: 5_000 }
+  const forwardLimits = { connectMs: 250, responseMs: 5_000 }
   const pool: QueuedPool = {
     name: 'web',
     path: join(directory, 'web.sock'),
     tarpitPath: join(directory, 'tarpit.sock'),
     owner: undefined,
     waitMsMax: 10_000,
-    answerMsMax: 29_500,
+    responseMsMax: 29_500,
     requestsMax: 10,
     forwardLimits,
   }
@@ -501,27 +501,27 @@ async function passing(addresses: () => readonly string[], more: Partial<QueuedP
   }
 }
 
-test('a forwarded request and its answer are unchanged, except for hop-by-hop headers', async () => {
+test('a forwarded request and its response are unchanged, except for hop-by-hop headers', async () => {
   const seen: string[][] = []
-  const http = createServer((asked, answer) => {
+  const http = createServer((asked, response) => {
     seen.push(asked.rawHeaders)
-    answer.writeHead(201, ['Set-Cookie', 'a=1', 'Set-Cookie', 'b=2'])
-    answer.end()
+    response.writeHead(201, ['Set-Cookie', 'a=1', 'Set-Cookie', 'b=2'])
+    response.end()
   })
   const port = freshPort()
   await new Promise<void>(listening => http.listen(port, '127.0.196.33', listening))
   endings.push(async () => http.close())
   const { from } = await passing(() => [`127.0.196.33:${port}`])
   const host = { host: 'shop.example.org' }
-  const answer = await from({ method: 'POST', body: 'abc', chunked: true, headers: host })
-  expect(answer).toMatchObject({ status: 201, cookies: ['a=1', 'b=2'] })
+  const response = await from({ method: 'POST', body: 'abc', chunked: true, headers: host })
+  expect(response).toMatchObject({ status: 201, cookies: ['a=1', 'b=2'] })
   expect(seen[0]?.map(text => text.toLowerCase()).toSorted()).toEqual(
     ['host', 'shop.example.org', 'x-own', 'é', 'content-length', '3', 'connection', 'close'].toSorted(),
   )
 })
 
-test('if a server takes a request and does not answer, a GET is repeated once, a POST never', async () => {
-  const silent = await ledgerServer('127.0.196.34', answer => void answer.destroy())
+test('if a server takes a request and does not answer, a GET is retried once, a POST never', async () => {
+  const silent = await ledgerServer('127.0.196.34', response => void response.destroy())
   const good = await ledgerServer('127.0.196.35')
   const addressOf = ({ server }: typeof good) => `${server.ip}:${server.port}`
   let [addresses, looks] = [[addressOf(silent)], 0]
@@ -540,17 +540,17 @@ test('if a server takes a request and does not answer, a GET is repeated once, a
 
 test("a silent server gives a 504, and a server's 425 becomes a 503", async () => {
   let open = 0
-  const silent = await ledgerServer('127.0.196.37', answer => {
+  const silent = await ledgerServer('127.0.196.37', response => {
     open++
-    answer.on('close', () => open--)
+    response.on('close', () => open--)
   })
-  const early = await ledgerServer('127.0.196.38', answer => void answer.writeHead(425).end())
+  const early = await ledgerServer('127.0.196.38', response => void response.writeHead(425).end())
   let { server } = silent
   const address = () => [`${server.ip}:${server.port}`]
-  const hurried = await passing(address, { forwardLimits: { connectMs: 250, answerMs: 300 } })
+  const hurried = await passing(address, { forwardLimits: { connectMs: 250, responseMs: 300 } })
   expect(await hurried.from({ path: '/a' })).toMatchObject({ status: 504 })
   // No time limit ends the next requests.
-  const { from } = await passing(address, { forwardLimits: { connectMs: 250, answerMs: 600_000 } })
+  const { from } = await passing(address, { forwardLimits: { connectMs: 250, responseMs: 600_000 } })
   const leaver = new AbortController()
   const left = from({ path: '/b', signal: leaver.signal }).catch(() => 'left')
   await until(() => silent.executed.includes('GET /b 0') && open === 1)
@@ -579,9 +579,9 @@ test("clients get the application's cookies, but not HAProxy's cookie for the qu
   const { start, config } = await rig({ reloadSpacingMs: 1, frontends, pools: poolsOf({ web }) })
   const balancer = await start()
   const cookies = ['a=1; Path=/', 'b=2; Expires=Thu, 01 Jan 2037 00:00:00 GMT']
-  const { server } = await ledgerServer('127.0.196.40', answer => {
-    if (answer.req.url === '/with') answer.setHeader('set-cookie', cookies)
-    answer.end()
+  const { server } = await ledgerServer('127.0.196.40', response => {
+    if (response.req.url === '/with') response.setHeader('set-cookie', cookies)
+    response.end()
   })
   const waiting = ['/with', '/without'].map(path => ask({ host: IP, port }, { path }))
   await until(() => balancer.status().pools[0]?.waiting === 2)
@@ -598,7 +598,7 @@ test("clients get the application's cookies, but not HAProxy's cookie for the qu
   expect(without).toMatchObject({ status: 200, cookies: [] })
 })
 
-test("the worker's pid and the serving addresses are found in HAProxy's answers", () => {
+test("the worker's pid and the serving addresses are found in HAProxy's responses", () => {
   expect(workerOf('Name: HAProxy\nPid: 12\nUptime: 0d\nUptime_sec: 3\n')).toEqual({
     pid: 12,
     ageMs: 3_000,

@@ -14,7 +14,7 @@ import {
 import {
   type BalancerConfig,
   queuePath,
-  REPEATABLE_BYTES_MAX,
+  RETRYABLE_BYTES_MAX,
   socketPaths,
   speaksPlainHttp,
   type WorkerUser,
@@ -35,7 +35,7 @@ export interface QueuedPool {
    * The time by which the queue must answer a request. It is a little less than HAProxy's
    * `timeout server`.
    */
-  readonly answerMsMax: number
+  readonly responseMsMax: number
   readonly requestsMax: number
   /**
    * The timeouts for requests that the queue forwards itself. Undefined if it cannot forward requests,
@@ -53,10 +53,10 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
     const { hold, timeouts } = pool
     if (hold.time === 0) return []
     const forwardLimits = speaksPlainHttp(pool)
-      ? { connectMs: timeouts.connect, answerMs: timeouts.server }
+      ? { connectMs: timeouts.connect, responseMs: timeouts.server }
       : undefined
-    const answerMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
-    const limits = { waitMsMax: hold.time, answerMsMax, requestsMax: hold.requests, forwardLimits }
+    const responseMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
+    const limits = { waitMsMax: hold.time, responseMsMax, requestsMax: hold.requests, forwardLimits }
     const paths = { path: queuePath(config, name), tarpitPath: socketPaths(config).tarpit }
     return [{ name, ...paths, owner: config.workerUser, ...limits }]
   })
@@ -107,7 +107,7 @@ const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/
 
 /** The state that the sockets of all pools share. */
 interface Shared {
-  /** The memory that requests use, from their arrival to their answer. */
+  /** The memory that requests use, from their arrival to their response. */
   bytes: number
   /** The pools in which an operator has drained all servers. Their requests do not wait. */
   stoppedPools: ReadonlySet<string>
@@ -116,7 +116,7 @@ interface Shared {
   readonly listeners: Map<string, Listener>
 }
 
-/** A request without an answer. It waits, or is being forwarded. */
+/** A request without a response. It waits, or is being forwarded. */
 interface HeldRequest {
   readonly request: IncomingMessage
   readonly response: ServerResponse
@@ -138,7 +138,7 @@ interface HeldRequest {
  * The request queue is the `backup` server of each pool in HAProxy. Requests wait here while the pool
  * has no other server. When another one is up, the request queue answers 425, and HAProxy sends the
  * request again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
- * it is too large for HAProxy to repeat.
+ * it is too large for HAProxy to retry.
  *
  * While a pool's first server is starting, a request can wait longer than `timeouts.server`. The request
  * gets a 425 just before that timeout, and HAProxy sends it here again. HAProxy's `retries` limit the
@@ -147,7 +147,7 @@ interface HeldRequest {
  * An old worker from before a reload does not know new servers. After a 425 it would only send the
  * request to the request queue again. So the request queue itself forwards such a request to a server of
  * the new worker. If that server cannot be reached, the request continues to wait. If the server closes
- * the connection without an answer, a request with a safe method is repeated once.
+ * the connection without a response, a request with a safe method is retried once.
  *
  * In HAProxy's file, the queue of a pool is a server with the name `muster_queue`.
  */
@@ -349,7 +349,7 @@ class Listener {
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
-      // Without a pid, the request may be from the current worker, which can repeat it after a
+      // Without a pid, the request may be from the current worker, which can retry it after a
       // 425.
       const hasPid = !Number.isNaN(held.workerPid)
       this.#answer(held, hasPid ? 503 : 425)
@@ -383,7 +383,7 @@ class Listener {
     for (const held of this.waiting) {
       if (nowMs < held.untilMs) continue
       if (!isStarting || held.wasLost) this.#answer(held, 503)
-      else if (nowMs >= held.sinceMs + this.pool.answerMsMax) this.#answer(held, 425)
+      else if (nowMs >= held.sinceMs + this.pool.responseMsMax) this.#answer(held, 425)
     }
   }
 
@@ -401,7 +401,7 @@ class Listener {
     const closed = new Promise<void>(resolve => this.#server.close(() => resolve()))
     if (await this.#ownsPath()) await rm(this.pool.path, { force: true })
     this.#server.closeIdleConnections()
-    // Forwarded requests still need their server's answer.
+    // Forwarded requests still need their server's response.
     const timeoutMs = this.#forwardingCount > 0 ? 2_000 : 100
     await Promise.race([closed, sleep(this.#clock, timeoutMs)])
     this.#server.closeAllConnections()
@@ -438,7 +438,7 @@ class Listener {
     })
     for (const stream of [request, response]) stream.on('error', () => undefined) // `close` follows
     const isStopped = this.#shared.stoppedPools.has(this.pool.name)
-    if (isStopped || receivedBytes + bodyBytes > REPEATABLE_BYTES_MAX) return this.#answer(held, 503)
+    if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#answer(held, 503)
     this.waiting.add(held)
     if (this.waiting.size > this.pool.requestsMax) this.#refuseOne()
     else if (this.#shared.bytes > WAITING_BYTES_MAX) this.#largestPool().#refuseOne()
@@ -448,7 +448,7 @@ class Listener {
       if (response.closed) return // its bytes have been given back
       receivedBytes += chunk.length
       this.#shared.bytes += chunk.length
-      if (receivedBytes > REPEATABLE_BYTES_MAX) this.#answer(held, 503)
+      if (receivedBytes > RETRYABLE_BYTES_MAX) this.#answer(held, 503)
       else held.chunks.push(chunk)
     })
     this.#onWaiting()
@@ -480,7 +480,7 @@ class Listener {
     const { response } = held
     if (response.headersSent || response.destroyed) return
     const body =
-      status === 502 || status === 504 ? 'The server gave no answer.\n' : 'No server is available.\n'
+      status === 502 || status === 504 ? 'The server gave no response.\n' : 'No server is available.\n'
     const headers = { connection: 'close', 'content-type': 'text/plain', 'content-length': body.length }
     const unavailable = { 'retry-after': '1', [WORKER_PID_HEADER]: '0' }
     response.writeHead(

@@ -14,7 +14,7 @@ const SUMS = [
   'requests',
   'errors',
   'unanswered',
-  'answers',
+  'responses',
   'clientAborts',
   'responseErrors',
   'serverAborts',
@@ -144,8 +144,8 @@ export class RunningTotals {
     const inTurn = older.filter((_, index) => index === this.#turn % older.length)
     this.#turn++
     for (const pid of [...pids.slice(0, OLD_WORKERS_READ), ...inTurn]) {
-      const answer = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
-      const backends = parseBackends(await answer.catch(() => ''))
+      const response = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
+      const backends = parseBackends(await response.catch(() => ''))
       this.#old.set(pid, backends)
       if (this.#workers.has(pid)) this.#add(pid, backends) // the counts of others are older than this agent
     }

@@ -47,7 +47,7 @@ test('if a socket is gone, the error has its path', async () => {
 
 test('a command fails after its timeout if HAProxy does not answer', async () => {
   await haproxy((line, socket) => void (line === 'prompt' && socket.write(PROMPT)))
-  await expect(open(200)).rejects.toThrow('no answer within 200 ms')
+  await expect(open(200)).rejects.toThrow('no response within 200 ms')
 })
 
 test('all waiting commands fail if HAProxy closes the connection', async () => {
@@ -111,9 +111,9 @@ test('a line that HAProxy could take for two commands is never sent', async () =
   expect(seen.filter(line => !isGreeting(line))).toEqual([])
 })
 
-test('a command to the master fails after its timeout if there is no answer', async () => {
+test('a command to the master fails after its timeout if there is no response', async () => {
   await haproxy(() => undefined)
   await expect(askMaster(path, 'show proc', { timeoutMs: 200, clock: systemClock })).rejects.toThrow(
-    'no answer within 200 ms',
+    'no response within 200 ms',
   )
 })

@@ -31,7 +31,7 @@ const PROMPT = '\n> '
 /** The size limit of a payload: a little less than the 16 300 bytes that HAProxy takes. */
 const PAYLOAD_BYTES_MAX = 16_200
 /**
- * The master's answer if the worker has ended. Since HAProxy 3.1, the master also gives this answer
+ * The master's response if the worker has ended. Since HAProxy 3.1, the master also gives this response
  * while the worker has not loaded its file yet.
  */
 const NO_WORKER = "Can't find the target PID"
@@ -109,7 +109,7 @@ class SocketSession implements RuntimeSession {
   #startTimer(): void {
     const { clock, timeoutMs } = this.#options
     this.#timer?.cancel()
-    this.#timer = clock.after(timeoutMs, () => this.#end(`no answer within ${timeoutMs} ms`))
+    this.#timer = clock.after(timeoutMs, () => this.#end(`no response within ${timeoutMs} ms`))
   }
 
   #end(reason: string, cause?: Error): void {
@@ -146,7 +146,7 @@ export function askMaster(
     const socket = connect(path)
     let text = ''
     const timer = clock.after(timeoutMs, () =>
-      socket.destroy(new Error(`no answer within ${timeoutMs} ms`)),
+      socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
     )
     socket.setEncoding('latin1')
     socket.on('connect', () => socket.write(`${line};quit\n`))

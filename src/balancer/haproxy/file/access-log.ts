@@ -18,7 +18,7 @@ export interface AccessLine {
   /** Negative if there was no response. */
   readonly status: number
   readonly durationMs: number
-  /** The part of `durationMs` after the answer had begun. It is long for a download or a stream. */
+  /** The part of `durationMs` after the response had begun. It is long for a download or a stream. */
   readonly bodyMs?: number | undefined
   /**
    * The `grpc-status` (0 to 16) of a gRPC call. It is known only if the response had no message. Other

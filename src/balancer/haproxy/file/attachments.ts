@@ -147,7 +147,7 @@ export function fitsInCommand(path: string): boolean {
   return COMMAND_WORD.test(path)
 }
 
-/** Reads the answer to `show map`, `show acl` or `show ssl cert`. Undefined if it is unusable. */
+/** Reads the response to `show map`, `show acl` or `show ssl cert`. Undefined if it is unusable. */
 export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): Attachment | undefined {
   if (kind === 'certificate') {
     const sha1 = /^SHA1 FingerPrint: ([0-9A-F:]+)/im.exec(reply)?.[1]

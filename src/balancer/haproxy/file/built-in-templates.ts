@@ -2,17 +2,17 @@ import {
   QUEUE_MAXCONN,
   HIGH_MAXCONN,
   ONLY_QUEUE_CONNECTIONS,
-  REPEATABLE_BYTES_MAX,
+  RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
 import { attemptExpression } from './lua.ts'
 
 /**
  * The two built-in templates, and their common parts.
  *
- * Retries: HAProxy tries any request again after a failed connection. If a server dies without an
- * answer, HAProxy repeats only GET, HEAD and OPTIONS, and `lua.ts` limits how often. Other methods,
+ * Retries: HAProxy tries any request again after a failed connection. If a server dies without a
+ * response, HAProxy retries only GET, HEAD and OPTIONS, and `lua.ts` limits how often. Other methods,
  * and tunnels (WebSocket), use a second backend with the same servers: `web.unsafe` for the pool
- * `web`. No request is repeated after a timeout or after an answer.
+ * `web`. No request is retried after a timeout or after a response.
  *
  * Log: HTTP requests are logged to the standard output, see `access-log.ts`. Backends have no
  * `log` line. Versions 2.6 to 3.2 still write server changes to stderr.
@@ -22,7 +22,7 @@ import { attemptExpression } from './lua.ts'
  *
  * HTTP client: Muster does not use HAProxy's HTTP client, which is for Lua scripts. The line
  * `httpclient.ssl.verify none` keeps HAProxy from reading all certificates in `/etc/ssl/certs`
- * for this client. Reading them would take half of the processor time of each start, check and
+ * for this client. Reading them would take half of the CPU time of each start, check and
  * reload.
  *
  * The request queue: the last server of each HTTP pool is a socket of the agent. Requests
@@ -30,9 +30,9 @@ import { attemptExpression } from './lua.ts'
  * HAProxy sends the request to that server.
  * - An agent that hands over links that socket to the frontend `muster-tarpit` (`tarpitLines`).
  * - `non-stick` keeps the queue out of stick tables.
- * - HAProxy can repeat only requests that are completely in its buffer, so it reads small ones first.
+ * - HAProxy can retry only requests that are completely in its buffer, so it reads small ones first.
  * - A larger request, or one of unknown length, waits in HAProxy before it is read (`muster_wait`).
- * - If HAProxy cannot repeat the request, the client gets a 503 instead of the request queue's 425.
+ * - If HAProxy cannot retry the request, the client gets a 503 instead of the request queue's 425.
  * - `abortonclose` ends the wait when the client closes the connection. It is in `defaults`,
  *   because frontends need it, too.
  * - `x-muster-queue` has the worker's pid, so that the queue recognizes requests of old workers.
@@ -224,8 +224,8 @@ const STICK_TABLE = `
 
 /**
  * Returns the lines for TCP keepalive, which finds hosts that have lost their network. HAProxy then does
- * not wait for `timeout server`. It repeats the host's GETs on another server after 3 s, and answers its
- * POSTs with 502 after 4 s. POSTs and WebSockets get one more probe, because nobody can repeat them.
+ * not wait for `timeout server`. It retries the host's GETs on another server after 3 s, and answers its
+ * POSTs with 502 after 4 s. POSTs and WebSockets get one more probe, because nobody can retry them.
  *
  * `tcp-ut 3s` does the same if the host does not confirm data for 3 s. It is on the server lines,
  * because HAProxy silently ignores it on `default-server`. It would also end a tunnel or an upload if
@@ -255,7 +255,7 @@ const CHECKS = `
  * blame the server for a client that stalls.
  */
 const UPLOAD_MS = 62_000
-const IS_LARGE = `{ req.hdr_val(content-length) gt ${REPEATABLE_BYTES_MAX} }`
+const IS_LARGE = `{ req.hdr_val(content-length) gt ${RETRYABLE_BYTES_MAX} }`
 const HAS_UNKNOWN_LENGTH =
   '{ req.hdr(transfer-encoding) -m found } || ' +
   '{ fc_http_major ge 2 } !{ req.hdr(content-length) -m found } !{ method GET HEAD OPTIONS }'
@@ -329,7 +329,7 @@ const QUEUE_SERVER = `
  * connections are kept, but for a shorter time than applications keep them (docs/decisions/0012).
  *
  * `option http-server-close` would send `Connection: close`. A server that refuses an upload would then
- * reset the connection, and its answer would be lost.
+ * reset the connection, and its response would be lost.
  *
  * `observe` has no effect on a server with `track`. So `attemptExpression` marks dead servers
  * as down instead. It is set as the connection's name, because that is the only expression that HAProxy
@@ -363,7 +363,7 @@ const UNSAFE = `
 const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),mul(txn.muster_own)'
 
 /**
- * Settings for requests that may be repeated. Only the first attempt can use an idle connection.
+ * Settings for requests that may be retried. Only the first attempt can use an idle connection.
  * Otherwise, all attempts could fail within 4 ms when a dying server closes its connections.
  *
  * For this, each attempt gets a `CONNECTION_NAME`. HAProxy 3.2 reads it from `pool-conn-name`. Older
@@ -371,7 +371,7 @@ const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),m
  * as TLS, get no connection name, because HAProxy would also write it into the TLS handshake or the
  * PROXY header.
  */
-const REPEATABLE = `
+const RETRYABLE = `
     retry-on {{retryOn}}
 {{#each watchLines}}
     {{this}}
@@ -420,7 +420,7 @@ function templateOf(list: 'slots' | 'servers'): string {
   const options = '{{../serverOptions}} check weight {{weight}}{{disabledOption}}{{comment}}'
   return `${HEAD}{{#each pools}}
 {{#unless tcp}}
-backend {{name}}${BACKEND}${REPEATABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
+backend {{name}}${BACKEND}${RETRYABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}} tcp-ut 3s${options}
 {{/each}}${QUEUE_SERVER}

@@ -133,7 +133,7 @@ export function templateData(
       global: extraLines(config.extra.global, 'global'),
       defaults: extraLines(config.extra.defaults, 'defaults'),
       stats: extraLines(config.extra.stats, 'stats'),
-      /** True if `defaults` has the user's own answer for status 503. */
+      /** True if `defaults` has the user's own response for status 503. */
       hasErrorPage: config.extra.defaults.some(line =>
         /^(?:errorfiles|(?:error\w+|http-error status) 503)\s/.test(line),
       ),
@@ -184,7 +184,7 @@ function frontendData(
 
 /**
  * Returns the lines by which HAProxy answers ACME's HTTP-01 challenge (RFC 8555, section 8.3). The
- * answer is the token from the path, a dot, and the account's thumbprint.
+ * response is the token from the path, a dot, and the account's thumbprint.
  *
  * For a wildcard such as `*.shop.test`, HAProxy answers the challenges of all names below it. Otherwise
  * any server of a pool could answer them, and get certificates for these names. Challenges for other
@@ -193,11 +193,11 @@ function frontendData(
 function challengeLines({ acme }: BalancerConfig): string[] {
   const hosts = [...(acme?.certificates.keys() ?? [])]
   if (acme === undefined || hosts.length === 0) return []
-  const answer = `%[path,field(-1,/)].%[str(thumbprint),map(${acme.accountMap})]`
+  const response = `%[path,field(-1,/)].%[str(thumbprint),map(${acme.accountMap})]`
   return [
     ...hosts.map(host => `acl acme.host req.hdr(host),host_only -i -m ${patternOf(host)}`),
     "acl acme.path path -m reg '^/\\.well-known/acme-challenge/[A-Za-z0-9_-]+$'",
-    `http-request return status 200 content-type text/plain lf-string "${answer}" if acme.host acme.path`,
+    `http-request return status 200 content-type text/plain lf-string "${response}" if acme.host acme.path`,
   ]
 }
 
@@ -309,11 +309,11 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     /** `stickOn` and `stickType`, for a table that keeps clients on their server. */
     ...stickTable(sticky),
     retries: retriesOf(pool),
-    /** The values of `retry-on`, for methods that may be repeated and for all others. */
+    /** The values of `retry-on`, for methods that may be retried and for all others. */
     retryOn: retryOnOf(pool, attempts),
     retryOnUnsafe: retryOnOf(pool, unsafeAttempts),
     /**
-     * Lines that limit how often a request is sent: for methods that may be repeated, and for all
+     * Lines that limit how often a request is sent: for methods that may be retried, and for all
      * others.
      */
     watchLines: watchLines(attempts),

@@ -19,21 +19,21 @@ export function luaLines(config: BalancerConfig): string[] {
 const IS_WHOLE = '{ var(txn.muster_whole) -m found }'
 
 /**
- * Returns the lines that stop a request after `repeatsMax` repeats. HAProxy's `retries` cannot do this,
+ * Returns the lines that stop a request after `retriesMax` retries. HAProxy's `retries` cannot do this,
  * because it also counts failed connections. So these lines use `tcp-response` rules, which run only for
  * attempts that have reached a server.
  */
-export function watchLines(repeatsMax: number): string[] {
+export function watchLines(retriesMax: number): string[] {
   const forEachAttempt = [
     'tcp-response inspect-delay 24d', // no limit of its own: `timeout server` ends the wait
     'tcp-response content accept if { srv_name muster_queue }',
   ]
-  const watch = `tcp-response content lua.muster_watch ${repeatsMax}`
-  if (repeatsMax === 0)
+  const watch = `tcp-response content lua.muster_watch ${retriesMax}`
+  if (retriesMax === 0)
     return [
       ...forEachAttempt,
       `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
-      // This rule waits for the answer. So Lua runs only if none comes, an interim one, or a 425.
+      // This rule waits for the response. So Lua runs only if none comes, an interim one, or a 425.
       // After an early reset, version 3.2 would drop a rule that waits, and close the client's connection.
       `tcp-response content accept if ${IS_WHOLE} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
@@ -42,7 +42,7 @@ export function watchLines(repeatsMax: number): string[] {
     'http-request set-var(txn.muster_url) url32',
     ...forEachAttempt,
     'tcp-response content set-var(txn.muster_sent) var(txn.muster_sent,0),add(1),unset-var(txn.muster_since)',
-    `${watch} if { var(txn.muster_sent) -m int gt ${repeatsMax} } || { var(proc.muster_suspects) -m found }`,
+    `${watch} if { var(txn.muster_sent) -m int gt ${retriesMax} } || { var(proc.muster_suspects) -m found }`,
   ]
 }
 
@@ -101,7 +101,7 @@ export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 local SUSPECT_MS = 600000
 local SUSPECTS_MAX = 1000
 
--- Requests that have lost their last attempt, too. They may crash servers, so they are not repeated.
+-- Requests that have lost their last attempt, too. They may crash servers, so they are not retried.
 -- Maps the hash of host, path and query to the time when that ends.
 local suspects = {}
 local suspect_count = 0
@@ -119,7 +119,7 @@ local function add_suspect(txn, url)
   txn:set_var('proc.muster_suspects', 1) -- makes HAProxy call \`watch\` for first attempts, too
 end
 
--- An answer shows that the request was only near a crash.
+-- A response shows that the request was only near a crash.
 local function clear_suspect(txn, url)
   suspects[url] = nil
   if now_ms() > suspects_end_ms then suspects, suspect_count = {}, 0 end
@@ -128,34 +128,34 @@ end
 
 local function answer(txn, status, text)
   local headers = { ['content-type'] = { 'text/plain' }, ['cache-control'] = { 'no-cache' } }
-  txn:done({ status = status, headers = headers, body = (text or 'The server gave no answer.') .. '\\n' })
+  txn:done({ status = status, headers = headers, body = (text or 'The server gave no response.') .. '\\n' })
 end
 
--- A request that is never repeated has no \`url\`.
+-- A request that is never retried has no \`url\`.
 local function give_up(txn, url)
   if url then add_suspect(txn, url) end
   return answer(txn, 502)
 end
 
--- Waits for the server's answer. If the server closes the connection instead, and the request may
--- not be repeated, answers 502. HAProxy itself would repeat the request, or close the client's
--- connection, which makes a browser repeat it. A plain \`return\` leaves the request to HAProxy.
-local function watch(txn, repeats_max)
+-- Waits for the server's response. If the server closes the connection instead, and the request may
+-- not be retried, answers 502. HAProxy itself would retry the request, or close the client's
+-- connection, which makes a browser retry it. A plain \`return\` leaves the request to HAProxy.
+local function watch(txn, retries_max)
   local url = txn:get_var('txn.muster_url')
   local status = txn.f:status()
   if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the request queue's
   local is_suspect = (suspects[url] or 0) > now_ms()
-  local may_repeat = url and txn:get_var('txn.muster_sent') <= repeats_max and not is_suspect
+  local may_retry = url and txn:get_var('txn.muster_sent') <= retries_max and not is_suspect
   if status and status < 200 and status ~= 101 then
-    -- An interim answer hides how the attempt ends. So HAProxy may repeat the last attempt, but only once.
+    -- An interim response hides how the attempt ends. So HAProxy may retry the last attempt, but only once.
     if txn:get_var('txn.muster_interim') then return give_up(txn, url) end
-    if not may_repeat then txn:set_var('txn.muster_interim', 1) end
+    if not may_retry then txn:set_var('txn.muster_interim', 1) end
     return
   end
   if status then return url and clear_suspect(txn, url) end
-  local may_excuse = url and not may_repeat and not txn:get_var('txn.muster_excused')
+  local may_excuse = url and not may_retry and not txn:get_var('txn.muster_excused')
   -- Version 2.8 shows a reset in no way, and closes the client's connection if Lua yields after one.
-  -- But only the last server of a pool gets the repeat of its own request. So that attempt does not count, once.
+  -- But only the last server of a pool gets the retry of its own request. So that attempt does not count, once.
   if may_excuse and not is_suspect and txn.f:nbsrv(txn.f:be_name()) <= 1 and core.get_info().Version:find('^2%.[7-9]') then
     txn:set_var('txn.muster_excused', 1)
     return
@@ -166,7 +166,7 @@ local function watch(txn, repeats_max)
   local timeout_ms = txn.f:cur_server_timeout()
   local has_error = (txn.f:bc_err() or 0) ~= 0
   if txn.res:may_recv() and not has_error then
-    if since_ms then return end -- something has come that is no valid answer
+    if since_ms then return end -- something has come that is no valid response
     txn:set_var('txn.muster_since', date_ms)
     act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
     return act.YIELD
@@ -175,12 +175,12 @@ local function watch(txn, repeats_max)
   if since_ms and date_ms - since_ms > timeout_ms - 20 then
     return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
   end
-  if may_repeat then return end
+  if may_retry then return end
   if may_excuse then
     -- A dying process resets the connections that it has not read. Such an attempt does not count, once.
     txn:set_var('txn.muster_excused', 1)
     if has_error then return end
-    -- Version 2.6 has no code for a reset. It refuses to yield after one, and repeats the request.
+    -- Version 2.6 has no code for a reset. It refuses to yield after one, and retries the request.
     if core.get_info().Version:find('^2%.6') then
       act.wake_time(1)
       return act.YIELD

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { parseStructure } from './config-structure.ts'
-import { expectedAnswer, missingSettings, usesQueue } from './retries.ts'
+import { expectedResponse, missingSettings, usesQueue } from './retries.ts'
 
 const site = (mode: string, server: string) =>
   parseStructure(
@@ -28,11 +28,11 @@ test('there is no HTTP advice for TCP backends, and no advice for servers with `
   expect(missingSettings(site('tcp', 'no-check'), CONFIG)).toEqual([])
 })
 
-test("HAProxy's file tells which answer a check expects, and whether requests can wait", () => {
+test("HAProxy's file tells which response a check expects, and whether requests can wait", () => {
   const file = parseStructure(
     'defaults\n  option tcp-check\n  tcp-check expect string role:master\nfrontend web\nbackend web from x\n  server muster_queue unix@/run/web.sock backup\n',
   )
-  expect([expectedAnswer(file, 'web'), expectedAnswer(file, 'api')]).toEqual([
+  expect([expectedResponse(file, 'web'), expectedResponse(file, 'api')]).toEqual([
     'string role:master',
     undefined,
   ])

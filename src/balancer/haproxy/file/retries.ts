@@ -16,8 +16,8 @@ export interface MissingSetting {
 
 const RETRY_ON = 'retry-on conn-failure empty-response'
 /**
- * Matches a `retry-on` that repeats requests after a crash. Also matches `lua.muster_watch 0`, which
- * marks a backend that must not repeat requests.
+ * Matches a `retry-on` that retries requests after a crash. Also matches `lua.muster_watch 0`, which
+ * marks a backend that must not retry requests.
  */
 const GOOD_RETRY_ON = /^retry-on .*\b(?:all-retryable-errors|empty-response)\b|lua\.muster_watch 0/
 
@@ -28,7 +28,7 @@ interface ProxySection extends Section {
 
 /**
  * Finds the settings that HAProxy's file lacks to survive a server's crash without failed requests. In
- * mode tcp, only `check` is needed, because HAProxy cannot repeat requests there.
+ * mode tcp, only `check` is needed, because HAProxy cannot retry requests there.
  *
  * In a test, one of four servers was killed at 1,000 requests a second. Without the settings, 522 of
  * 14,000 requests failed. With them, none failed. A drain loses no requests in either case.
@@ -77,8 +77,8 @@ function missingForQueue(structure: Structure, chroot: string): MissingSetting[]
 
 const EXPECT = 'tcp-check expect '
 
-/** Returns the answer that a pool's `tcp-check` expects. Undefined if any answer is good. */
-export function expectedAnswer(structure: Structure, pool: string): string | undefined {
+/** Returns the response that a pool's `tcp-check` expects. Undefined if any response is good. */
+export function expectedResponse(structure: Structure, pool: string): string | undefined {
   const proxies = proxiesOf(structure).filter(({ title }) => !title.startsWith('frontend'))
   const lines = proxies.find(({ title }) => nameIn(title) === pool)?.lines
   return lines?.findLast(line => line.startsWith(EXPECT))?.slice(EXPECT.length)

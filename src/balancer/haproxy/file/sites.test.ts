@@ -31,26 +31,28 @@ interface Asked {
 function ask(
   port: number,
   { host = SITE, path = '/', method = 'GET', headers = {} }: Asked = {},
-): Promise<Answer> {
-  return answerTo(then =>
+): Promise<Response> {
+  return responseTo(then =>
     httpRequest({ host: SITE, port, path, method, agent: false, headers: { host, ...headers } }, then),
   )
 }
 
-interface Answer {
+interface Response {
   readonly status: number
   readonly body: string
   readonly headers: IncomingMessage['headers']
 }
 
-function answerTo(
-  send: (then: (answer: IncomingMessage) => void) => ReturnType<typeof httpRequest>,
-): Promise<Answer> {
+function responseTo(
+  send: (then: (response: IncomingMessage) => void) => ReturnType<typeof httpRequest>,
+): Promise<Response> {
   return new Promise((resolve, reject) => {
-    const sent = send(answer => {
+    const sent = send(response => {
       let body = ''
-      answer.on('data', chunk => (body += chunk))
-      answer.on('end', () => resolve({ status: answer.statusCode ?? 0, body, headers: answer.headers }))
+      response.on('data', chunk => (body += chunk))
+      response.on('end', () =>
+        resolve({ status: response.statusCode ?? 0, body, headers: response.headers }),
+      )
     })
     sent.on('error', reject)
     sent.end()
@@ -91,7 +93,7 @@ async function serverIn(pool: string, ip: string): Promise<WantedServer> {
   return { ...server, pool }
 }
 
-test('the first route that fits host and path chooses the pool; without one the answer is 503', async () => {
+test('the first route that fits host and path chooses the pool; without one the response is 503', async () => {
   const [api, shop, rest] = await Promise.all([
     serverIn('api', '127.0.182.11'),
     serverIn('shop', '127.0.182.12'),
@@ -170,7 +172,7 @@ test('each host name gets its certificate, and a request without TLS is redirect
   })
   for (const name of ['a.example.org', 'b.example.org']) {
     let shown: unknown
-    const answer = await answerTo(then =>
+    const response = await responseTo(then =>
       httpsRequest(
         {
           host: SITE,
@@ -186,7 +188,7 @@ test('each host name gets its certificate, and a request without TLS is redirect
         secured.on('secureConnect', () => (shown = secured.getPeerCertificate().subject.CN))
       }),
     )
-    expect([answer.status, answer.body, shown]).toEqual([200, server.ip, name])
+    expect([response.status, response.body, shown]).toEqual([200, server.ip, name])
   }
 })
 
@@ -237,7 +239,7 @@ test("a TCP pool forwards bytes and sends the client's address by the PROXY prot
 test("a line of the user for X-Forwarded-Proto replaces Muster's, for example behind a CDN", async () => {
   const { server, http } = await web('127.0.182.15')
   http.removeAllListeners('request')
-  http.on('request', ({ headers }, answer) => answer.end(headers['x-forwarded-proto']))
+  http.on('request', ({ headers }, response) => response.end(headers['x-forwarded-proto']))
   const port = freshPort()
   const tls = { bind: `${SITE}:${freshPort()}`, certificates: [certificateFor('a.example.org')] }
   const frontends = { www: ['http-request set-header X-Forwarded-Proto https'] }
@@ -254,8 +256,8 @@ test("a line of the user for X-Forwarded-Proto replaces Muster's, for example be
 test('with server_tls, only servers with a certificate of a trusted CA get requests', async () => {
   const [own, foreign] = [certificateFor('web.internal'), certificateFor('web.internal')]
   const pem = readFileSync(own)
-  const http = createHttps({ cert: pem, key: pem }, (asked, answer) =>
-    answer.end(String(asked.headers['x-forwarded-for'])),
+  const http = createHttps({ cert: pem, key: pem }, (asked, response) =>
+    response.end(String(asked.headers['x-forwarded-for'])),
   )
   const port = freshPort()
   await new Promise<void>(listening => http.listen(port, '127.0.182.24', listening))

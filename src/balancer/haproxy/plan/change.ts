@@ -48,7 +48,7 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
   return true
 }
 
-/** A change of HAProxy: the new file, and the plan that puts the change in force. */
+/** A change of HAProxy: the new file, and the plan that activates the change. */
 export interface Change {
   /** The rendered template. */
   readonly text: string
@@ -150,7 +150,7 @@ function targetsOf(structure: Structure, findServer: ServerFinder): Map<string, 
 
 /**
  * Returns the target of a server that has only conditional lines (`.if`). Only HAProxy knows
- * which line is in force, so the target sets the state, but no settings.
+ * which line is active, so the target sets the state, but no settings.
  * @returns undefined if the lines are for different servers, a free slot or a user's own server
  */
 function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget | undefined {

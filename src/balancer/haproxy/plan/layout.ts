@@ -83,7 +83,7 @@ export class Layout {
     return !haproxyChecksBeforeTraffic || isProbeAsStrictAsCheck
   }
 
-  /** Tells whether this balancer has the pool. The ring may have more pools. */
+  /** Tells whether this balancer has the pool. The cluster may have more pools. */
   hasPool(pool: string): boolean {
     return this.#slots.has(pool)
   }

@@ -17,9 +17,9 @@ test('a server in two pools can be up in one and down in the other, if the pools
   const a = await web('127.0.21.2')
   let isApiWell = true
   a.http.removeAllListeners('request')
-  a.http.on('request', (asked, answer) => {
-    answer.statusCode = asked.url === '/api' && !isApiWell ? 500 : 200
-    answer.end('here')
+  a.http.on('request', (asked, response) => {
+    response.statusCode = asked.url === '/api' && !isApiWell ? 500 : 200
+    response.end('here')
   })
   balancer.setServers([a.server, { ...a.server, pool: 'api' }])
   const states = () =>

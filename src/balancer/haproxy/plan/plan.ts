@@ -128,7 +128,7 @@ export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySe
   return new Set([...servers].filter(isRenamed).map(([server]) => server))
 }
 
-/** Describes changed server lines that only a reload can put in force. */
+/** Describes changed server lines that only a reload can activate. */
 function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
   if (loaded === config) return []
   const reasons: string[] = []
@@ -148,7 +148,7 @@ function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
   return reasons
 }
 
-/** Returns the name of a changed setting that only a reload can put in force. */
+/** Returns the name of a changed setting that only a reload can activate. */
 function changedSetting(
   old: ServerLine,
   line: ServerLine,

@@ -64,7 +64,7 @@ const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
   'commit ssl cert': /Success!$/,
 }
 
-/** Reads a number in the answer to `show info`. */
+/** Reads a number in the response to `show info`. */
 export function numberIn(info: string, name: string): number | undefined {
   const found = new RegExp(`^${name}: (\\d+)`, 'm').exec(info)
   return found === null ? undefined : Number(found[1])

@@ -45,7 +45,7 @@ export const NO_REQUESTS: RemainingRequests = {
 
 /**
  * Counts the unfinished requests of one HAProxy worker.
- * @param texts answers to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
+ * @param texts responses to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
  * @param former the servers that had each endpoint before. They are used only if the endpoint now has no
  * server, or only servers in maintenance. Their state and `quietMs` are ignored, because they may have
  * another address now

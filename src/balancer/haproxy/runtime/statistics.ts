@@ -14,7 +14,7 @@ const SINGLE_QUESTIONS_MAX = 200
 /**
  * Returns the `show stat` commands for the servers with these IP addresses. A query for all servers can
  * be expensive: the 14,000 lines of a large pool are 4 MB.
- * @param states the answer to `show servers state`
+ * @param states the response to `show servers state`
  */
 export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
   const commands: string[] = []
@@ -28,7 +28,7 @@ export function showStatisticsOf(ips: ReadonlySet<string>, states: string): stri
     : commands
 }
 
-/** A server in the answer to `show stat`. Counters restart at 0 with each reload. */
+/** A server in the response to `show stat`. Counters restart at 0 with each reload. */
 export type ServerStatistics = Readonly<ReturnType<typeof statisticsOf>>
 
 /** A row of `show stat`: returns the text in a column. Empty if there is no such column. */
@@ -53,7 +53,7 @@ export function parseStatistics(csv: string): ServerStatistics[] {
   return statRows(csv, row => (row('type') === '2' ? [statisticsOf(row)] : [])).flat() // 2: a server
 }
 
-/** Reads the answer to `show stat`. The keys are `backend/server`. */
+/** Reads the response to `show stat`. The keys are `backend/server`. */
 export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
   return new Map(parseStatistics(csv).map(server => [`${server.backend}/${server.server}`, server]))
 }
@@ -64,7 +64,7 @@ export type BackendCounters = Readonly<ReturnType<typeof countersOf>>
 /** Shows all backends, without their servers. */
 export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
-/** Reads the counters from the answer to `show stat`. */
+/** Reads the counters from the response to `show stat`. */
 export function parseBackends(csv: string): BackendCounters[] {
   return statRows(csv, countersOf)
 }
@@ -81,29 +81,29 @@ function countersOf(row: StatRow) {
     servers: count('act'),
     /** Requests that have begun. In mode tcp: connections. */
     requests: count('stot'),
-    /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
+    /** Responses with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
     /**
-     * Requests whose connection HAProxy has closed without an answer. `show stat` has no column for
+     * Requests whose connection HAProxy has closed without a response. `show stat` has no column for
      * them.
      */
-    unanswered: isHttp ? ended - answersIn(row) : 0,
+    unanswered: isHttp ? ended - responsesIn(row) : 0,
     /**
      * Answers from a server or from HAProxy. This includes the 400 that HAProxy may count for a client
      * that has already left.
      */
-    answers: isHttp ? answersIn(row) : ended,
-    /** Requests whose client has left before the end of the answer. */
+    responses: isHttp ? responsesIn(row) : ended,
+    /** Requests whose client has left before the end of the response. */
     clientAborts: isHttp ? count('cli_abrt') : 0,
     /**
-     * HAProxy's `eresp`. An answer that breaks off counts both here and in `serverAborts`. Other
+     * HAProxy's `eresp`. A response that breaks off counts both here and in `serverAborts`. Other
      * failures count in only one of the two.
      */
     responseErrors: count('eresp'),
     serverAborts: count('srv_abrt'),
     /** Requests that wait now, because the servers have reached their `maxconn`. */
     queued: count('qcur'),
-    /** Average time until the answer began, ms, over the last 1024 requests. */
+    /** Average time until the response began, ms, over the last 1024 requests. */
     responseMs: count('rtime'),
   }
 }
@@ -115,7 +115,7 @@ export type ServerCounters = Readonly<ReturnType<typeof serverCountersOf>>
 const RESTING_SERVER = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAINT.*/gm
 
 /**
- * Reads the counters from the answer to `SHOW_STATISTICS`.
+ * Reads the counters from the response to `SHOW_STATISTICS`.
  * @param before the last counters, by `backend/server`. A server that has rested in maintenance since then is
  *   left out. Most lines are such free slots, and reading them took a third of the time of a balancer with 30 pools
  */
@@ -152,12 +152,12 @@ function serverCountersOf(row: StatRow) {
     queued: count('qcur'),
     maxconn: count('slim') || undefined,
     requests: count('stot'),
-    /** Answers that have begun. In mode tcp: connections. */
-    answers: isHttp ? answersIn(row) : count('stot'),
+    /** Responses that have begun. In mode tcp: connections. */
+    responses: isHttp ? responsesIn(row) : count('stot'),
     errors: count('hrsp_5xx'),
     broken: count('eresp'),
     connectErrors: count('econ'),
-    // A request that is sent again to another server after a bad answer counts as both.
+    // A request that is sent again to another server after a bad response counts as both.
     retries: Math.max(count('wretr'), count('wredis')),
     clientAborts: count('cli_abrt'),
     downs: count('chkdown'),
@@ -165,23 +165,23 @@ function serverCountersOf(row: StatRow) {
   }
 }
 
-const ANSWER_COLUMNS = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => `hrsp_${kind}`)
+const RESPONSE_COLUMNS = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => `hrsp_${kind}`)
 
-function answersIn(row: StatRow): number {
-  return ANSWER_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
+function responsesIn(row: StatRow): number {
+  return RESPONSE_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
 }
 
-/** The sessions of a server that are not waiting for its answer. `show stat` has no counter for them. */
+/** The sessions of a server that are not waiting for its response. `show stat` has no counter for them. */
 export interface LongSessions {
   /** WebSockets, for example. */
   readonly tunnels: number
-  /** Answers that have begun, such as event streams and downloads. */
+  /** Responses that have begun, such as event streams and downloads. */
   readonly streams: number
   /** Requests whose body the client is still sending. */
   readonly uploads: number
 }
 
-/** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of an answer to its end. */
+/** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of a response to its end. */
 const FORWARDS_BODY = 0x400_0000
 /**
  * HAProxy's flags that show that a request was received completely. Version 2.6 sets `CF_EOI` on the
@@ -190,7 +190,7 @@ const FORWARDS_BODY = 0x400_0000
 const REQUEST_END = { channel: 0x4000_0000, client: 0x2 }
 
 /**
- * Counts the long sessions of each `backend/server` in the answer to `show sess`. In a tunnel, HAProxy
+ * Counts the long sessions of each `backend/server` in the response to `show sess`. In a tunnel, HAProxy
  * analyses neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions in mode tcp
  * look like tunnels.
  */
@@ -200,10 +200,10 @@ export function parseLongSessions(sessions: string): Map<string, LongSessions> {
     / be=(\S+) srv=(\S+) .* rq\[f=(\w+)h[^\]]*an=(\w+)h[^\]]*\] rp\[[^\]]*an=(\w+)h[^\]]*\] \w+=\[\d+,(\w+)h/g,
   )
   const has = (hex = '', flag = 0) => (Number.parseInt(hex, 16) & flag) !== 0
-  for (const [, backend, server, channel, request, answer, client] of lines) {
+  for (const [, backend, server, channel, request, response, client] of lines) {
     const { tunnels = 0, streams = 0, uploads = 0 } = found.get(`${backend}/${server}`) ?? {}
-    const isTunnel = request === '00' && answer === '00'
-    const isStream = has(answer, FORWARDS_BODY)
+    const isTunnel = request === '00' && response === '00'
+    const isStream = has(response, FORWARDS_BODY)
     const isSent = has(channel, REQUEST_END.channel) || has(client, REQUEST_END.client)
     found.set(`${backend}/${server}`, {
       tunnels: tunnels + Number(isTunnel),
@@ -219,7 +219,7 @@ export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
 }
 
-/** Adds the sessions in the answer to `show stat` to the servers. The keys are `backend/server`. */
+/** Adds the sessions in the response to `show stat` to the servers. The keys are `backend/server`. */
 export function addStatistics(servers: Map<string, ObservedServer>, stat: string): void {
   for (const [key, found] of statisticsByServer(stat)) {
     const server = servers.get(key)
@@ -230,7 +230,7 @@ export function addStatistics(servers: Map<string, ObservedServer>, stat: string
 
 function statisticsOf(row: StatRow) {
   return {
-    /** For example `web`, or `web.unsafe` for requests that may be unsafe to repeat. */
+    /** For example `web`, or `web.unsafe` for requests that may be unsafe to retry. */
     backend: row('pxname'),
     /** For example `slot1`, or a member's name. */
     server: row('svname'),
@@ -254,7 +254,7 @@ function checkOf(row: StatRow) {
   return {
     /** HAProxy's name for the result, such as `L7OK`. Empty before the first check. */
     status: row('check_status').replace(/^\* /, ''), // `* ` means: a check is running
-    /** The HTTP status of the answer. Undefined without one. */
+    /** The HTTP status of the response. Undefined without one. */
     code: code === '' ? undefined : numberIn(code),
     tookMs: tookMs === '' || tookMs === NO_DURATION ? undefined : numberIn(tookMs),
     /** HAProxy's message, for example `Connection refused`. */
@@ -279,7 +279,7 @@ function trafficOf(row: StatRow) {
     redispatches: numberIn(row('wredis')),
     /** Time since the last request, ms. Undefined if there was none. */
     quietMs: millisecondsIn(row('lastsess')),
-    /** Average time until the answer began, ms, over the last 1024 requests. */
+    /** Average time until the response began, ms, over the last 1024 requests. */
     responseMs: numberIn(row('rtime')),
     /** Average time of the whole session, ms, over the last 1024 requests. */
     totalMs: numberIn(row('ttime')),
@@ -306,7 +306,7 @@ function millisecondsIn(text: string): number | undefined {
   return /^\d{1,12}$/.test(text) ? Number(text) * 1000 : undefined
 }
 
-/** An entry in the answer to `show table`: one visitor's address, or one IPv6 network. */
+/** An entry in the response to `show table`: one visitor's address, or one IPv6 network. */
 export interface Visitor {
   readonly address: string
   readonly connections: number
@@ -314,7 +314,7 @@ export interface Visitor {
   readonly forwarded: number
 }
 
-/** Reads the answer to `show table`. */
+/** Reads the response to `show table`. */
 export function parseVisitors(table: string): Visitor[] {
   const rows = table.matchAll(/ key=(?:::ffff:)?(\S+) (.*)/g)
   return [...rows].map(([, address = '', data = '']) => ({

@@ -1,7 +1,7 @@
 /** The provider `consul`: the instances of one service in Consul's catalog, with their health. */
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import type { From } from '../../pool/schema.ts'
-import { AnyList, blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
+import { AnyList, blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
 import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
 import { NomadApi } from '../nomad/nomad-api.ts'
 import { NomadWorkload } from '../nomad/nomad-workload.ts'
@@ -58,8 +58,8 @@ class ConsulRegistry implements Registry {
     // With `passing`, a drain would look like a removal.
     const request = { path: `/v1/health/service/${encodeURIComponent(service)}`, query: { dc }, signal }
     try {
-      for await (const answer of blockingQuery(this.#client, request, 'x-consul-index'))
-        yield* await this.#listsFor(answer, signal)
+      for await (const response of blockingQuery(this.#client, request, 'x-consul-index'))
+        yield* await this.#listsFor(response, signal)
     } catch (failure) {
       if (!(failure instanceof StatusError) || failure.status !== 403) throw failure
       const advice = `providers.consul.token_file or CONSUL_HTTP_TOKEN needs a valid token with ${this.#rights()}`
@@ -67,7 +67,7 @@ class ConsulRegistry implements Registry {
     }
   }
 
-  async #listsFor({ items, headers, isNewer }: ListAnswer, signal: AbortSignal): Promise<Entries[]> {
+  async #listsFor({ items, headers, isNewer }: ListResponse, signal: AbortSignal): Promise<Entries[]> {
     const { all, refused } = readInstances(items, ConsulInstance)
     const listed = all.filter(instance => hasTags(instance, this.#wish.tags))
     const gone = without(this.#listed, all)

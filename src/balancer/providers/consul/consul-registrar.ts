@@ -17,8 +17,8 @@ import {
 } from '../registrar.ts'
 import { connectToConsul } from './connection.ts'
 
-/** The time limit for an answer. Consul's agent answers from its memory, also without a leader. */
-const ANSWER_MS = 3_000
+/** The time limit for a response. Consul's agent answers from its memory, also without a leader. */
+const RESPONSE_MS = 3_000
 /**
  * Consul deletes an entry that has been critical for this long, such as the entry of a dead host. One
  * minute is Consul's minimum.
@@ -176,7 +176,7 @@ class ConsulRegistrar implements Registrar {
     const connect = async () => ({ ...(await connectToConsul(this.#context)), endpoints: [endpoint] })
     const client = new HttpClient(this.#context.clock, connect)
     return async (method, path, schema, more) => {
-      const request = { method, path: `/v1/agent/${path}`, timeoutMs: ANSWER_MS, signal, ...more }
+      const request = { method, path: `/v1/agent/${path}`, timeoutMs: RESPONSE_MS, signal, ...more }
       return (await client.ask(request, schema)).value
     }
   }

@@ -10,7 +10,7 @@ const SRV = 33
 const QUESTION_NAME = [0xc0, 12]
 
 /** Answers with `count` ports of one target, or with `count` addresses. */
-function answerTo(query: Buffer, count: number): Buffer {
+function responseTo(query: Buffer, count: number): Buffer {
   const question = query.subarray(12, query.indexOf(0, 12) + 5)
   const type = question.readUInt16BE(question.length - 4)
   const records = Array.from({ length: count }, (_, i) => {
@@ -26,7 +26,9 @@ test('SRV records that multiply to too many servers are refused before they are 
   let count = 110
   const server = createSocket('udp4').bind(0, '127.0.0.1')
   scope.defer(() => void server.close())
-  server.on('message', (query, { port, address }) => server.send(answerTo(query, count), port, address))
+  server.on('message', (query, { port, address }) =>
+    server.send(responseTo(query, count), port, address),
+  )
   await once(server, 'listening')
   const context = {
     clock: systemClock,

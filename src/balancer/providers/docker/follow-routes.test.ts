@@ -27,7 +27,7 @@ test('a balancer asks a member for its routes only once it uses labels, and name
   let usesLabels = false
   const askEach = async (nodes: readonly string[]) => {
     asked.push(...nodes)
-    return { answers: new Map(), failures: new Map() }
+    return { responses: new Map(), failures: new Map() }
   }
   followRoutes(
     new DockerProvider('lb', undefined, routes, others),

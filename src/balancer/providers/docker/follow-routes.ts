@@ -1,4 +1,4 @@
-import type { AnswerOf } from '../../../cluster/api/index.ts'
+import type { ResponseOf } from '../../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../../base/tools/index.ts'
 import { HostContainers } from '../../routes/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
@@ -10,7 +10,7 @@ import type { PeerRequests } from '../../../cluster/peers/index.ts'
 
 /** The pause before a failed task is tried again. HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000
-/** This long after the agent's start, the saved routes of hosts that are not in the ring are dropped. */
+/** This long after the agent's start, the saved routes of hosts that are not in the cluster are dropped. */
 const UNKNOWN_MS_MAX = 60_000
 
 interface FollowDeps {
@@ -79,15 +79,15 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
 
 /**
  * Returns an alert if containers on this host have routes that other balancers cannot fetch, because
- * there is no ring key.
+ * there is no cluster key.
  */
 export function routeAlerts(
   containers: ContainerWatcher | undefined,
   serf: Pick<Serf, 'local' | 'members'>,
-  hasRingKey: boolean,
+  hasClusterKey: boolean,
 ): ProviderAlert[] {
   const hasRoutes = (containers?.routes()?.length ?? 0) > 0
-  return hasRoutes && !hasRingKey && otherBalancers(serf).length > 0
+  return hasRoutes && !hasClusterKey && otherBalancers(serf).length > 0
     ? [{ code: 'routes-without-key' }]
     : []
 }
@@ -118,7 +118,7 @@ function noteMember(
 }
 
 /**
- * Asks members for their routes and containers, and stores the answers.
+ * Asks members for their routes and containers, and stores the responses.
  * @throws the first failure, after all members have been asked
  */
 async function askForRoutes(
@@ -128,15 +128,15 @@ async function askForRoutes(
 ): Promise<void> {
   const untold = (host: string, problem: string) =>
     others.setProblem(host, { code: 'containers-untold', host, problem })
-  const onAnswer = (name: string, answer: AnswerOf<'GET /internal/routes'>) => {
+  const onResponse = (name: string, response: ResponseOf<'GET /internal/routes'>) => {
     // An agent that starts has its tag before it answers. No further change may come, so it is asked again.
-    if (answer.routes === undefined) throw new Error(`the agent of ${name} has not told them yet`)
-    routes.set(name, answer.routes)
-    const told = HostContainers.safeParse(answer).data
-    if (told === undefined) untold(name, 'its answer is invalid')
+    if (response.routes === undefined) throw new Error(`the agent of ${name} has not told them yet`)
+    routes.set(name, response.routes)
+    const told = HostContainers.safeParse(response).data
+    if (told === undefined) untold(name, 'its response is invalid')
     else others.set(name, told)
   }
-  const { failures } = await peers.askEach(names, 'GET /internal/routes', {}, { onAnswer })
+  const { failures } = await peers.askEach(names, 'GET /internal/routes', {}, { onResponse })
   for (const [name, failure] of failures) untold(name, failure.message)
   const [first] = failures.values()
   if (first !== undefined) throw first

@@ -20,6 +20,6 @@ test.each([
   const container = { health: 'unhealthy', servers: [{ pool: 'web' }] } as unknown as FoundContainer
   const lastCheck = { ExitCode: 1, Output }
   const run = { sinceMs: 0, answering: new Set(['web']), silent: new Map(), lastCheck }
-  const answers = code === 'container-check-broken' && { isAnswering: true }
-  expect(reasonOf(container, 'web', run)).toMatchObject({ code, ...answers })
+  const responses = code === 'container-check-broken' && { isAnswering: true }
+  expect(reasonOf(container, 'web', run)).toMatchObject({ code, ...responses })
 })

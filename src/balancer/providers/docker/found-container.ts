@@ -1,4 +1,4 @@
-/** Decides from the engine's answers whether a container with labels is ready, and where it is reached. Pure. */
+/** Decides from the engine's responses whether a container with labels is ready, and where it is reached. Pure. */
 import { formatAddress } from '../../../base/tools/index.ts'
 import {
   checkFailureOf,
@@ -79,7 +79,7 @@ export interface Run {
 
 /** The facts about this node that affect how labels are interpreted. */
 export interface LabelHost {
-  /** The address of this node in the ring. */
+  /** The address of this node in the cluster. */
   readonly ip: string
   readonly isExposedByDefault: boolean
 }

@@ -55,7 +55,7 @@ export class OtherHosts {
     this.#file.write([...this.#told]).catch((failure: unknown) => {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot save the containers of other hosts, but they are in force',
+        'cannot save the containers of other hosts, but they are used',
       )
     })
     this.#changes.notify()

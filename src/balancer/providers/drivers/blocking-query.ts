@@ -1,5 +1,5 @@
 /**
- * Follows a list in Consul or Nomad with blocking queries. The server delays its answer until the list
+ * Follows a list in Consul or Nomad with blocking queries. The server delays its response until the list
  * is newer than the index in the request.
  */
 import type { IncomingHttpHeaders } from 'node:http'
@@ -11,7 +11,7 @@ import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
  * for the whole time. So a list can be out of date for this long.
  */
 const WAIT = '30s'
-const ANSWER_MS_MAX = 45_000
+const RESPONSE_MS_MAX = 45_000
 
 /** A list of any items. `null` is read as empty, because Nomad sends it for some empty lists. */
 export const AnyList = z
@@ -19,10 +19,10 @@ export const AnyList = z
   .nullable()
   .transform(items => items ?? [])
 
-export interface ListAnswer {
+export interface ListResponse {
   readonly items: readonly unknown[]
   readonly headers: IncomingHttpHeaders
-  /** True if the index has grown since the last answer to this query. It falls after a loss of data. */
+  /** True if the index has grown since the last response to this query. It falls after a loss of data. */
   readonly isNewer: boolean
 }
 
@@ -31,18 +31,18 @@ export async function* blockingQuery(
   client: HttpClient,
   request: HttpRequest,
   indexHeader: 'x-consul-index' | 'x-nomad-index',
-): AsyncGenerator<ListAnswer> {
+): AsyncGenerator<ListResponse> {
   let last: bigint | undefined
   for (;;) {
     // The index 0 would not wait.
     const query = { ...request.query, index: String(last || 1), wait: WAIT }
-    const next = last === undefined ? request : { ...request, query, timeoutMs: ANSWER_MS_MAX }
+    const next = last === undefined ? request : { ...request, query, timeoutMs: RESPONSE_MS_MAX }
     const { value: items, headers } = await client.ask(next, AnyList)
     const written = String(headers[indexHeader])
     if (!/^\d{1,20}$/.test(written)) {
       client.useNextAddress()
       throw new Error(
-        `the answer has no header ${indexHeader}; check the address, and proxies on the way`,
+        `the response has no header ${indexHeader}; check the address, and proxies on the way`,
       )
     }
     const index = BigInt(written)

@@ -59,7 +59,7 @@ export class HostAddresses {
       host.ip = ips.find(ip => ip === host.ip) ?? ips.find(ip => isIPv4(ip)) ?? ips[0]
       host.failure = undefined
     } catch (failure) {
-      host.failure = (failure as NodeJS.ErrnoException).code ?? 'no answer'
+      host.failure = (failure as NodeJS.ErrnoException).code ?? 'no response'
     }
     host.dueMs = this.#clock.nowMs() + (host.failure === undefined ? REFRESH_MS : RETRY_MS)
   }

@@ -18,8 +18,8 @@ const WATCH_MS = 15_000
 const int64 = z.string().regex(/^-?\d{1,19}$/)
 const bytes = z.string().transform(text => Buffer.from(text, 'base64'))
 const Pair = z.object({ key: bytes, value: bytes.prefault(''), lease: int64.optional() })
-const Answer = z.object({ header: z.object({ revision: int64 }) })
-const Range = Answer.extend({ kvs: z.array(Pair).default([]) })
+const Response = z.object({ header: z.object({ revision: int64 }) })
+const Range = Response.extend({ kvs: z.array(Pair).default([]) })
 const Change = z.object({ type: z.enum(['PUT', 'DELETE']).default('PUT'), kv: Pair })
 const WatchLine = z.union([
   z.object({ error: z.object({ message: z.string() }) }),
@@ -101,11 +101,11 @@ export class EtcdClient {
   }
 
   async put(key: string, value: string, lease: string, signal: AbortSignal): Promise<void> {
-    await this.#call('kv/put', { key: base64(key), value: base64(value), lease }, Answer, signal)
+    await this.#call('kv/put', { key: base64(key), value: base64(value), lease }, Response, signal)
   }
 
   async delete(key: string, signal: AbortSignal): Promise<void> {
-    await this.#call('kv/deleterange', { key: base64(key) }, Answer, signal)
+    await this.#call('kv/deleterange', { key: base64(key) }, Response, signal)
   }
 
   /** @returns the id of a new lease */

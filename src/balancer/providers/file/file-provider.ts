@@ -160,7 +160,7 @@ class FileProvider implements Provider {
   #serverOf({ host, port, weight }: Target): WantedServer | string {
     const { ip, failure } =
       isIP(host) === 0 ? this.#addresses.get(host) : { ip: host, failure: undefined }
-    if (ip === undefined) return `"${host}" has no address (${failure ?? 'no answer yet'})`
+    if (ip === undefined) return `"${host}" has no address (${failure ?? 'no response yet'})`
     const shortHost = SERVER_NAME.test(`${host}:${port}`) ? host : ip
     const { pool } = this.#context
     const name = `${shortHost}:${port}`

@@ -32,7 +32,7 @@ const UNCONFIRMED_SERVERS_MAX = 256
 
 /** Lists the servers that members announce in their tags. The servers of a failed member stay in the list. */
 export class GossipProvider implements Provider {
-  readonly source = { provider: 'ring' }
+  readonly source = { provider: 'cluster' }
   readonly #deps: GossipDeps
   readonly #view: ServerView
   readonly #pings: MemberPings
@@ -55,7 +55,7 @@ export class GossipProvider implements Provider {
       clock,
       log,
       ping: (name, address) => memberlist.ping(name, address),
-      hasRingKey: memberlist.keyring !== undefined,
+      hasClusterKey: memberlist.keyring !== undefined,
     })
     this.#pings = pings
     scope.defer(() => pings.stop())
@@ -78,7 +78,7 @@ export class GossipProvider implements Provider {
       .map(server => ({ agent: this.#pings.agentOf(server.host), ...server }))
     const members = new Map(all.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view
-    return { servers, ring: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
+    return { servers, cluster: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
   }
 
   onChange(listener: (causes: readonly PassCause[]) => void): () => void {

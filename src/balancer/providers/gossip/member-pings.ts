@@ -24,7 +24,7 @@ const PAUSE_PER_SILENCE = 1 / 20
  * pings a second.
  */
 const REPEAT_SPACING_MS = 20
-/** An alert is raised after this time without an answer. A single lost packet must not raise it. */
+/** An alert is raised after this time without a response. A single lost packet must not raise it. */
 const WARN_AFTER_MS = 3_000
 
 interface PingsDeps {
@@ -35,7 +35,7 @@ interface PingsDeps {
    * True if gossip is encrypted. Only then are new members pinged to detect replayed packets. Without a
    * key, anyone can join anyway, so a ping would prove nothing.
    */
-  readonly hasRingKey: boolean
+  readonly hasClusterKey: boolean
 }
 
 interface Pinged {
@@ -53,7 +53,7 @@ interface Pinged {
 /**
  * Pings other agents directly, in three cases where gossip is not enough (docs/decisions/0021):
  * - A member is new. Its gossip could be replayed packets, so it is pinged until it answers.
- * - A member has failed. It is pinged continuously, because only its answer can bring its servers back.
+ * - A member has failed. It is pinged continuously, because only its response can bring its servers back.
  * - A member runs in a container, and its server is down. The ping shows whether the container has
  *   ended.
  */
@@ -105,9 +105,9 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
-  /** True if a member has ever answered at its IP address, so it is not invented. Without a ring key, always true. */
+  /** True if a member has ever answered at its IP address, so it is not invented. Without a cluster key, always true. */
   isReal({ name, ip }: SerfMember): boolean {
-    return !this.#deps.hasRingKey || this.#answeredAt.get(name) === ip
+    return !this.#deps.hasClusterKey || this.#answeredAt.get(name) === ip
   }
 
   alerts(): AdmissionRefusal[] {
@@ -140,7 +140,7 @@ export class MemberPings {
       hasFailed,
       isContainer,
       sinceMs: this.#deps.clock.nowMs(),
-      isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasRingKey),
+      isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasClusterKey),
       last: hasFailed && isSamePlace && before.last === 'refused' ? 'refused' : undefined,
       abort: new AbortController(),
     }
@@ -158,7 +158,7 @@ export class MemberPings {
       const result = await ping(name, pinged.address)
       if (signal.aborted) return
       const before = this.agentOf(name)
-      // After a refused ping, silence changes nothing: only an answer replaces `refused`.
+      // After a refused ping, silence changes nothing: only a response replaces `refused`.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
       if (result === 'answered') this.#answeredAt.set(name, pinged.address.ip)

@@ -14,8 +14,8 @@ test.each([
   ['muster', '***'],
 ])('with the token "muster", a missing right of %s is named as that of %s', async (user, shown) => {
   const message = `services is forbidden: User "${user}" cannot list resource "services"`
-  await using server = createServer((_, answer) =>
-    answer.writeHead(403).end(JSON.stringify({ message })),
+  await using server = createServer((_, response) =>
+    response.writeHead(403).end(JSON.stringify({ message })),
   )
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const home = mkdtempSync(join(tmpdir(), 'kubernetes-'))

@@ -42,7 +42,7 @@ export class KubernetesApi {
     try {
       return (await this.#client.ask({ path, signal }, schema)).value
     } catch (failure) {
-      // The 404 of another web server must not count as an answer.
+      // The 404 of another web server must not count as a response.
       if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
       throw await this.#explained(failure, `get ${resource}`)
     }

@@ -1,6 +1,6 @@
 import type * as z from 'zod'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
-import { blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
+import { blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
 import type { PoolContext } from '../provider.ts'
 import { connectToNomad } from './connection.ts'
 
@@ -35,7 +35,7 @@ export class NomadApi {
   }
 
   /** Follows a list. @throws an error for the operator */
-  async *follow(request: HttpRequest): AsyncGenerator<ListAnswer> {
+  async *follow(request: HttpRequest): AsyncGenerator<ListResponse> {
     try {
       yield* blockingQuery(this.#client, this.#placed(request), 'x-nomad-index')
     } catch (failure) {

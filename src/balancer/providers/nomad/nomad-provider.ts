@@ -105,13 +105,13 @@ class NomadRegistry implements Registry {
   async #stoppedOf(gone: readonly Registration[], signal: AbortSignal): Promise<Registration[]> {
     const jobs = [...new Set(gone.map(({ job }) => job))].slice(0, JOBS_MAX)
     const request = { query: { all: 'true' }, timeoutMs: LOOKUP_MS_MAX, signal }
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       jobs.map(job =>
         this.#api.ask({ ...request, path: jobPath(job, '/allocations') }, Allocations).catch(() => []),
       ),
     )
     const stopped = new Set(
-      answers
+      responses
         .flat()
         .filter(isStopped)
         .map(({ ID }) => ID),

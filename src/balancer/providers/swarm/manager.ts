@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/index.ts'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
-import { Node, SwarmService } from './answers.ts'
+import { Node, SwarmService } from './responses.ts'
 import { connectToSwarm, versionPrefix } from './connection.ts'
 
 /**
@@ -42,7 +42,7 @@ export class Manager {
 
   /**
    * Reads a service. Uses the engine's own API version, because an older version omits fields of `Spec`.
-   * @returns the parsed service, and the raw text of the answer
+   * @returns the parsed service, and the raw text of the response
    * @throws NoServiceError
    */
   async service(name: string, signal: AbortSignal) {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Node, Task } from './answers.ts'
+import { type Node, Task } from './responses.ts'
 import { type TaskContext, toEntries } from './tasks.ts'
 
 const WORKER: Node = { ID: 'n', Status: { State: 'ready', Addr: '192.168.0.3' } }

@@ -2,7 +2,7 @@
 import { BlockList, isIP } from 'node:net'
 import { joinNames, parseHostPort, quoteLine } from '../../../base/tools/index.ts'
 import type { Entry } from '../registry.ts'
-import type { Node, Task } from './answers.ts'
+import type { Node, Task } from './responses.ts'
 
 export interface TaskContext {
   readonly service: string

@@ -1,7 +1,7 @@
 /** Reads and sets the replicas of a service. */
 import { StatusError } from '../../../base/outbound/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
-import type { SwarmService } from './answers.ts'
+import type { SwarmService } from './responses.ts'
 import type { Manager } from './manager.ts'
 
 /** The limit of tries to scale. Swarm refuses an update if the service has changed since it was read. */

@@ -7,12 +7,12 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ServerList } from '../provider.ts'
 import { chooseServers, type DrainOf, toDocument } from './document.ts'
 
-/** The wait for the rest of the ring, after this node has met its first other member. */
+/** The wait for the rest of the cluster, after this node has met its first other member. */
 const SETTLE_MS = 2_000
 /**
  * The longest time that the first document waits for the other members to appear and to answer a ping.
  */
-const RING_MS_MAX = { withJoinList: 20_000, without: 5_000 }
+const CLUSTER_MS_MAX = { withJoinList: 20_000, without: 5_000 }
 /** If Traefik has not polled for this long, stopping services no longer wait for it. */
 const ABSENT_MS = 30_000
 
@@ -25,7 +25,7 @@ interface FeedDeps {
   readonly joinsOthers: boolean
 }
 
-/** Serves the ring's servers to Traefik, and tracks which of them Traefik has fetched. */
+/** Serves the cluster's servers to Traefik, and tracks which of them Traefik has fetched. */
 export class TraefikFeed {
   readonly #deps: FeedDeps
   readonly #startedAtMs: number
@@ -45,13 +45,16 @@ export class TraefikFeed {
   /**
    * Returns the current document for Traefik's HTTP provider.
    * @param isForTraefik false if a person requests it. That does not count as a fetch by Traefik
-   * @throws ApiResponseError 503 while the ring is not known. Traefik then keeps its last document
+   * @throws ApiResponseError 503 while the cluster is not known. Traefik then keeps its last document
    */
   fetch(isForTraefik: boolean): TraefikDocument {
     if (isForTraefik) this.#askedAtMs = this.#deps.clock.nowMs()
     const pools = this.#pools()
     if (pools === undefined)
-      throw new ApiResponseError(503, 'this agent knows no pool of the ring yet; see: muster members')
+      throw new ApiResponseError(
+        503,
+        'this agent knows no pool of the cluster yet; see: muster members',
+      )
     if (isForTraefik) this.#fetched = addressesIn(pools)
     return toDocument(pools, this.#deps.checks)
   }
@@ -64,7 +67,7 @@ export class TraefikFeed {
   }
 
   /**
-   * Returns the chosen servers of each pool, or undefined while the ring is not known. A pool without a
+   * Returns the chosen servers of each pool, or undefined while the cluster is not known. A pool without a
    * server is included, so that its routers answer 503.
    */
   #pools(): Map<string, WantedServer[]> | undefined {
@@ -72,21 +75,21 @@ export class TraefikFeed {
     const list = members.list()
     const announced = serf.members().flatMap(({ tags }) => poolsIn(tags).filter(isPoolName))
     const byPool = groupBy(list.servers, ({ pool }) => pool)
-    if (announced.length + byPool.size === 0 || !this.#knowsRing(list)) return undefined
+    if (announced.length + byPool.size === 0 || !this.#knowsCluster(list)) return undefined
     const names = new Set([...announced, ...byPool.keys(), ...Object.keys(checks)])
     return new Map([...names].map(pool => [pool, chooseServers(byPool.get(pool) ?? [], drainOf)]))
   }
 
-  #knowsRing({ servers, ring }: ServerList): boolean {
+  #knowsCluster({ servers, cluster }: ServerList): boolean {
     const { clock, serf, joinsOthers } = this.#deps
     if (serf.state() !== 'alive') return false
     if (this.#fetched !== undefined) return true
-    const waitMs = RING_MS_MAX[joinsOthers ? 'withJoinList' : 'without']
-    const ageMs = clock.nowMs() - (ring?.joinedAtMs ?? this.#startedAtMs)
+    const waitMs = CLUSTER_MS_MAX[joinsOthers ? 'withJoinList' : 'without']
+    const ageMs = clock.nowMs() - (cluster?.joinedAtMs ?? this.#startedAtMs)
     const haveAllAnswered = !servers.some(
       ({ liveness, agent }) => liveness === 'alive' && agent === 'silent',
     )
-    return ageMs >= (ring?.joinedAtMs !== undefined && haveAllAnswered ? SETTLE_MS : waitMs)
+    return ageMs >= (cluster?.joinedAtMs !== undefined && haveAllAnswered ? SETTLE_MS : waitMs)
   }
 }
 

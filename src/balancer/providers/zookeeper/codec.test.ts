@@ -64,16 +64,16 @@ test('a length that is too high is refused before its bytes come', () => {
 
 test('a server that sends garbage, before or after the handshake, gives an error and no list', async () => {
   const hello = encodeFrame([0, 15_000, 1n, Buffer.alloc(16)])
-  let answer: Buffer
+  let response: Buffer
   await using server = createServer(socket => {
-    socket.on('error', () => undefined).once('data', () => socket.end(answer))
+    socket.on('error', () => undefined).once('data', () => socket.end(response))
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const address = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
   const registry = zooKeeperRegistry('/web', poolContext({ settings: { zookeeper: { address } } }))
   await fc.assert(
     fc.asyncProperty(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
-      answer = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])
+      response = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])
       const lists = registry.watch(new AbortController().signal)[Symbol.asyncIterator]()
       await expect(lists.next()).rejects.toThrow(/^127.0.0.1:\d+ (answers what|has closed)/)
     }),

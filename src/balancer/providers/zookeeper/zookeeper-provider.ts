@@ -53,7 +53,7 @@ class Children {
   readonly #usesTls: boolean
   /**
    * The cached read of each child, by path. The promise is stored as soon as the request is sent. So a
-   * watch event that comes right after the answer can still invalidate it.
+   * watch event that comes right after the response can still invalidate it.
    */
   #readings = new Map<string, Promise<ParsedEntry | undefined>>()
   #change = deferred()

@@ -17,7 +17,7 @@ export interface AddressDeps {
   readonly wake: () => void
   /** Tells whether HAProxy is bound to this address and port. */
   readonly isFrontend: (address: Address) => boolean
-  /** Makes HAProxy end each connection after its next answer. Resolves false if it should be tried again. */
+  /** Makes HAProxy end each connection after its next response. Resolves false if it should be tried again. */
   readonly endKeepAlive: () => Promise<boolean>
   /** Maps HAProxy's clients, as `ip:port`, to the age of their request in ms. */
   readonly requestAges: () => Promise<ReadonlyMap<string, number>>
@@ -65,7 +65,7 @@ export class SharedAddress {
   #hasSource = false
   #wasActive: boolean
   #isOnLoopback = false
-  /** The answer to the last ARP probe. */
+  /** The response to the last ARP probe. */
   #owner: { readonly mac: string | undefined } | undefined
   #counted: { readonly clients: readonly string[]; readonly atMs: number } | undefined
   #oldestSinceMs: number | undefined

@@ -31,7 +31,7 @@ export interface KeepalivedDeps {
 /** The state of keepalived that is saved for the next agent, which cannot get it from keepalived. */
 export const keepalivedMemory = z.object({
   pid: z.int().optional(),
-  /** The text of the `keepalived.conf` that is in force. */
+  /** The text of the `keepalived.conf` that is active. */
   text: z.string(),
   /** Maps the name of each network interface to the kernel index that the running keepalived uses. */
   interfaces: z.record(z.string(), z.int()),
@@ -151,7 +151,7 @@ export class Keepalived {
     await runProgram('keepalived', '--config-test', '--use-file', `${path}.next`)
     writeNow(path, text)
     if (this.#isSupervised && !this.#reload()) return // it is starting, so the next pass tries again
-    this.#noteInForce(text, instances)
+    this.#noteActive(text, instances)
     if (!this.#isSupervised) await this.#start()
   }
 
@@ -215,7 +215,7 @@ export class Keepalived {
     this.#checkedPid = pid
   }
 
-  #noteInForce(text: string, instances: readonly VrrpInstance[]): void {
+  #noteActive(text: string, instances: readonly VrrpInstance[]): void {
     const before = this.memory.instances
     this.memory.text = text
     this.memory.instances = {}

@@ -6,8 +6,8 @@ import type { AddressProblem } from '../status.ts'
 
 /**
  * Asks another balancer for its report, authenticated with the balancer key. This is a long poll: the
- * answer comes when the report's version differs from `since`, or after `REPORT_WAIT_MS`.
- * @throws if there is no answer within about a second
+ * response comes when the report's version differs from `since`, or after `REPORT_WAIT_MS`.
+ * @throws if there is no response within about a second
  */
 export type AskForReport = (
   node: string,
@@ -82,16 +82,16 @@ export class ReportPoller {
     this.#asked.add(node)
     try {
       for (let since: number | undefined; ; ) {
-        const answer = report.safeParse(await this.#ask(node, since, signal))
+        const response = report.safeParse(await this.#ask(node, since, signal))
         signal.throwIfAborted()
-        if (!answer.success)
-          throw new Error('its answer is not understood; it may have another version')
+        if (!response.success)
+          throw new Error('its response is not understood; it may have another version')
         // A member could pass the connection on to a real balancer.
-        if (answer.data.node !== node) throw new Error('another balancer has answered')
-        const isNew = this.#others.takeReport(answer.data, this.#clock.nowMs())
+        if (response.data.node !== node) throw new Error('another balancer has answered')
+        const isNew = this.#others.takeReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)
         if (isNew) this.#onReport()
-        since = answer.data.version
+        since = response.data.version
         await sleep(this.#clock, 5, signal) // a limit for a balancer that always answers at once
       }
     } catch (failure) {

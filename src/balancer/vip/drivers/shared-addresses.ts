@@ -40,10 +40,10 @@ import {
 } from '../status.ts'
 import type { AddressFacts } from '../view.ts'
 
-/** Lists the other balancers of the ring, and exchanges messages with them. */
-export interface BalancerRing {
+/** Lists the other balancers of the cluster, and exchanges messages with them. */
+export interface BalancerCluster {
   balancers(): BalancerMembers
-  /** True if this node wants to join a ring, and has found no member yet. */
+  /** True if this node wants to join a cluster, and has found no member yet. */
   isJoining(): boolean
   readonly ask: AskForReport
   /** Tells other balancers by gossip that this one is active. They call `takeGossipClaim`. */
@@ -57,7 +57,7 @@ export interface SharingDeps
   readonly node: { readonly name: string; readonly ip: string }
   /** A directory in `run_dir`. */
   readonly directory: string
-  readonly ring: BalancerRing
+  readonly cluster: BalancerCluster
   readonly settings: () => AddressSettings
   readonly health: () => HealthFacts
   /** Returns the balancers from which this balancer's HAProxy is still receiving stick tables. */
@@ -137,7 +137,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#passes = new Listeners('addresses', log)
     this.#keepalived = new Keepalived(deps.directory, former?.keepalived, deps, this.wake)
     this.#balancer = new LocalBalancer(node.name, former?.others ?? [], clock.nowMs())
-    this.#poller = new ReportPoller(this.#balancer.others, deps.ring.ask, clock, this.wake)
+    this.#poller = new ReportPoller(this.#balancer.others, deps.cluster.ask, clock, this.wake)
     // A restarted container has its old files, but a new network.
     const isStillHere = (ip: string) => hostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? [])
@@ -289,7 +289,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   #pass(nowMs: number): void {
-    const { ring, settings, health, learningFrom } = this.#deps
+    const { cluster, settings, health, learningFrom } = this.#deps
     const { address: configured, failover } = settings()
     for (const [ip, routerId] of routerIdsOf(configured, failover.router_id))
       (this.#addresses.get(ip) ?? this.#add(ip, routerId, undefined)).routerId = routerId
@@ -298,9 +298,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       return this.#configure(nowMs)
     }
     const addresses = this.#observe(nowMs)
-    const inRing = { members: ring.balancers(), isJoining: ring.isJoining() }
+    const inCluster = { members: cluster.balancers(), isJoining: cluster.isJoining() }
     const decided = this.#balancer.decide(
-      { ...inRing, health: health(), learningFrom: learningFrom(), failover, configured, addresses },
+      { ...inCluster, health: health(), learningFrom: learningFrom(), failover, configured, addresses },
       nowMs,
     )
     const canWork = this.#host.problems.length === 0 && this.#state === 'running'
@@ -351,7 +351,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 
   #place(address: SharedAddress, all: readonly HostAddress[]): void {
     const own = all.filter(({ ip, interface: name }) => name !== 'lo' && !this.#addresses.has(ip))
-    const options = { ringIp: this.#deps.node.ip, former: address.place }
+    const options = { clusterIp: this.#deps.node.ip, former: address.place }
     const place = placeOf(address.ip, own, this.#deps.settings().failover, options)
     address.isPlaced = place !== undefined
     address.place = place ?? address.place
@@ -417,7 +417,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     if (json !== this.#versionJson) this.#version++
     this.#versionJson = json
     const claim = this.#balancer.nextGossipClaim(nowMs)
-    if (claim !== undefined) this.#deps.ring.gossip(claim)
+    if (claim !== undefined) this.#deps.cluster.gossip(claim)
     this.#save()
   }
 

@@ -9,12 +9,12 @@ const API_VERSION = '1.41'
  * The default timeout of a request. It is long, because a container can take seconds to start on a slow
  * disk.
  */
-const ANSWER_MS_MAX = 60_000
+const RESPONSE_MS_MAX = 60_000
 /**
  * The timeout of the first request, which asks for the version. It is short, to detect a hung engine.
  */
 const VERSION_MS_MAX = 5_000
-const ANSWER_BYTES_MAX = 16 * 2 ** 20
+const RESPONSE_BYTES_MAX = 16 * 2 ** 20
 /**
  * The maximum length of an error text that is not JSON. A proxy in front of the engine can answer with a
  * whole page.
@@ -46,7 +46,7 @@ interface RequestOptions {
 export class DockerClient {
   /**
    * The queue that limits how many containers start at once. If 200 start at once, the engine needs more
-   * than a minute for each answer.
+   * than a minute for each response.
    */
   readonly starts = new JobQueue(4)
   readonly #socketPath: string
@@ -57,7 +57,7 @@ export class DockerClient {
   }
 
   /**
-   * Sends a request, and checks the answer.
+   * Sends a request, and checks the response.
    * @param path for example `/containers/json`, without the version of the API
    * @throws EngineError, EngineUnreachableError
    */
@@ -70,13 +70,13 @@ export class DockerClient {
     return this.#parse(await this.#read(await this.stream(method, path, options)), schema, path)
   }
 
-  /** Like `ask`, for a request whose answer does not matter. */
+  /** Like `ask`, for a request whose response does not matter. */
   async tell(method: string, path: string, options: RequestOptions = {}): Promise<void> {
     await this.#read(await this.stream(method, path, options))
   }
 
   /**
-   * Sends a request whose answer has one JSON object in each line, such as events or the progress of a
+   * Sends a request whose response has one JSON object in each line, such as events or the progress of a
    * pull. @throws EngineError, EngineUnreachableError
    */
   async *lines<T>(
@@ -85,13 +85,13 @@ export class DockerClient {
     schema: z.ZodType<T>,
     options: RequestOptions = {},
   ): AsyncGenerator<T> {
-    const answer = await this.stream(method, path, options)
+    const response = await this.stream(method, path, options)
     let rest = ''
     try {
-      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+      for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) {
         const lines = (rest + chunk).split('\n')
         rest = lines.pop() ?? ''
-        if (rest.length > ANSWER_BYTES_MAX) throw new Error('a line of its answer is too long')
+        if (rest.length > RESPONSE_BYTES_MAX) throw new Error('a line of its response is too long')
         for (const line of lines) if (line.trim() !== '') yield this.#parse(line, schema, path)
       }
     } catch (failure) {
@@ -99,7 +99,7 @@ export class DockerClient {
     }
   }
 
-  /** Sends a request. The caller reads the answer. @throws EngineError, EngineUnreachableError */
+  /** Sends a request. The caller reads the response. @throws EngineError, EngineUnreachableError */
   async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
     this.#version ??= this.#chooseVersion()
     const version = await this.#version.catch((failure: unknown) => {
@@ -118,7 +118,7 @@ export class DockerClient {
   #send(
     method: string,
     path: string,
-    { query = {}, body, headers = {}, signal, timeoutMs = ANSWER_MS_MAX }: RequestOptions,
+    { query = {}, body, headers = {}, signal, timeoutMs = RESPONSE_MS_MAX }: RequestOptions,
   ): Promise<IncomingMessage> {
     const given = Object.entries(query).flatMap(([key, value]) =>
       value === undefined ? [] : [[key, String(value)] as [string, string]],
@@ -137,24 +137,24 @@ export class DockerClient {
       })
       sent.on('timeout', () => sent.destroy(new Error('it does not answer')))
       sent.on('error', failure => reject(this.#unreachable(failure)))
-      sent.on('response', answer => {
-        answer.on('error', () => undefined) // the reader gets the error, too
-        const { statusCode = 0 } = answer
-        if (statusCode < 400) return resolve(answer)
-        this.#read(answer).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)
+      sent.on('response', response => {
+        response.on('error', () => undefined) // the reader gets the error, too
+        const { statusCode = 0 } = response
+        if (statusCode < 400) return resolve(response)
+        this.#read(response).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)
       })
       sent.end(content)
     })
   }
 
-  async #read(answer: IncomingMessage): Promise<string> {
+  async #read(response: IncomingMessage): Promise<string> {
     const chunks: Buffer[] = []
     let bytes = 0
     try {
-      for await (const chunk of answer as AsyncIterable<Buffer>) {
+      for await (const chunk of response as AsyncIterable<Buffer>) {
         chunks.push(chunk)
         bytes += chunk.length
-        if (bytes > ANSWER_BYTES_MAX) throw new Error('its answer is too long')
+        if (bytes > RESPONSE_BYTES_MAX) throw new Error('its response is too long')
       }
     } catch (failure) {
       throw this.#unreachable(failure)
@@ -166,7 +166,7 @@ export class DockerClient {
     try {
       return schema.parse(JSON.parse(text))
     } catch (cause) {
-      const problem = `its answer to ${path} is not that of Docker's API. Check the engine, and docker.socket`
+      const problem = `its response to ${path} is not that of Docker's API. Check the engine, and docker.socket`
       throw this.#unreachable(new Error(problem, { cause }))
     }
   }

@@ -1,4 +1,4 @@
-import { type CheckResult, Created, InspectedExec } from '../answers.ts'
+import { type CheckResult, Created, InspectedExec } from '../responses.ts'
 import type { DockerClient } from './client.ts'
 
 const OUTPUT_CHARS_MAX = 4_096

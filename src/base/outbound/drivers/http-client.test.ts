@@ -61,10 +61,10 @@ test.each<[string, RequestListener, RegExp]>([
     (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
     /has closed the connection$/,
   ],
-  ['an answer without an end', endless, /answers more than 32 MiB$/],
+  ['a response without an end', endless, /answers more than 32 MiB$/],
   ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /answers no HTTP/],
   [
-    'half an answer',
+    'half a response',
     (request, response) => response.write('["a",', () => request.socket.destroy()),
     /has closed the connection$/,
   ],
@@ -115,7 +115,7 @@ test('errors about an address or a token show no secret', async () => {
   )
 })
 
-test('an answer that repeats a token or a password is quoted without them', async () => {
+test('a response that repeats a token or a password is quoted without them', async () => {
   const address = await serve(({ headers }, response) =>
     response.writeHead(401).end(`${headers.authorization} ${String(headers['x-key'])} pass:word`),
   )
@@ -125,13 +125,13 @@ test('an answer that repeats a token or a password is quoted without them', asyn
   await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
 })
 
-test('an answer that repeats the password of a login is quoted without it', async () => {
+test('a response that repeats the password of a login is quoted without it', async () => {
   const address = await serve((_, response) => response.writeHead(400).end('wrong: pass-word'))
   const request = { path: '/', signal, password: 'pass-word' }
   await expect(clientOf(address).ask(request, Names)).rejects.toThrow('400: "wrong: ***"')
 })
 
-test('a token that a good answer repeats can be hidden, and a request can have a lower limit', async () => {
+test('a token that a good response repeats can be hidden, and a request can have a lower limit', async () => {
   const address = await serve(({ headers, url }, response) =>
     response.end(JSON.stringify([url === '/' ? headers.authorization : 'x'.repeat(2 ** 21)])),
   )
@@ -144,7 +144,7 @@ test('a token that a good answer repeats can be hidden, and a request can have a
   expect((await client.ask({ path: '/', signal, hidesSecrets: true }, Names)).value).toEqual([
     'Bearer ***',
   ])
-  await expect(client.ask({ path: '/long', signal, answerBytesMax: 2 ** 20 }, Names)).rejects.toThrow(
+  await expect(client.ask({ path: '/long', signal, responseBytesMax: 2 ** 20 }, Names)).rejects.toThrow(
     /more than 1 MiB$/,
   )
 })

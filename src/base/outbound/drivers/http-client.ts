@@ -1,6 +1,6 @@
 /**
  * HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for
- * each answer.
+ * each response.
  */
 import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
 import type { Socket } from 'node:net'
@@ -9,20 +9,20 @@ import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.t
 import { type Connection, type RemoteAddress, networkProblem, tlsOptionsOf } from './connection.ts'
 import { localPortProblem } from './local-port.ts'
 
-/** The default size limit of an answer. Consul's answer for 5,000 instances has about 10 MiB. */
-const ANSWER_BYTES_MAX = 32 * 2 ** 20
+/** The default size limit of a response. Consul's response for 5,000 instances has about 10 MiB. */
+const RESPONSE_BYTES_MAX = 32 * 2 ** 20
 /**
  * The maximum number of items in one array or object. Validating a million items would block the agent for many
  * seconds. The limit is still high, because Swarm also lists tasks that have ended.
  */
 const ITEMS_MAX = 50_000
-/** The limit for all arrays of an answer together. The schema needs over 1 kB for each invalid item. */
+/** The limit for all arrays of a response together. The schema needs over 1 kB for each invalid item. */
 const ALL_ITEMS_MAX = 250_000
 /** The limit of `{` and `[`, checked before `JSON.parse`. That needs 9 s and 1 GB for 32 MiB of `{}`. */
 const BRACKETS_MAX = 1_000_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /**
- * Only secrets of at least this length are hidden. A shorter secret could match any word of an answer.
+ * Only secrets of at least this length are hidden. A shorter secret could match any word of a response.
  */
 const SECRET_LENGTH_MIN = 6
 const HIDDEN = '***'
@@ -31,7 +31,7 @@ const HIDDEN = '***'
  * default of 16 kB, each batch would hold only one large event.
  */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
-const ANSWER_MS_MAX = 10_000
+const RESPONSE_MS_MAX = 10_000
 /** The connect timeout. If packets are dropped, the next address is tried after this time. */
 const CONNECT_MS_MAX = 3_000
 /**
@@ -50,13 +50,13 @@ export interface HttpRequest {
   readonly body?: unknown
   /** Additional headers, with names in lower case. */
   readonly headers?: Readonly<Record<string, string>>
-  /** The time limit for the whole answer, even if it is a stream. Default: 10 s. */
+  /** The time limit for the whole response, even if it is a stream. Default: 10 s. */
   readonly timeoutMs?: number
-  /** The size limit of the answer. Only `ask` uses it. Default: 32 MiB. */
-  readonly answerBytesMax?: number
+  /** The size limit of the response. Only `ask` uses it. Default: 32 MiB. */
+  readonly responseBytesMax?: number
   /**
-   * If true, the request's token or password is also hidden in a successful answer, as it is in errors.
-   * Set it if text from the answer is shown to people.
+   * If true, the request's token or password is also hidden in a successful response, as it is in errors.
+   * Set it if text from the response is shown to people.
    */
   readonly hidesSecrets?: boolean
   /** A password in `body`. It is hidden in errors, as the secrets in headers are. */
@@ -64,7 +64,7 @@ export interface HttpRequest {
   readonly signal: AbortSignal
 }
 
-export interface HttpAnswer<T> {
+export interface HttpResponse<T> {
   readonly value: T
   readonly text: string
   readonly status: number
@@ -82,12 +82,12 @@ export class StatusError extends Error {
   readonly #body: string
   readonly #secrets: readonly string[]
 
-  constructor(endpoint: string, answer: IncomingMessage, body: string, secrets: readonly string[]) {
-    const status = answer.statusCode ?? 0
+  constructor(endpoint: string, response: IncomingMessage, body: string, secrets: readonly string[]) {
+    const status = response.statusCode ?? 0
     const words = quoteLine(messageIn(withoutSecrets(body, secrets)))
     super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
     this.status = status
-    this.headers = answer.headers
+    this.headers = response.headers
     this.#body = body
     this.#secrets = secrets
   }
@@ -105,7 +105,7 @@ export class StatusError extends Error {
 
 /**
  * A client for one registry or log server. It switches to the server's next address after a network
- * error, an invalid answer, or a status of 500 or more. Its error messages are written to be used inside
+ * error, an invalid response, or a status of 500 or more. Its error messages are written to be used inside
  * a sentence for the operator.
  */
 export class HttpClient {
@@ -123,19 +123,19 @@ export class HttpClient {
    * Sends a request, and checks its JSON. An empty body is `undefined`.
    * @throws StatusError, or an Error
    */
-  async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpAnswer<T>> {
+  async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpResponse<T>> {
     using exchange = await this.#open(request)
     try {
-      const { answer, endpoint, connection } = exchange
-      const { answerBytesMax = ANSWER_BYTES_MAX, hidesSecrets = false } = request
-      const read = await readUpTo(answer, answerBytesMax)
-      if (!read.isWhole) throw tooLong(endpoint, answerBytesMax)
+      const { response, endpoint, connection } = exchange
+      const { responseBytesMax = RESPONSE_BYTES_MAX, hidesSecrets = false } = request
+      const read = await readUpTo(response, responseBytesMax)
+      if (!read.isWhole) throw tooLong(endpoint, responseBytesMax)
       const text = hidesSecrets ? withoutSecrets(read.text, secretsOf(connection)) : read.text
       return {
         value: parse(text, schema, endpoint),
         text,
-        status: answer.statusCode ?? 0,
-        headers: answer.headers,
+        status: response.statusCode ?? 0,
+        headers: response.headers,
       }
     } catch (failure) {
       throw exchange.failed(failure)
@@ -149,15 +149,15 @@ export class HttpClient {
   async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
     using exchange = await this.#open(request)
     try {
-      const { answer, endpoint } = exchange
+      const { response, endpoint } = exchange
       const parseAll = (lines: string[]) =>
         lines.filter(line => line.trim() !== '').map(line => parse(line, schema, endpoint))
       let rest = ''
-      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+      for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) {
         const lines = chunk.split('\n')
         lines[0] = rest + lines[0]
         rest = lines.pop() ?? ''
-        if (rest.length > ANSWER_BYTES_MAX) throw tooLong(endpoint)
+        if (rest.length > RESPONSE_BYTES_MAX) throw tooLong(endpoint)
         if (lines.length > 0) yield parseAll(lines)
       }
       if (rest.trim() !== '') yield parseAll([rest])
@@ -167,7 +167,7 @@ export class HttpClient {
   }
 
   /**
-   * Switches to the next address. Call it if an answer has a good status, but its body reports an error.
+   * Switches to the next address. Call it if a response has a good status, but its body reports an error.
    */
   useNextAddress(): void {
     this.#turn++
@@ -189,7 +189,7 @@ export class HttpClient {
   }
 
   async #exchange(connection: Connection, request: HttpRequest) {
-    const { signal, timeoutMs = ANSWER_MS_MAX } = request
+    const { signal, timeoutMs = RESPONSE_MS_MAX } = request
     signal.throwIfAborted()
     const turn = this.#turn
     const target = connection.endpoints[turn % connection.endpoints.length] as RemoteAddress
@@ -241,18 +241,18 @@ export class HttpClient {
       ),
     )
     try {
-      const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
         sent.on('error', reject).once('response', resolve)
         // After the status 101, Node only closes the request.
         sent.once('close', () => reject(Object.assign(new Error('closed'), { code: 'ECONNRESET' })))
       })
-      answer.on('error', () => undefined) // the reader gets the error, too
-      const { statusCode = 0 } = answer
+      response.on('error', () => undefined) // the reader gets the error, too
+      const { statusCode = 0 } = response
       if (statusCode >= 300) {
-        const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
-        throw new StatusError(endpoint, answer, text, secretsOf(connection, request.password))
+        const { text } = await readUpTo(response, ERROR_BYTES_MAX)
+        throw new StatusError(endpoint, response, text, secretsOf(connection, request.password))
       }
-      return { answer, endpoint, connection, failed, [Symbol.dispose]: close }
+      return { response, endpoint, connection, failed, [Symbol.dispose]: close }
     } catch (failure) {
       close()
       throw failed(failure)
@@ -293,10 +293,10 @@ async function prepare(endpoint: RemoteAddress, connection: Connection, request:
   }
 }
 
-async function readUpTo(answer: IncomingMessage, bytesMax: number) {
+async function readUpTo(response: IncomingMessage, bytesMax: number) {
   const chunks: Buffer[] = []
   let bytes = 0
-  for await (const chunk of answer as AsyncIterable<Buffer>) {
+  for await (const chunk of response as AsyncIterable<Buffer>) {
     bytes += chunk.length
     if (bytes > bytesMax) return { text: chunks[0]?.toString() ?? '', isWhole: false }
     chunks.push(chunk)
@@ -304,7 +304,7 @@ async function readUpTo(answer: IncomingMessage, bytesMax: number) {
   return { text: Buffer.concat(chunks).toString(), isWhole: true }
 }
 
-function tooLong(endpoint: string, bytesMax = ANSWER_BYTES_MAX): Error {
+function tooLong(endpoint: string, bytesMax = RESPONSE_BYTES_MAX): Error {
   return new GarbageError(`${endpoint} answers more than ${bytesMax / 2 ** 20} MiB`)
 }
 
@@ -360,7 +360,7 @@ function messageIn(body: string): string {
 
 /**
  * Replaces the secrets in a text by `***`. Some servers repeat a wrong token or password in their
- * answer, and `muster status` shows that answer to other users.
+ * response, and `muster status` shows that response to other users.
  */
 function withoutSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)

@@ -4,7 +4,7 @@ import { temporaryStorageOf, uniqueHostName } from './container.ts'
 const ID = '3f2a'.padEnd(64, '0')
 const mounts = (path: string) => `612 600 254:0 ${path} /etc/hostname rw,relatime - ext4 /dev/vda rw\n`
 
-test('containers with the same host name have different names in the ring', () => {
+test('containers with the same host name have different names in the cluster', () => {
   expect(uniqueHostName('shop', mounts(`/var/lib/docker/containers/${ID}/hostname`))).toBe('shop-3f2a')
   expect(uniqueHostName('shop', mounts(`/run/containers/storage/${ID}/userdata/hostname`))).toBe(
     'shop-3f2a',

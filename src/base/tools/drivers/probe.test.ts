@@ -25,7 +25,7 @@ test('a TCP probe succeeds if the port is open, and otherwise gives the reason',
 
 test('an HTTP probe succeeds if the status is 200 to 399, as in HAProxy', async () => {
   const port = await listen(
-    createHttpServer((asked, answer) => answer.writeHead(Number(asked.url?.slice(1))).end()),
+    createHttpServer((asked, response) => response.writeHead(Number(asked.url?.slice(1))).end()),
   )
   const problemWith = async (status: number) =>
     (await probe({ kind: 'http', ip: '127.0.0.1', port, path: `/${status}` }, options)).problem
@@ -40,13 +40,13 @@ test('a probe fails if the server accepts the connection but does not answer', a
     { kind: 'http', ip: '127.0.0.1', port, path: '/' },
     { ...options, timeoutMs: 20 },
   )
-  expect(result).toEqual({ failure: 'late', problem: 'no answer within 20 ms' })
+  expect(result).toEqual({ failure: 'late', problem: 'no response within 20 ms' })
 })
 
 test('the result of a probe has the status and the beginning of the body', async () => {
-  const answers: Record<string, string> = { '/up': 'database gone', '/long': 'ü'.repeat(1_000_000) }
-  const server = createHttpServer((asked, answer) =>
-    answer.writeHead(500).end(answers[asked.url ?? '']),
+  const responses: Record<string, string> = { '/up': 'database gone', '/long': 'ü'.repeat(1_000_000) }
+  const server = createHttpServer((asked, response) =>
+    response.writeHead(500).end(responses[asked.url ?? '']),
   )
   const port = await listen(server)
   const get = (path: string) =>

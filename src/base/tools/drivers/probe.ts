@@ -26,7 +26,7 @@ export interface ProbeOptions {
 }
 
 /**
- * Why a probe failed. `late`: no answer in time. `status`: the HTTP status is not 200 to 399.
+ * Why a probe failed. `late`: no response in time. `status`: the HTTP status is not 200 to 399.
  */
 export const PROBE_FAILURES = ['refused', 'late', 'status', 'other'] as const
 
@@ -41,7 +41,7 @@ export interface ProbeResult {
   readonly body?: string
   /** The target of a redirect. */
   readonly location?: string
-  /** Set if the answer was not HTTP/1. */
+  /** Set if the response was not HTTP/1. */
   readonly protocol?: 'http2' | 'other'
 }
 
@@ -60,8 +60,8 @@ export function probe(target: ProbeTarget, options: ProbeOptions): Promise<Probe
       resolve(result)
     }
     const onAbort = () => finish({ failure: 'other', problem: 'aborted' })
-    const onTimeout = () => finish({ failure: 'late', problem: `no answer within ${timeoutMs} ms` })
-    // If this process was busy, the answer may have arrived in time. It is read before
+    const onTimeout = () => finish({ failure: 'late', problem: `no response within ${timeoutMs} ms` })
+    // If this process was busy, the response may have arrived in time. It is read before
     // `onTimeout`.
     const timer = clock.after(timeoutMs, () => setImmediate(onTimeout))
     const closeSocket =

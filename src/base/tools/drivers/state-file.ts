@@ -8,7 +8,7 @@ const FILE_BYTES_MAX = 16 * 2 ** 20
 
 /**
  * Keeps one value as JSON for the agent's next start. The file has the mode 0600, and survives a power
- * cut.
+ * loss.
  */
 export class StateFile<T> {
   readonly #path: string

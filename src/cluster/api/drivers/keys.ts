@@ -1,8 +1,8 @@
 import { createHash, randomBytes } from 'node:crypto'
 import * as z from 'zod'
 import { type Clock, type Log, messageOf, StateFile } from '../../../base/tools/index.ts'
-import { isProgramRole, ROLES } from '../answers/constants.ts'
-import type { KeyReport, Role } from '../answers/index.ts'
+import { isProgramRole, ROLES } from '../responses/constants.ts'
+import type { KeyReport, Role } from '../responses/index.ts'
 
 /** An entry of the file. */
 type StoredKey = Omit<KeyReport, 'id'> & { readonly hash: string }

@@ -37,7 +37,7 @@ async function startPeer(scope: Scope, keys: readonly Uint8Array[]) {
   return address
 }
 
-test('an agent with the ring key gets an answer, also with the previous key during a key rotation', async () => {
+test('an agent with the cluster key gets a response, also with the previous key during a key rotation', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [OTHER_KEY, KEY])
   for (const keys of [[KEY], [OTHER_KEY]])
@@ -47,15 +47,15 @@ test('an agent with the ring key gets an answer, also with the previous key duri
     })
 })
 
-test('an agent without the ring key can neither ask another agent nor answer one', async () => {
+test('an agent without the cluster key can neither ask another agent nor answer one', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   await expect(askPeer('web-1', address, { keys: [OTHER_KEY] }, STATUS)).rejects.toThrow(
-    'it has another ring key',
+    'it has another cluster key',
   )
 })
 
-test('an open connection gets no answer after its key was removed, unless its agent has the new key', async () => {
+test('an open connection gets no response after its key was removed, unless its agent has the new key', async () => {
   await using scope = new Scope()
   const [keys, honestKeys] = [[KEY], [KEY]]
   const address = await startPeer(scope, keys)
@@ -65,7 +65,7 @@ test('an open connection gets no answer after its key was removed, unless its ag
 
   keys[0] = honestKeys[0] = OTHER_KEY
 
-  await expect(thief.send('web-1', address, STATUS)).rejects.toThrow('it has another ring key')
+  await expect(thief.send('web-1', address, STATUS)).rejects.toThrow('it has another cluster key')
   expect(await honest.send('web-1', address, STATUS)).toMatchObject({ status: 200 })
 })
 
@@ -105,7 +105,7 @@ test('if no agent listens, the error names the host and the address', async () =
   )
 })
 
-test('an agent gets an answer while an untrusted peer holds 600 silent connections', async () => {
+test('an agent gets a response while an untrusted peer holds 600 silent connections', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   const untrusted: Socket[] = []

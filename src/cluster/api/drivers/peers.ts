@@ -1,6 +1,6 @@
 /**
- * HTTPS between the agents of a ring. TLS 1.3 with a pre-shared key needs no certificates: the key is
- * derived from the ring key, so only agents with the ring key can ask or answer. Requests that only
+ * HTTPS between the agents of a cluster. TLS 1.3 with a pre-shared key needs no certificates: the key is
+ * derived from the cluster key, so only agents with the cluster key can ask or answer. Requests that only
  * balancers may send use a key that is derived from the balancer key.
  */
 import { hkdfSync } from 'node:crypto'
@@ -20,16 +20,16 @@ import {
   unmappedIp,
 } from '../../../base/tools/index.ts'
 import { agentAccess } from '../access.ts'
-import type { AskOptions, RawAnswer, RawRequest, RouteTable } from '../endpoints.ts'
-import { InvalidAnswerError, PeerUnreachableError } from '../errors.ts'
+import type { AskOptions, RawResponse, RawRequest, RouteTable } from '../endpoints.ts'
+import { InvalidResponseError, PeerUnreachableError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
 import { routeOf } from '../route.ts'
-import { answerOf, UnreadableAnswerError } from './answer.ts'
+import { responseOf, UnreadableResponseError } from './response.ts'
 import { send } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
 
-/** The keys of the ring, the primary key first. They can change while the agent runs. */
-export interface RingKeys {
+/** The keys of the cluster, the primary key first. They can change while the agent runs. */
+export interface ClusterKeys {
   readonly keys: readonly Uint8Array[]
 }
 
@@ -55,8 +55,8 @@ const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
 /** The timeout of a request. The longest one, `GET /v1/logs`, waits up to 5 s. */
 export const ASK_TIMEOUT_MS = 9_000
-/** The default of a route's `answerBytesMax`. */
-const ANSWER_BYTES_MAX = 16 * 1024
+/** The default of a route's `responseBytesMax`. */
+const RESPONSE_BYTES_MAX = 16 * 1024
 /**
  * The time after which the client closes an idle connection. The client must close before the server
  * does, and Node's server closes after 5 s.
@@ -69,7 +69,7 @@ const IDLE_MS_MAX = 4_000
  */
 export async function startPeerApi(
   address: Address,
-  ring: RingKeys,
+  cluster: ClusterKeys,
   deps: PeerApiDeps,
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
@@ -84,7 +84,7 @@ export async function startPeerApi(
     balancerSecret !== undefined && identities.get(socket) === balancerSecret.identity
   // During a key rotation, the other agent may still use the previous key.
   const secretOf = (identity: string | undefined) =>
-    [balancerSecret, ...ring.keys.map(pskOf)].find(known => known?.identity === identity)
+    [balancerSecret, ...cluster.keys.map(pskOf)].find(known => known?.identity === identity)
   const server = createServer({
     ...TLS,
     ...HTTP_LIMITS,
@@ -119,7 +119,7 @@ export async function startPeerApi(
 
 /** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
 export class PeerClient implements Disposable {
-  readonly #ring: RingKeys
+  readonly #cluster: ClusterKeys
   readonly #routes: RouteTable
   readonly #clock: Clock
   /** The pool of connections. No TLS session is resumed, so each connection proves the key. */
@@ -130,36 +130,36 @@ export class PeerClient implements Disposable {
     maxCachedSessions: 0,
   })
 
-  constructor(ring: RingKeys, routes: RouteTable, clock: Clock) {
-    this.#ring = ring
+  constructor(cluster: ClusterKeys, routes: RouteTable, clock: Clock) {
+    this.#cluster = cluster
     this.#routes = routes
     this.#clock = clock
   }
 
-  /** @throws PeerUnreachableError, or InvalidAnswerError if the answer is no JSON, or too large for its route */
+  /** @throws PeerUnreachableError, or InvalidResponseError if the response is no JSON, or too large for its route */
   async send(
     node: string,
     address: Address,
     raw: RawRequest,
     { timeoutMs = ASK_TIMEOUT_MS, signal }: AskOptions = {},
-  ): Promise<RawAnswer> {
+  ): Promise<RawResponse> {
     const { method, path, body } = raw
     const route = routeOf(this.#routes, `${method} ${path.split('?')[0]}`)
-    const bytesMax = route?.answerBytesMax ?? ANSWER_BYTES_MAX
-    const key = this.#ring.keys[0] as Uint8Array
+    const bytesMax = route?.responseBytesMax ?? RESPONSE_BYTES_MAX
+    const key = this.#cluster.keys[0] as Uint8Array
     // The other agent may just be closing a kept connection. So only a request that can be sent again uses one.
     const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
     const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
     let outgoing = request(options)
-    const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no answer in time')))
+    const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no response in time')))
     try {
-      return await answerOf(outgoing, body, bytesMax).catch((failure: unknown) => {
+      return await responseOf(outgoing, body, bytesMax).catch((failure: unknown) => {
         if (!outgoing.reusedSocket || !hasCode(failure, 'ECONNRESET')) throw failure
         outgoing = request(options)
-        return answerOf(outgoing, body, bytesMax)
+        return responseOf(outgoing, body, bytesMax)
       })
     } catch (cause) {
-      if (cause instanceof UnreadableAnswerError) throw new InvalidAnswerError(node, cause.message)
+      if (cause instanceof UnreadableResponseError) throw new InvalidResponseError(node, cause.message)
       throw new PeerUnreachableError(unreachableText(node, address, cause), { cause })
     } finally {
       timer.cancel()
@@ -192,7 +192,7 @@ export function openPeerStream(
       resolve(stream)
     })
     outgoing.on('response', () => outgoing.destroy(new Error('its agent refuses the stream')))
-    outgoing.on('timeout', () => outgoing.destroy(new Error('no answer in time')))
+    outgoing.on('timeout', () => outgoing.destroy(new Error('no response in time')))
     outgoing.on('error', reject).end()
   })
 }
@@ -227,13 +227,13 @@ function unreachableText(name: string, address: Address, cause: unknown): string
   // The alert of a server that does not know the key has different names in OpenSSL's versions.
   const isOtherKey = /alert|handshake|psk|decrypt/i.test(messageOf(cause))
   return isOtherKey
-    ? `${where}: it has another ring key (cluster.encrypt)`
+    ? `${where}: it has another cluster key (cluster.encrypt)`
     : `${where}: ${messageOf(cause)}`
 }
 
-/** Derives the pre-shared key, once. Each request is compared with up to 64 ring keys. */
-const pskOf = memoize((ringKey: Uint8Array) => {
+/** Derives the pre-shared key, once. Each request is compared with up to 64 cluster keys. */
+const pskOf = memoize((clusterKey: Uint8Array) => {
   const derive = (purpose: string, bytes: number) =>
-    Buffer.from(hkdfSync('sha256', ringKey, '', `muster agents: ${purpose}`, bytes))
+    Buffer.from(hkdfSync('sha256', clusterKey, '', `muster agents: ${purpose}`, bytes))
   return { psk: derive('key', 32), identity: derive('identity', 8).toString('hex') }
 })

@@ -7,7 +7,7 @@ const BODY_BYTES_MAX = 64 * 1024
 
 /**
  * Parses the method, path and query of a request. The body is read only on demand. Node discards an
- * unread body once the answer is sent.
+ * unread body once the response is sent.
  */
 export function receive(request: IncomingMessage): Received {
   const [path = '', search] = (request.url ?? '').split('?', 2)

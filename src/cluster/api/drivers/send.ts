@@ -1,12 +1,12 @@
 import type { ServerResponse } from 'node:http'
-import type { RawAnswer } from '../endpoints.ts'
-import { errorAnswer, jsonOf } from '../respond.ts'
+import type { RawResponse } from '../endpoints.ts'
+import { errorResponse, jsonOf } from '../respond.ts'
 import type { ApiRoute } from '../route.ts'
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Sends an answer as JSON and without secrets, unless its route says otherwise. */
-export function send(response: ServerResponse, { status, body }: RawAnswer, route?: ApiRoute): void {
+/** Sends a response as JSON and without secrets, unless its route says otherwise. */
+export function send(response: ServerResponse, { status, body }: RawResponse, route?: ApiRoute): void {
   const isMetrics = route?.format === 'metrics' && typeof body === 'string'
   const text = isMetrics ? body : `${jsonOf(body, route)}\n`
   response.writeHead(status, {
@@ -17,5 +17,5 @@ export function send(response: ServerResponse, { status, body }: RawAnswer, rout
 }
 
 export function sendError(response: ServerResponse, status: number, error: string): void {
-  send(response, errorAnswer(status, error))
+  send(response, errorResponse(status, error))
 }

@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { open, send } from '../../../../lab/harness/keys.ts'
 import { eventually } from '../../../../lab/harness/wait.ts'
-import type { ReportEvent } from '../answers/index.ts'
+import type { ReportEvent } from '../responses/index.ts'
 import { ROUTES } from '../routes.ts'
 import { Streams } from './streams.ts'
 

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson } from '../../../base/tools/index.ts'
-import type { RawAnswer, Watch } from '../endpoints.ts'
+import type { RawResponse, Watch } from '../endpoints.ts'
 import type { ApiRoute } from '../route.ts'
 import { send, sendError } from './send.ts'
 
@@ -36,10 +36,10 @@ export class Streams implements AsyncDisposable {
   #isEnding = false
 
   /**
-   * Sends an answer. If the route has events, the answer stays open.
+   * Sends a response. If the route has events, the response stays open.
    * @param isAllowed is asked before each event, and each second. False ends the stream
    */
-  send(response: ServerResponse, answer: RawAnswer, route: ApiRoute, isAllowed = () => true): void {
+  send(response: ServerResponse, answer: RawResponse, route: ApiRoute, isAllowed = () => true): void {
     if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
     if (this.#isEnding) return sendError(response, 503, 'the agent is ending')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)

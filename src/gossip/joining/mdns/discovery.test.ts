@@ -8,7 +8,7 @@ import { encodeResponse, encodeQuery } from './records.ts'
 const at = (host: number) => ({ ip: `10.0.0.${host}`, port: 7946 })
 const self: JoinMember = { ...at(1), name: 'self', isAlive: true }
 const own = { cluster: 'shop', node: 'self', address: at(1) }
-const answerOf = (host: number) =>
+const responseOf = (host: number) =>
   encodeResponse(encodeQuery('shop', 0), {
     cluster: 'shop',
     node: `n${host}`,
@@ -50,7 +50,7 @@ function node(hosts: Set<number>, answers: (address: string) => boolean = () => 
   const multicast = {
     async sendQuery() {
       asks.push(clock.nowMs())
-      if (state.interfaces > 0) for (const host of hosts) discovery.handleResponse(answerOf(host))
+      if (state.interfaces > 0) for (const host of hosts) discovery.handleResponse(responseOf(host))
       return { interfaces: state.interfaces, errors: state.errors }
     },
   }

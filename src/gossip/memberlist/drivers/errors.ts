@@ -5,7 +5,7 @@ export class StartError extends MusterError {
   readonly code = 'MEMBERLIST_START'
 }
 
-/** A message over TCP got no valid answer. This node has changed nothing. */
+/** A message over TCP got no valid response. This node has changed nothing. */
 export class ExchangeError extends MusterError {
   readonly code = 'MEMBERLIST_EXCHANGE'
 }

@@ -14,9 +14,9 @@ export function encodeStream(message: StreamMessage, options: SealOptions): Uint
 }
 
 /**
- * Sends a message over a new TCP connection and waits for the answer.
+ * Sends a message over a new TCP connection and waits for the response.
  * @param timeoutMs limit for the whole exchange
- * @throws ExchangeError if there is no valid answer in time; CodecError if the message is too
+ * @throws ExchangeError if there is no valid response in time; CodecError if the message is too
  * large
  */
 export async function exchange(
@@ -41,18 +41,18 @@ export async function exchange(
     }
     const onAbort = () => fail('stopped')
     const timer = config.clock.after(timeoutMs, () =>
-      fail(`no answer within ${Math.round(timeoutMs)} ms`),
+      fail(`no response within ${Math.round(timeoutMs)} ms`),
     )
     signal.addEventListener('abort', onAbort, { once: true })
     socket.on('error', failure => fail(failure.message, failure))
-    socket.on('close', () => fail('closed without an answer'))
+    socket.on('close', () => fail('closed without a response'))
     socket.on('connect', () => void socket.write(request))
     socket.on('data', chunk => {
       try {
-        const answer = reader.push(chunk)
-        if (answer === undefined) return
+        const response = reader.push(chunk)
+        if (response === undefined) return
         cleanUp()
-        resolve(answer)
+        resolve(response)
       } catch (thrown) {
         fail(messageOf(thrown), thrown)
       }
@@ -70,7 +70,7 @@ const ASK_MS_MAX = 3_000
 /**
  * Asks a member for the list of all members, without joining.
  * @returns undefined if the two nodes have different keys, or if only one of them has a key
- * @throws ExchangeError if there is no answer
+ * @throws ExchangeError if there is no response
  */
 export async function askForMembers(
   peer: Address,
@@ -79,8 +79,8 @@ export async function askForMembers(
   const question = { type: 'pushPull', join: false, nodes: [], userState: new Uint8Array(0) } as const
   const { signal } = new AbortController() // nobody aborts it
   try {
-    const answer = await exchange(peer, question, ASK_MS_MAX, { ...config, compress: true }, signal)
-    return answer.type === 'pushPull' ? answer.nodes : undefined
+    const response = await exchange(peer, question, ASK_MS_MAX, { ...config, compress: true }, signal)
+    return response.type === 'pushPull' ? response.nodes : undefined
   } catch (thrown) {
     if (thrown instanceof ExchangeError && thrown.cause instanceof PacketRefusedError) return undefined
     throw thrown

@@ -8,7 +8,7 @@ import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
 import { advertisedAddress } from './addresses.ts'
 
 export interface MemberlistConfig {
-  /** Unique in the ring. */
+  /** Unique in the cluster. */
   readonly name: string
   /** The address to listen on. Serf's default is 0.0.0.0:7946. Port 0 takes any free port. */
   readonly bind: Address

@@ -292,16 +292,16 @@ export class Memberlist implements AsyncDisposable {
   /** Exchanges member lists with a peer. @param join false if both are already members */
   async #pushPull(peer: Address, join: boolean, node?: string): Promise<void> {
     const address = formatAddress(peer)
-    const answer = await this.#exchange(peer, this.#swim.createPushPull(join), this.#tcpTimeoutMs)
-    if (answer.type === 'err') throw new ExchangeError(`${address}: remote error: ${answer.error}`)
-    if (answer.type !== 'pushPull')
-      throw new ExchangeError(`${address}: received ${answer.type}, expected pushPull`)
-    const refusal = await this.#merge(answer, join, peer.ip)
+    const response = await this.#exchange(peer, this.#swim.createPushPull(join), this.#tcpTimeoutMs)
+    if (response.type === 'err') throw new ExchangeError(`${address}: remote error: ${response.error}`)
+    if (response.type !== 'pushPull')
+      throw new ExchangeError(`${address}: received ${response.type}, expected pushPull`)
+    const refusal = await this.#merge(response, join, peer.ip)
     if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
   }
 
   /**
-   * Merges a peer's member list and Serf state. A longer list than that of a usual ring is merged in parts,
+   * Merges a peer's member list and Serf state. A longer list than that of a usual cluster is merged in parts,
    * and other work goes on between them.
    * @returns the reason if the list was refused
    */
@@ -327,11 +327,11 @@ export class Memberlist implements AsyncDisposable {
         delegate.userMessage(message.body)
         return {}
       case 'ping':
-        return { answer: this.#swim.answerStreamPing(message) }
+        return { response: this.#swim.answerStreamPing(message) }
       case 'pushPull':
         return {
-          answer: this.#swim.createPushPull(message.join),
-          afterAnswer: () =>
+          response: this.#swim.createPushPull(message.join),
+          afterResponse: () =>
             void this.#merge(message, message.join, peerIp).then(
               reason => reason && log.warn({ reason }, 'refused the member list of a peer'),
             ),
@@ -426,11 +426,11 @@ export class Memberlist implements AsyncDisposable {
   async #pingOverTcp(to: Address, ping: Ping, timeoutMs: number): Promise<PingResult> {
     try {
       const config = { ...this.#streamConfig, compress: false } // compressing costs more than the ping
-      const answer = await exchange(to, ping, timeoutMs, config, this.#stopping.signal)
-      return answer.type === 'ack' && answer.seqNo === ping.seqNo ? 'answered' : 'refused'
+      const response = await exchange(to, ping, timeoutMs, config, this.#stopping.signal)
+      return response.type === 'ack' && response.seqNo === ping.seqNo ? 'answered' : 'refused'
     } catch (thrown) {
       const fields = { member: ping.node, at: formatAddress(to), reason: messageOf(thrown) }
-      this.#deps.log.debug(fields, 'no answer to a ping over TCP')
+      this.#deps.log.debug(fields, 'no response to a ping over TCP')
       const { cause } = thrown as Error
       if (isUndecryptable(thrown)) this.#reportUnknownKey(to.ip)
       return hasCode(cause, 'ECONNREFUSED') ||

@@ -10,10 +10,10 @@ import { type StreamConfig, encodeStream } from './exchange.ts'
 const PENDING_BYTES_MAX = 64 << 20
 
 export interface StreamResponse {
-  /** If undefined, the connection is closed without an answer. */
-  readonly answer?: StreamMessage | undefined
-  /** Called after the answer. The peer can no longer be told about an error. */
-  readonly afterAnswer?: () => void
+  /** If undefined, the connection is closed without a response. */
+  readonly response?: StreamMessage | undefined
+  /** Called after the response. The peer can no longer be told about an error. */
+  readonly afterResponse?: () => void
 }
 
 export interface StreamServerConfig extends StreamConfig {
@@ -26,7 +26,7 @@ export interface StreamServerConfig extends StreamConfig {
 
 /**
  * Serves the TCP connections of other members. Each connection carries one message and at most
- * one answer.
+ * one response.
  */
 export class StreamServer {
   readonly #config: StreamServerConfig
@@ -97,17 +97,17 @@ export class StreamServer {
     }
   }
 
-  /** Handles a message, sends the answer if there is one, and closes the connection. */
+  /** Handles a message, sends the response if there is one, and closes the connection. */
   #respond(socket: Socket, message: StreamMessage): void {
     const peerIp = peerOf(socket) ?? ''
-    const { answer, afterAnswer } = this.#config.handleMessage(message, peerIp)
+    const { response, afterResponse } = this.#config.handleMessage(message, peerIp)
     try {
-      if (answer === undefined) socket.end()
-      else socket.end(encodeStream(answer, this.#config))
+      if (response === undefined) socket.end()
+      else socket.end(encodeStream(response, this.#config))
     } catch (thrown) {
       this.#refuse(socket, messageOf(thrown))
     }
-    afterAnswer?.()
+    afterResponse?.()
   }
 
   #refuse(socket: Socket, reason: string): void {

@@ -55,7 +55,7 @@ const versions: wire.WireType<Versions | undefined> = {
   },
 }
 
-/** Where to send the answer to a ping. Very old peers leave out these fields. */
+/** Where to send the response to a ping. Very old peers leave out these fields. */
 const source = {
   sourceAddr: ['SourceAddr', omittable(bytes)],
   sourcePort: ['SourcePort', omittable(u16)],

@@ -68,17 +68,17 @@ test('a peer with another key is told the reason, which it can show to its user'
   const clear = sealStream(encodeMessage(PING), o)
   const sealed = sealStream(encodeMessage(PING), { ...o, keyring })
   const foreign = sealStream(encodeMessage(PING), { ...o, keyring: new Keyring([random.bytes(16)]) })
-  expect(answerTo(sealed)).toBe('Remote state is encrypted and encryption is not configured')
-  expect(answerTo(clear, keyring)).toBe('Encryption is configured but remote state is not encrypted')
-  expect(answerTo(foreign, keyring)).toBe('No installed keys could decrypt the message')
-  expect(answerTo(Uint8Array.of(0x0a, 0xff, 0, 0, 0), keyring)).toMatch(
+  expect(responseTo(sealed)).toBe('Remote state is encrypted and encryption is not configured')
+  expect(responseTo(clear, keyring)).toBe('Encryption is configured but remote state is not encrypted')
+  expect(responseTo(foreign, keyring)).toBe('No installed keys could decrypt the message')
+  expect(responseTo(Uint8Array.of(0x0a, 0xff, 0, 0, 0), keyring)).toMatch(
     /^Remote node state is larger than limit/,
   )
 })
 
-test('invalid compression is answered with the reason; an unknown message type gets no answer', () => {
-  expect(answerTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
-  expect(answerTo(compress(new Uint8Array(0)))).toBe('decompressed message is empty')
+test('invalid compression is answered with the reason; an unknown message type gets no response', () => {
+  expect(responseTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
+  expect(responseTo(compress(new Uint8Array(0)))).toBe('decompressed message is empty')
   expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow('Received invalid msgType (99)')
 })
 
@@ -164,7 +164,7 @@ function push(bytes: Uint8Array): StreamMessage | undefined {
   return new StreamReader().push(bytes)
 }
 
-function answerTo(bytes: Uint8Array, keyring?: Keyring): string | undefined {
+function responseTo(bytes: Uint8Array, keyring?: Keyring): string | undefined {
   try {
     new StreamReader({ keyring }).push(bytes)
   } catch (thrown) {

@@ -76,7 +76,7 @@ test('each recorded observation gives the same coordinate as in the real agent (
 
 /**
  * Round trip times to feed in. The recording has only the output of the median filter. Each
- * input is one of these outputs, or it was never chosen; then the delay of the answer is close
+ * input is one of these outputs, or it was never chosen; then the delay of the response is close
  * enough.
  */
 function rawRtts(filtered: readonly number[], delays: readonly number[]): number[] {

@@ -258,13 +258,13 @@ test('a member acknowledges a query, delivers it once and answers it once (Serf 
   expect([kinds(effects), kinds(answerer.receive(bytes, 0))]).toEqual([['send', 'query'], []])
   const query = effects.find(e => e.kind === 'query')?.query
   if (query === undefined) throw new Error('no query')
-  const [answer] = answerer.queries.respond(query, Buffer.from('7'), 500)
+  const [response] = answerer.queries.respond(query, Buffer.from('7'), 500)
   expect(() => answerer.queries.respond(query, Buffer.from('8'), 500)).toThrow('already sent')
-  if (answer?.kind !== 'send') throw new Error('no answer')
-  expect(asker.receive(answer.body, 600)).toMatchObject([
-    { kind: 'query-answer', answer: { from: 'other', kind: 'response' } },
+  if (response?.kind !== 'send') throw new Error('no response')
+  expect(asker.receive(response.body, 600)).toMatchObject([
+    { kind: 'query-response', response: { from: 'other', kind: 'response' } },
   ])
-  expect(asker.receive(answer.body, 600)).toEqual([])
+  expect(asker.receive(response.body, 600)).toEqual([])
   expect(asker.tick(1000)).toEqual([{ kind: 'query-end', ltime: sent.ltime }])
 })
 
@@ -277,7 +277,7 @@ test('a node answers its own query without the network, whatever address it tell
   const query = sent.effects.find(e => e.kind === 'query')?.query
   if (query === undefined) throw new Error('no query')
   const effects = [...sent.effects, ...c.queries.respond(query, Buffer.from('7'), 500)]
-  expect(effects.flatMap(e => (e.kind === 'query-answer' ? [e.answer.kind] : []))).toEqual([
+  expect(effects.flatMap(e => (e.kind === 'query-response' ? [e.response.kind] : []))).toEqual([
     'ack',
     'response',
   ])

@@ -128,7 +128,7 @@ test('the RPC server answers or closes 5,000 broken connections, whether bytes a
     for (let at = 0; at < bytes.length; at += chunkBytes) {
       session.receive(bytes.subarray(at, at + chunkBytes))
       let step = session.next()
-      while (step.kind === 'answer' || step.kind === 'perform') {
+      while (step.kind === 'response' || step.kind === 'perform') {
         outcomes.answered++
         const refused = (failure: Error) => {
           expect(failure.constructor.name).toBe('ExpressionRefusedError')

@@ -3,7 +3,7 @@ import { seededRandom } from '../../../base/tools/index.ts'
 import type { Member } from '../../memberlist/index.ts'
 import { Keyring } from '../../memberlist/index.ts'
 import { SerfCore, type SerfCoreConfig } from './core.ts'
-import { answerKeyQuery } from '../keys/drivers/key-answers.ts'
+import { answerKeyQuery } from '../keys/drivers/key-responses.ts'
 import type { ReceivedQuery, SerfEffect } from '../effects.ts'
 import { encodeFilters } from './query-filters.ts'
 import {
@@ -196,7 +196,7 @@ test("each member's acknowledgement and response count once, until the deadline 
     } as const
     return c
       .receive(encodeSerfMessage(whole), nowMs)
-      .flatMap(e => (e.kind === 'query-answer' ? [`${e.answer.kind} ${e.answer.from}`] : []))
+      .flatMap(e => (e.kind === 'query-response' ? [`${e.response.kind} ${e.response.from}`] : []))
   }
   expect(answer({})).toEqual(['response a'])
   expect(answer({ payload: Uint8Array.of(1) })).toEqual([])
@@ -260,10 +260,10 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
     c.queries.responseFits(query, bytes),
   )
   expect(c.queries.responseFits(query, payload)).toBe(true)
-  const answer = decodeSerfMessage(payload)
-  if (answer.type !== 'keyResponse') throw new Error('not a key response')
-  expect([answer.result, answer.keys?.[0]]).toEqual([true, answer.primaryKey])
-  expect(answer.message).toBe(
-    `truncated key list response, showing first ${answer.keys?.length} of 60 keys`,
+  const response = decodeSerfMessage(payload)
+  if (response.type !== 'keyResponse') throw new Error('not a key response')
+  expect([response.result, response.keys?.[0]]).toEqual([true, response.primaryKey])
+  expect(response.message).toBe(
+    `truncated key list response, showing first ${response.keys?.length} of 60 keys`,
   )
 })

@@ -58,7 +58,7 @@ interface SentQuery {
    * The maximum size of `acknowledgedBy` and of `respondedBy`. The limit is needed, because a peer can
    * invent names.
    */
-  readonly answersMax: number
+  readonly responsesMax: number
 }
 
 /** A vote that this node will send, because two other nodes have the same name. */
@@ -68,7 +68,7 @@ interface PlannedVote {
   readonly dueMs: number
 }
 
-/** Handles queries as Serf 0.10 does. Queries are gossiped, answers are not. */
+/** Handles queries as Serf 0.10 does. Queries are gossiped, responses are not. */
 export class Queries {
   readonly clock: LamportClock
   readonly queue = new BroadcastQueue()
@@ -113,17 +113,17 @@ export class Queries {
     this.clock.increment()
     const { ltime, id } = message
     const deadlineMs = nowMs + timeoutMs
-    const answersMax = this.#countReachable() + 16 // some members may have just joined
+    const responsesMax = this.#countReachable() + 16 // some members may have just joined
     const acknowledgedBy = new Set<string>()
     const respondedBy = new Set<string>()
-    this.#sent.set(ltime, { id, deadlineMs, acknowledgedBy, respondedBy, answersMax })
+    this.#sent.set(ltime, { id, deadlineMs, acknowledgedBy, respondedBy, responsesMax })
     const effects = this.receive(message, bytes, nowMs)
     if (params.directTo !== undefined)
       effects.push({ kind: 'send-until-acked', nodes: params.directTo, body: bytes })
     return { ltime, id, deadlineMs, effects }
   }
 
-  /** Ignores further answers to a query of this node. */
+  /** Ignores further responses to a query of this node. */
   end(ltime: LTime): void {
     this.#sent.delete(ltime)
   }
@@ -173,12 +173,12 @@ export class Queries {
     if (query === undefined || query.id !== message.id || nowMs > query.deadlineMs) return []
     const kind = (message.flags & QueryFlag.ack) === 0 ? 'response' : 'ack'
     const senders = kind === 'ack' ? query.acknowledgedBy : query.respondedBy
-    if (senders.has(message.from) || senders.size >= query.answersMax) return []
+    if (senders.has(message.from) || senders.size >= query.responsesMax) return []
     senders.add(message.from)
     if (this.#nameVote?.ltime === message.ltime && kind === 'response')
       this.#nameVote.count(message.payload, this.#members.get(this.#config.name))
-    const answer = { kind, from: message.from, payload: message.payload.slice() } as const
-    return [{ kind: 'query-answer', ltime: message.ltime, answer }]
+    const response = { kind, from: message.from, payload: message.payload.slice() } as const
+    return [{ kind: 'query-response', ltime: message.ltime, response }]
   }
 
   /** @throws MessageTooLargeError or ResponseRefusedError */
@@ -303,7 +303,7 @@ export class Queries {
   }
 
   /**
-   * Also sends an answer through `relayFactor` other members. Does nothing if the cluster has fewer
+   * Also sends a response through `relayFactor` other members. Does nothing if the cluster has fewer
    * other members than that.
    */
   #relay(query: QueryMessage, inner: Uint8Array): SerfEffect[] {

@@ -27,11 +27,11 @@ export async function rejoin(
   for (let round = 0; peers.length > 0; round++) {
     for (let start = 0; start < peers.length; start += PARALLEL_MAX) {
       if (signal.aborted || !thisNode.isAlone()) return
-      const answers = await Promise.all(
+      const responses = await Promise.all(
         peers.slice(start, start + PARALLEL_MAX).map(peer => thisNode.join(peer)),
       )
-      if (answers.includes(true))
-        return log.info({}, 'rejoined the ring through a peer from the snapshot')
+      if (responses.includes(true))
+        return log.info({}, 'rejoined the cluster through a peer from the snapshot')
     }
     if (round === 0)
       log.warn(

@@ -114,7 +114,7 @@ test('two nodes have the same name only if both answer, and not if a node has mo
   }
   const old = await join('moved')
   await until(() => portOf('moved') !== undefined)
-  await old.stop() // it does not leave, as after a power cut
+  await old.stop() // it does not leave, as after a power loss
   const moved = await join('moved')
   await until(() => {
     readAlerts()

@@ -16,7 +16,7 @@ import type { JoinResult, Memberlist, MemberlistDelegate } from '../../memberlis
 import { isMemberEvent } from '../coalesce.ts'
 import type { Coordinate } from '../core/coordinate.ts'
 import type { SerfCore } from '../core/core.ts'
-import type { QueryAnswer, ReceivedQuery, SerfEffect } from '../effects.ts'
+import type { ReceivedResponse, ReceivedQuery, SerfEffect } from '../effects.ts'
 import type { DirectOptions, JoinOptions, QueryParams, SerfState, SerfAlert } from '../serf-types.ts'
 import { BroadcastTimeoutError, SerfStateError } from '../errors.ts'
 import type { ConflictLostEvent, QueryEvent, SerfEvent } from '../events.ts'
@@ -25,7 +25,7 @@ import type { LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
 import { encodeTags, type Tags } from '../tags.ts'
 import { JoinQueue } from './join-queue.ts'
-import { answerKeyQuery } from '../keys/drivers/key-answers.ts'
+import { answerKeyQuery } from '../keys/drivers/key-responses.ts'
 import { rejoin } from './rejoin.ts'
 import type { CompleteSerfConfig } from './serf-config.ts'
 import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
@@ -54,17 +54,17 @@ export class Serf implements AsyncDisposable {
   readonly #snapshotFile: SnapshotFile | undefined
   readonly #events: Listeners<SerfEvent>
   readonly #changes: Listeners
-  /** The answers to this node's running queries, by the Lamport time of the query. */
-  readonly #answerFeeds = new Map<LTime, Feed<QueryAnswer>>()
+  /** The responses to this node's running queries, by the Lamport time of the query. */
+  readonly #responseFeeds = new Map<LTime, Feed<ReceivedResponse>>()
   readonly #keyRequests = new KeyRequests({
     query: params => this.query(params),
     memberCount: () => this.memberlist.aliveCount(),
   })
   /**
-   * The last queued answer to a key query. Key queries are answered one by one, since each can write
+   * The last queued response to a key query. Key queries are answered one by one, since each can write
    * the keyring file.
    */
-  #lastKeyAnswer: Promise<void> = Promise.resolve()
+  #lastKeyResponse: Promise<void> = Promise.resolve()
   #waitingKeyQueries = 0
   /** Calls the listeners of `onChange` at the end of their pause. */
   readonly #changeTimer: TickTimer
@@ -85,7 +85,7 @@ export class Serf implements AsyncDisposable {
   readonly #unconfirmedConflicts = new Set<string>()
   /** The other node with this node's name, during the last vote. */
   #rival: Address | undefined
-  /** The last time of each IP address whose push/pull had a Lamport clock that no ring reaches. */
+  /** The last time of each IP address whose push/pull had a Lamport clock that no cluster reaches. */
   readonly #poisonedAtMs = new Map<string, number>()
 
   constructor(
@@ -313,17 +313,17 @@ export class Serf implements AsyncDisposable {
    * @returns acknowledgements and responses as they arrive, until the deadline
    * @throws MessageTooLargeError
    */
-  async query(params: QueryParams): Promise<Feed<QueryAnswer>> {
+  async query(params: QueryParams): Promise<Feed<ReceivedResponse>> {
     if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
     const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())
     // The core accepts only one ack and one response per member, so the feed needs no limit.
-    const answers = new Feed<QueryAnswer>(Number.POSITIVE_INFINITY, () => {
+    const responses = new Feed<ReceivedResponse>(Number.POSITIVE_INFINITY, () => {
       this.#core.queries.end(ltime)
-      this.#answerFeeds.delete(ltime)
+      this.#responseFeeds.delete(ltime)
     })
-    this.#answerFeeds.set(ltime, answers)
+    this.#responseFeeds.set(ltime, responses)
     this.#perform(effects)
-    return answers
+    return responses
   }
 
   /**
@@ -349,7 +349,7 @@ export class Serf implements AsyncDisposable {
     this.#stopping.abort()
     this.#tickTimer.stop()
     this.#changeTimer.stop()
-    for (const answers of this.#answerFeeds.values()) answers.end()
+    for (const responses of this.#responseFeeds.values()) responses.end()
     await this.#memberlist?.stop()
     await this.#snapshotFile?.close()
   }
@@ -412,7 +412,7 @@ export class Serf implements AsyncDisposable {
       case 'key-query':
         if (this.#waitingKeyQueries >= KEY_QUERIES_MAX) return
         this.#waitingKeyQueries++
-        this.#lastKeyAnswer = this.#lastKeyAnswer
+        this.#lastKeyResponse = this.#lastKeyResponse
           .then(() => this.#answerKeyQuery(effect.query))
           .then(() => void this.#waitingKeyQueries--)
         return
@@ -428,10 +428,10 @@ export class Serf implements AsyncDisposable {
         return void this.#joinFailedMember(effect.address)
       case 'ping-failed-member':
         return this.memberlist.pingFailedMember(effect.node, effect.to)
-      case 'query-answer':
-        return this.#answerFeeds.get(effect.ltime)?.push(effect.answer)
+      case 'query-response':
+        return this.#responseFeeds.get(effect.ltime)?.push(effect.response)
       case 'query-end':
-        return this.#answerFeeds.get(effect.ltime)?.end()
+        return this.#responseFeeds.get(effect.ltime)?.end()
       case 'poisoned-peer':
         return // only `mergeState` knows the peer
       case 'warning':
@@ -478,7 +478,7 @@ export class Serf implements AsyncDisposable {
     log.error({ member: name, responses, matching }, sentence)
     this.#core.state = 'shutdown'
     this.memberlist.setPaused(true)
-    for (const answers of this.#answerFeeds.values()) answers.end()
+    for (const answers of this.#responseFeeds.values()) answers.end()
     let unanswered = 0
     const isRivalGone = async () => {
       unanswered = (await this.memberlist.ping(name, rival)) === 'answered' ? 0 : unanswered + 1

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { decodeBase64 } from './base64.ts'
-import type { QueryAnswer } from '../effects.ts'
+import type { ReceivedResponse } from '../effects.ts'
 import { KeyRequests } from './key-requests.ts'
 import { decodeSerfMessage, encodeSerfMessage, type KeyResponse } from '../messages.ts'
 import type { QueryParams } from '../serf-types.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
 
-function said(from: string, response: Partial<KeyResponse>): QueryAnswer {
+function said(from: string, response: Partial<KeyResponse>): ReceivedResponse {
   const whole = {
     type: 'keyResponse',
     keys: undefined,
@@ -20,19 +20,19 @@ function said(from: string, response: Partial<KeyResponse>): QueryAnswer {
 }
 
 /**
- * A cluster of `members` members that gives these answers. `unread` says how many were not read.
+ * A cluster of `members` members that gives these responses. `unread` says how many were not read.
  */
-function cluster(members: number, answers: readonly QueryAnswer[]) {
+function cluster(members: number, responses: readonly ReceivedResponse[]) {
   const asked: QueryParams[] = []
-  let left = answers.length
+  let left = responses.length
   const requests = new KeyRequests({
     memberCount: () => members,
     async query(params) {
       asked.push(params)
       return (async function* () {
-        for (const answer of answers) {
+        for (const response of responses) {
           left--
-          yield answer
+          yield response
         }
       })()
     },
@@ -42,14 +42,14 @@ function cluster(members: number, answers: readonly QueryAnswer[]) {
 
 test('a change succeeds if every member reports success, and its query carries the decoded key', async () => {
   const { requests, asked } = cluster(2, [said('a', {}), said('b', {})])
-  const answers = await requests.send('install', KEY)
-  expect(answers).toMatchObject({ error: '', keys: {}, errors: 0, nodes: 2, responses: 2 })
+  const responses = await requests.send('install', KEY)
+  expect(responses).toMatchObject({ error: '', keys: {}, errors: 0, nodes: 2, responses: 2 })
   expect(asked[0]?.name).toBe('_serf_install-key')
   const request = decodeSerfMessage(asked[0]?.payload as Uint8Array)
   expect(request).toMatchObject({ type: 'keyRequest', key: new Uint8Array(Buffer.from(KEY, 'base64')) })
 })
 
-test('the result has the error of each member that refused, and missing answers are reported if none refused (Serf 9)', async () => {
+test('the result has the error of each member that refused, and missing responses are reported if none refused (Serf 9)', async () => {
   const refusal = { result: false, message: 'Removing the primary key is not allowed' }
   const some = await cluster(3, [said('a', {}), said('b', refusal)]).requests.send('remove', KEY)
   expect([some.error, some.errors, some.responses]).toEqual(['1/3 nodes reported failure', 1, 2])
@@ -60,30 +60,30 @@ test('the result has the error of each member that refused, and missing answers 
 
 test('a list counts the members for each key, and a message beside a success is not a failure', async () => {
   const other = 'AAAAAAAAAAAAAAAAAAAAAA=='
-  const answers = await cluster(2, [
+  const responses = await cluster(2, [
     said('a', { keys: [KEY], primaryKey: KEY }),
     said('b', { keys: [KEY, other], primaryKey: other, message: 'truncated' }),
   ]).requests.send('list')
-  expect(answers.error).toBe('')
-  expect(answers.keys).toEqual({ [KEY]: 2, [other]: 1 })
-  expect(answers.messages).toEqual({ b: 'truncated' })
+  expect(responses.error).toBe('')
+  expect(responses.keys).toEqual({ [KEY]: 2, [other]: 1 })
+  expect(responses.messages).toEqual({ b: 'truncated' })
 })
 
-test('malformed answers count as failures, with the wording of Serf, and acknowledgements do not count', async () => {
-  const none = (from: string, ...bytes: number[]): QueryAnswer => ({
+test('malformed responses count as failures, with the wording of Serf, and acknowledgements do not count', async () => {
+  const none = (from: string, ...bytes: number[]): ReceivedResponse => ({
     kind: 'response',
     from,
     payload: Uint8Array.from(bytes),
   })
-  const ack: QueryAnswer = { kind: 'ack', from: 'd', payload: new Uint8Array(0) }
-  const answers = await cluster(3, [
+  const ack: ReceivedResponse = { kind: 'ack', from: 'd', payload: new Uint8Array(0) }
+  const responses = await cluster(3, [
     ack,
     none('a', 7, 0x80),
     none('b'),
     none('c', 8, 0xc1),
   ]).requests.send('list')
-  expect([answers.error, answers.responses]).toEqual(['3/3 nodes reported failure', 3])
-  expect(answers.messages).toEqual({
+  expect([responses.error, responses.responses]).toEqual(['3/3 nodes reported failure', 3])
+  expect(responses.messages).toEqual({
     a: 'Invalid key query response type: [7 128]',
     b: 'Invalid key query response type: []',
     c: 'Failed to decode key query response: [8 193]',

@@ -1,7 +1,7 @@
 import { messageOf } from '../../../base/tools/index.ts'
 import { ifValid } from '../../../base/codec/index.ts'
 import { decodeBase64 } from './base64.ts'
-import type { QueryAnswer } from '../effects.ts'
+import type { ReceivedResponse } from '../effects.ts'
 import { decodeSerfMessage, encodeSerfMessage, type KeyResponse } from '../messages.ts'
 import type { QueryParams } from '../serf-types.ts'
 
@@ -21,7 +21,7 @@ export interface KeySummary {
 }
 
 interface Cluster {
-  query(params: QueryParams): Promise<AsyncIterable<QueryAnswer>>
+  query(params: QueryParams): Promise<AsyncIterable<ReceivedResponse>>
   /** The number of reachable members, including this node. */
   memberCount(): number
 }

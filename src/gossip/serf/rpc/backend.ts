@@ -1,6 +1,6 @@
 import type { JoinResult } from '../../memberlist/index.ts'
 import type { Coordinate } from '../core/coordinate.ts'
-import type { QueryAnswer } from '../effects.ts'
+import type { ReceivedResponse } from '../effects.ts'
 import type { QueryParams } from '../serf-types.ts'
 import type { SerfEvent } from '../events.ts'
 import type { KeyOperation, KeySummary } from '../keys/key-requests.ts'
@@ -19,7 +19,7 @@ export interface RpcBackend {
   join(addresses: readonly string[], options: { ignoreOldEvents: boolean }): Promise<RpcJoinResult>
   /** Leaves the cluster, but does not stop the agent. */
   leave(): Promise<void>
-  /** Stops the agent. Called after the answer to `leave` was sent. */
+  /** Stops the agent. Called after the response to `leave` was sent. */
   afterLeave?(): void
   forceLeave(name: string, prune: boolean): Promise<void>
   userEvent(name: string, payload: Uint8Array, coalesce: boolean): Promise<void>
@@ -33,8 +33,8 @@ export interface RpcBackend {
    * @returns a function that removes the listener
    */
   onEvent(listener: (event: SerfEvent) => void): () => void
-  /** Sends a query, and returns its answers. The stream of answers ends at the query's deadline. */
-  query(params: QueryParams): RpcQueryAnswers | Promise<RpcQueryAnswers>
+  /** Sends a query, and returns its responses. The stream of responses ends at the query's deadline. */
+  query(params: QueryParams): RpcQueryResponses | Promise<RpcQueryResponses>
   coordinate(node: string): Coordinate | undefined
   /**
    * Changes or lists the keys of all members. Never rejects. `error` is empty if all nodes succeeded.
@@ -52,7 +52,7 @@ export interface RpcLogSource {
   onLine(listener: (line: string) => void): () => void
 }
 
-export interface RpcQueryAnswers extends AsyncIterable<QueryAnswer> {
+export interface RpcQueryResponses extends AsyncIterable<ReceivedResponse> {
   /** Ends the query before its deadline. */
   close?(): void
 }

@@ -8,13 +8,13 @@ import {
   matchesFilter,
   parseEventFilters,
 } from '../event-filter.ts'
-import type { RpcBackend, RpcJoinResult, RpcQueryAnswers } from './backend.ts'
+import type { RpcBackend, RpcJoinResult, RpcQueryResponses } from './backend.ts'
 import { filterMembers } from './member-filter.ts'
 import type { KeyOperation } from '../keys/key-requests.ts'
 import { formatJoinErrors } from './join-errors.ts'
 import { logLineFilter } from './log-line-filter.ts'
 import {
-  coordinateAnswer,
+  coordinateResponse,
   encodeRecord,
   eventRecord,
   keySummary,
@@ -23,17 +23,17 @@ import {
   type Seq,
 } from './records.ts'
 import type { RpcRequest } from './requests.ts'
-import { answerHeader } from './session.ts'
+import { responseHeader } from './session.ts'
 
 /** Limits for one connection. No real client reaches them. */
 const STREAMS_MAX = 64
 const SENT_QUERIES_MAX = 64
 const RECEIVED_QUERIES_MAX = 4096
 
-export interface Answer {
+export interface Response {
   readonly bytes: Uint8Array
   /**
-   * The work that follows the answer. Call it when `bytes` are in the send queue. For `leave`, call it
+   * The work that follows the response. Call it when `bytes` are in the send queue. For `leave`, call it
    * only after they are sent.
    */
   readonly followUp?: () => void
@@ -52,8 +52,8 @@ export class RpcDispatcher {
   readonly #streams = new Map<Seq, readonly EventFilter[]>()
   /** The queries that the client can respond to, by handle. */
   readonly #receivedQueries = new Map<Seq, QueryEvent>()
-  /** The answers to the client's own queries, until their deadlines. */
-  readonly #sentQueries = new Set<RpcQueryAnswers>()
+  /** The responses to the client's own queries, until their deadlines. */
+  readonly #sentQueries = new Set<RpcQueryResponses>()
   #monitorSeq: Seq | undefined
   #removeLogListener: (() => void) | undefined
   #lastHandle = 0
@@ -69,24 +69,24 @@ export class RpcDispatcher {
   }
 
   /**
-   * Performs a request. If it fails, the answer has the error.
+   * Performs a request. If it fails, the response has the error.
    * @throws ExpressionRefusedError for an invalid regular expression. Then close the
    * connection
    */
-  async perform(request: RpcRequest): Promise<Answer> {
+  async perform(request: RpcRequest): Promise<Response> {
     const { seq } = request
     switch (request.command) {
       case 'members':
-        return membersAnswer(seq, this.#backend.members())
+        return membersResponse(seq, this.#backend.members())
       case 'members-filtered':
-        return membersAnswer(seq, filterMembers(this.#backend.members(), request))
+        return membersResponse(seq, filterMembers(this.#backend.members(), request))
       case 'stats':
-        return createAnswer(seq, '', encodeRecord(this.#backend.stats()))
+        return createResponse(seq, '', encodeRecord(this.#backend.stats()))
       case 'join':
         return this.#join(seq, request.addresses, request.replay)
       case 'leave': {
-        const answer = await answerAfter(seq, () => this.#backend.leave())
-        return { ...answer, followUp: () => this.#backend.afterLeave?.() }
+        const response = await answerAfter(seq, () => this.#backend.leave())
+        return { ...response, followUp: () => this.#backend.afterLeave?.() }
       }
       case 'event': {
         const { name, payload, coalesce } = request
@@ -100,7 +100,7 @@ export class RpcDispatcher {
         return this.#startStream(seq, request.filters)
       case 'stop':
         this.#stop(request.startedSeq)
-        return createAnswer(seq)
+        return createResponse(seq)
       case 'query':
         return this.#query(request)
       case 'respond':
@@ -132,18 +132,18 @@ export class RpcDispatcher {
     this.#sentQueries.clear()
   }
 
-  #coordinate(seq: Seq, node: string): Answer {
-    const record = coordinateAnswer.encode(this.#backend.coordinate(node))
-    return createAnswer(seq, '', encodeRecord(record))
+  #coordinate(seq: Seq, node: string): Response {
+    const record = coordinateResponse.encode(this.#backend.coordinate(node))
+    return createResponse(seq, '', encodeRecord(record))
   }
 
-  async #join(seq: Seq, addresses: readonly string[], replay: boolean): Promise<Answer> {
+  async #join(seq: Seq, addresses: readonly string[], replay: boolean): Promise<Response> {
     let result: RpcJoinResult = { contacted: 0, errors: [] }
     const failure = await errorOf(async () => {
       result = await this.#backend.join(addresses, { ignoreOldEvents: !replay })
     })
     const error = failure || (result.contacted === 0 ? formatJoinErrors(result) : '')
-    return createAnswer(seq, error, encodeRecord({ Num: result.contacted }))
+    return createResponse(seq, error, encodeRecord({ Num: result.contacted }))
   }
 
   #setTags(set: Readonly<Record<string, string>>, remove: readonly string[]): Promise<void> {
@@ -151,18 +151,18 @@ export class RpcDispatcher {
     return this.#backend.setTags({ ...Object.fromEntries(otherTags), ...set })
   }
 
-  #startStream(seq: Seq, filterText: string): Answer {
+  #startStream(seq: Seq, filterText: string): Response {
     const filters = parseFilters(filterText)
-    if (filters === undefined) return createAnswer(seq, 'Invalid event filter')
-    if (this.#streams.has(seq)) return createAnswer(seq, 'Stream with given sequence exists')
+    if (filters === undefined) return createResponse(seq, 'Invalid event filter')
+    if (this.#streams.has(seq)) return createResponse(seq, 'Stream with given sequence exists')
     if (this.#streams.size >= STREAMS_MAX)
-      return createAnswer(seq, 'Too many streams on this connection')
+      return createResponse(seq, 'Too many streams on this connection')
     const followUp = () => {
       if (this.#isEnded) return
       this.#streams.set(seq, filters)
       this.#removeEventListener ??= this.#backend.onEvent(event => this.#sendEvent(event))
     }
-    return { ...createAnswer(seq), followUp }
+    return { ...createResponse(seq), followUp }
   }
 
   /** Stops the stream or the monitor that the request `startedSeq` has started. */
@@ -206,24 +206,25 @@ export class RpcDispatcher {
     }
   }
 
-  async #query(request: RpcRequest<'query'>): Promise<Answer> {
+  async #query(request: RpcRequest<'query'>): Promise<Response> {
     const { seq } = request
-    if (!isQueryAllowed(request)) return createAnswer(seq, "Queries cannot contain the '_serf_' prefix")
+    if (!isQueryAllowed(request))
+      return createResponse(seq, "Queries cannot contain the '_serf_' prefix")
     if (this.#sentQueries.size >= SENT_QUERIES_MAX)
-      return createAnswer(seq, 'Too many queries on this connection')
+      return createResponse(seq, 'Too many queries on this connection')
     try {
-      const answers = await this.#backend.query(request)
-      if (this.#isEnded) answers.close?.()
-      else this.#sentQueries.add(answers)
-      return { ...createAnswer(seq), followUp: () => void this.#pushAnswers(seq, answers) }
+      const responses = await this.#backend.query(request)
+      if (this.#isEnded) responses.close?.()
+      else this.#sentQueries.add(responses)
+      return { ...createResponse(seq), followUp: () => void this.#pushResponses(seq, responses) }
     } catch (failure) {
-      return createAnswer(seq, messageOf(failure))
+      return createResponse(seq, messageOf(failure))
     }
   }
 
-  async #pushAnswers(seq: Seq, answers: RpcQueryAnswers): Promise<void> {
+  async #pushResponses(seq: Seq, responses: RpcQueryResponses): Promise<void> {
     try {
-      for await (const { kind, from, payload } of answers) {
+      for await (const { kind, from, payload } of responses) {
         if (this.#isEnded) break
         const body = kind === 'ack' ? null : payloadType.encode(payload)
         this.#pushRecord(seq, encodeRecord({ From: from, Payload: body, Type: kind }))
@@ -231,21 +232,21 @@ export class RpcDispatcher {
     } catch (failure) {
       this.#log.warn({ reason: messageOf(failure) }, "an RPC client's query ended early")
     }
-    this.#sentQueries.delete(answers)
+    this.#sentQueries.delete(responses)
     this.#pushRecord(seq, encodeRecord({ From: '', Payload: null, Type: 'done' }))
   }
 
-  async #keys(seq: Seq, operation: KeyOperation, key: string): Promise<Answer> {
+  async #keys(seq: Seq, operation: KeyOperation, key: string): Promise<Response> {
     const { error, keys, ...summary } = await this.#backend.keys(operation, key)
     const record = keySummary.encode({ ...summary, keys: operation === 'list' ? keys : undefined })
-    return createAnswer(seq, error, encodeRecord(record))
+    return createResponse(seq, error, encodeRecord(record))
   }
 
   /** Sends the latest log lines, then each new line. @param level the lowest level to send */
-  #startMonitor(seq: Seq, level: string): Answer {
+  #startMonitor(seq: Seq, level: string): Response {
     const isWanted = logLineFilter(level)
-    if (isWanted === undefined) return createAnswer(seq, `Unknown log level: ${level.toUpperCase()}`)
-    if (this.#monitorSeq !== undefined) return createAnswer(seq, 'Monitor already exists')
+    if (isWanted === undefined) return createResponse(seq, `Unknown log level: ${level.toUpperCase()}`)
+    if (this.#monitorSeq !== undefined) return createResponse(seq, 'Monitor already exists')
     this.#monitorSeq = seq
     const sendLine = (line: string) => {
       if (isWanted(line)) this.#pushRecord(seq, encodeRecord({ Log: line }))
@@ -256,7 +257,7 @@ export class RpcDispatcher {
       for (const line of logs.recent()) sendLine(line)
       this.#removeLogListener = logs.onLine(sendLine)
     }
-    return { ...createAnswer(seq), followUp }
+    return { ...createResponse(seq), followUp }
   }
 
   #endMonitor(): void {
@@ -267,7 +268,7 @@ export class RpcDispatcher {
 
   #pushRecord(seq: Seq, record: Uint8Array): void {
     if (this.#isEnded) return
-    if (!this.#push(Buffer.concat([answerHeader(seq, ''), record]))) {
+    if (!this.#push(Buffer.concat([responseHeader(seq, ''), record]))) {
       if (this.#droppedCount++ === 0)
         this.#log.warn({}, 'an RPC client reads too slowly; dropping its records')
       return
@@ -280,20 +281,20 @@ export class RpcDispatcher {
   }
 }
 
-function createAnswer(seq: Seq, error = '', body: Uint8Array = new Uint8Array(0)): Answer {
-  return { bytes: Buffer.concat([answerHeader(seq, error), body]) }
+function createResponse(seq: Seq, error = '', body: Uint8Array = new Uint8Array(0)): Response {
+  return { bytes: Buffer.concat([responseHeader(seq, error), body]) }
 }
 
-function membersAnswer(seq: Seq, members: readonly SerfMember[]): Answer {
-  return createAnswer(seq, '', encodeRecord({ Members: members.map(member.encode) }))
+function membersResponse(seq: Seq, members: readonly SerfMember[]): Response {
+  return createResponse(seq, '', encodeRecord({ Members: members.map(member.encode) }))
 }
 
 /**
- * Runs `action`, then returns the answer for the client. If the action fails, the answer contains the
+ * Runs `action`, then returns the response for the client. If the action fails, the response contains the
  * error.
  */
-async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Answer> {
-  return createAnswer(seq, await errorOf(action))
+async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Response> {
+  return createResponse(seq, await errorOf(action))
 }
 
 /** @returns the message of the action's error; empty if it has succeeded */

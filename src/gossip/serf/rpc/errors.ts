@@ -33,7 +33,7 @@ export class RpcRefusedError extends MusterError {
   readonly code = 'RPC_REFUSED'
 }
 
-/** The connection ended before the answer. Whether the request was performed is unknown. */
+/** The connection ended before the response. Whether the request was performed is unknown. */
 export class RpcClosedError extends MusterError {
   readonly code = 'RPC_CLOSED'
 
@@ -42,16 +42,16 @@ export class RpcClosedError extends MusterError {
   }
 }
 
-/** The answer did not arrive in time. Whether the request was performed is unknown. */
+/** The response did not arrive in time. Whether the request was performed is unknown. */
 export class RpcTimedOutError extends MusterError {
   readonly code = 'RPC_TIMED_OUT'
 
   constructor(command: string, timeoutMs: number) {
-    super(`no answer to ${command} within ${timeoutMs} ms; the agent may still perform it`)
+    super(`no response to ${command} within ${timeoutMs} ms; the agent may still perform it`)
   }
 }
 
-/** The answer is not valid Serf RPC. The connection was closed. */
+/** The response is not valid Serf RPC. The connection was closed. */
 export class RpcProtocolError extends MusterError {
   readonly code = 'RPC_PROTOCOL'
 }

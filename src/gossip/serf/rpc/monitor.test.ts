@@ -39,9 +39,9 @@ function connection(kept: readonly string[] = []) {
   const deps = { clock: systemClock, log: { ...silentLog, warn } }
   const dispatcher = new RpcDispatcher({ logs } as unknown as RpcBackend, deps, push)
   const monitor = async (level: string, seq = 3) => {
-    const answer = await dispatcher.perform({ seq, command: 'monitor', level })
-    answer.followUp?.()
-    return textField(decodeRecord(answer.bytes), 'Error')
+    const response = await dispatcher.perform({ seq, command: 'monitor', level })
+    response.followUp?.()
+    return textField(decodeRecord(response.bytes), 'Error')
   }
   return { dispatcher, monitor, write, lines, state, listeners }
 }

@@ -104,8 +104,8 @@ export function membersFromFields(fields: Fields): SerfMember[] {
 /** The coordinate that is sent for an unknown node. It is all zeros, as in Serf. */
 const UNKNOWN_COORDINATE: Coordinate = { vec: [], error: 0, adjustment: 0, height: 0 }
 
-/** The answer to `get-coordinate`. Undefined if the node is unknown. */
-export const coordinateAnswer: WireType<Coordinate | undefined> = {
+/** The response to `get-coordinate`. Undefined if the node is unknown. */
+export const coordinateResponse: WireType<Coordinate | undefined> = {
   encode: coordinate => ({
     Coord: coordinateRecord.encode(coordinate ?? UNKNOWN_COORDINATE),
     Ok: coordinate !== undefined,

@@ -6,7 +6,7 @@ import { decodeRecord, type Fields, type Seq, seq, text } from './records.ts'
  */
 export const REPLY_BYTES_MAX = 16 * 1024 * 1024
 
-/** The answer to a request, or a record of a stream, monitor or query. */
+/** The response to a request, or a record of a stream, monitor or query. */
 export interface Reply {
   /** The number of the request. */
   readonly seq: Seq

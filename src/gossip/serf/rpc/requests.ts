@@ -67,8 +67,8 @@ export const REQUEST_BODIES = {
 
 export const COMMANDS_WITHOUT_BODY = ['members', 'leave', 'stats', 'list-keys'] as const
 
-/** The commands whose answer has a body, even after an error (serf-rpc §5). */
-export const ANSWERS_WITH_BODY: ReadonlySet<string> = new Set<RpcCommand>([
+/** The commands whose response has a body, even after an error (serf-rpc §5). */
+export const RESPONSES_WITH_BODY: ReadonlySet<string> = new Set<RpcCommand>([
   'members',
   'members-filtered',
   'join',

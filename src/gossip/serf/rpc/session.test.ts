@@ -54,10 +54,10 @@ function steps(session: RpcSession): SessionStep[] {
   }
 }
 
-function answersOf(taken: readonly SessionStep[]): Buffer {
+function responsesOf(taken: readonly SessionStep[]): Buffer {
   return Buffer.concat(
     taken
-      .map(step => (step.kind === 'answer' || step.kind === 'close' ? (step.bytes ?? []) : []))
+      .map(step => (step.kind === 'response' || step.kind === 'close' ? (step.bytes ?? []) : []))
       .map(b => Buffer.from(b)),
   )
 }
@@ -101,7 +101,7 @@ test('handshake, authentication and refused commands are answered with the recor
     for (const [i, line] of lines.entries()) {
       if (line.dir !== 'c>s') continue
       session.receive(bytesOf(line))
-      expect(answersOf(steps(session)).toString('hex')).toBe(lines[i + 1]?.hex)
+      expect(responsesOf(steps(session)).toString('hex')).toBe(lines[i + 1]?.hex)
     }
   }
 })
@@ -137,7 +137,7 @@ test('member and event records encode to the recorded bytes', () => {
   expect([members > 5, events]).toEqual([true, 2])
 })
 
-test('the client separates headers and bodies, and every recorded answer encodes to its bytes again', () => {
+test('the client separates headers and bodies, and every recorded response encodes to its bytes again', () => {
   for (const { lines } of recordings) {
     const bytes = Buffer.concat(lines.filter(({ dir }) => dir === 's>c').map(bytesOf))
     const parts: Buffer[] = []
@@ -202,15 +202,15 @@ test('members are filtered as in Serf: ^E$ without a group, missing tags are emp
     () => true,
   )
   const found = async (name: string, status: string, tags: [string, string][] = []) => {
-    const answer = await dispatcher.perform({
+    const response = await dispatcher.perform({
       seq: 1,
       command: 'members-filtered',
       name,
       status,
       tags: Object.fromEntries(tags),
     })
-    const { end } = decodeMsgpack(answer.bytes)
-    return membersFromFields(decodeRecord(answer.bytes.subarray(end))).map(member => member.name)
+    const { end } = decodeMsgpack(response.bytes)
+    return membersFromFields(decodeRecord(response.bytes.subarray(end))).map(member => member.name)
   }
   expect(await found('', '')).toEqual(['web-1', 'db-1', 'x'])
   expect(await found('web', '')).toEqual([])
@@ -233,8 +233,8 @@ test('events that do not match the filter, or that a slow client has no room for
     { clock: systemClock, log: silentLog },
     bytes => hasRoom && pushed.push(bytes) > 0,
   )
-  const answer = await dispatcher.perform({ seq: 7, command: 'stream', filters: 'user:a' })
-  answer.followUp?.()
+  const response = await dispatcher.perform({ seq: 7, command: 'stream', filters: 'user:a' })
+  response.followUp?.()
   const user = (name: string): SerfEvent => ({
     kind: 'user',
     name,

@@ -18,10 +18,10 @@ export type SessionStep =
   /** Wait for more bytes. */
   | { readonly kind: 'wait' }
   /** Write the bytes, then call `next` again. */
-  | { readonly kind: 'answer'; readonly bytes: Uint8Array }
+  | { readonly kind: 'response'; readonly bytes: Uint8Array }
   /** Write the bytes, if there are any, then close the connection. */
   | { readonly kind: 'close'; readonly bytes?: Uint8Array; readonly reason: string }
-  /** Perform the request, write the answer, then call `next` again. */
+  /** Perform the request, write the response, then call `next` again. */
   | { readonly kind: 'perform'; readonly request: RpcRequest }
 
 /**
@@ -118,11 +118,11 @@ export class RpcSession {
   }
 
   #answer(error: string): SessionStep {
-    return { kind: 'answer', bytes: answerHeader(this.#seq, error) }
+    return { kind: 'response', bytes: responseHeader(this.#seq, error) }
   }
 
   #answerAndClose(error: string): SessionStep {
-    return { ...this.#close(error), bytes: answerHeader(this.#seq, error) }
+    return { ...this.#close(error), bytes: responseHeader(this.#seq, error) }
   }
 
   #close(reason: string): { kind: 'close'; reason: string } {
@@ -131,7 +131,7 @@ export class RpcSession {
   }
 }
 
-export function answerHeader(seq: Seq, error: string): Uint8Array {
+export function responseHeader(seq: Seq, error: string): Uint8Array {
   return encodeRecord({ Error: error, Seq: seq })
 }
 

@@ -1,6 +1,6 @@
 /**
  * Replays recorded connections between real clients and a real agent. The client's bytes go in,
- * and our agent's answers and pushed records must equal the recorded ones byte for byte.
+ * and our agent's responses and pushed records must equal the recorded ones byte for byte.
  */
 import { readFileSync } from 'node:fs'
 import { setImmediate as turn } from 'node:timers/promises'
@@ -19,10 +19,10 @@ import {
   Raw,
 } from '../../../base/codec/index.ts'
 import type { SerfEvent } from '../events.ts'
-import type { QueryAnswer } from '../effects.ts'
+import type { ReceivedResponse } from '../effects.ts'
 import type { RpcBackend } from './backend.ts'
 import { RpcDispatcher } from './dispatcher.ts'
-import { coordinateAnswer, type Fields, keySummary, membersFromFields } from './records.ts'
+import { coordinateResponse, type Fields, keySummary, membersFromFields } from './records.ts'
 import type { RpcRequest } from './requests.ts'
 import { RpcSession } from './session.ts'
 
@@ -52,7 +52,7 @@ function values(bytes: Uint8Array): { hex: string; fields: Fields }[] {
 /** One request of the client, and everything that the agent has sent until the next request. */
 interface Exchange {
   readonly request: Line
-  readonly answer: {
+  readonly response: {
     readonly error: string
     readonly body: Fields | undefined
     readonly records: readonly Fields[]
@@ -63,21 +63,21 @@ interface Exchange {
 function exchangesIn(lines: readonly Line[]): Exchange[] {
   const starts = lines.flatMap((line, at) => (line.dir === 'c>s' && line.hex !== undefined ? [at] : []))
   return starts.map((start, i) => {
-    const answers = lines.slice(start + 1, starts[i + 1]).filter(line => line.dir === 's>c')
-    const sent = values(Buffer.concat(answers.map(bytesOf)))
+    const responses = lines.slice(start + 1, starts[i + 1]).filter(line => line.dir === 's>c')
+    const sent = values(Buffer.concat(responses.map(bytesOf)))
     const [header, second] = sent
     const body = second?.fields.has('Error') === false ? second.fields : undefined
     const rest = sent.slice(body === undefined ? 1 : 2)
     const records = rest.filter((_, at) => at % 2 === 1).map(({ fields }) => fields)
     const error = header === undefined ? '' : textField(header.fields, 'Error')
-    return { request: lines[start] as Line, answer: { error, body, records }, sent }
+    return { request: lines[start] as Line, response: { error, body, records }, sent }
   })
 }
 
-/** An agent that gives the recorded answers, one exchange after the other. */
+/** An agent that gives the recorded responses, one exchange after the other. */
 class RecordedAgent implements RpcBackend {
   nowMs = 0
-  #now: Exchange['answer'] = { error: '', body: undefined, records: [] }
+  #now: Exchange['response'] = { error: '', body: undefined, records: [] }
   #listener: ((event: SerfEvent) => void) | undefined
   readonly clock: Clock = { nowMs: () => this.nowMs, wallMs: () => 0, after: () => ({ cancel() {} }) }
   readonly logs = {
@@ -89,9 +89,9 @@ class RecordedAgent implements RpcBackend {
     onLine: () => () => {},
   }
 
-  expect(answer: Exchange['answer']): void {
-    this.#now = answer
-    if (answer.error === 'No pending queries matching ID') this.nowMs += 1_000_000
+  expect(response: Exchange['response']): void {
+    this.#now = response
+    if (response.error === 'No pending queries matching ID') this.nowMs += 1_000_000
   }
 
   /** Sends the events that the recorded agent has pushed. */
@@ -127,7 +127,7 @@ class RecordedAgent implements RpcBackend {
     this.#listener = listener
     return () => (this.#listener = undefined)
   }
-  async query(): Promise<AsyncIterable<QueryAnswer>> {
+  async query(): Promise<AsyncIterable<ReceivedResponse>> {
     await this.#act()
     const { records } = this.#now
     const isDone = (record: Fields) => textField(record, 'Type') === 'done'
@@ -140,7 +140,7 @@ class RecordedAgent implements RpcBackend {
     })()
   }
   coordinate() {
-    return coordinateAnswer.decode(this.#body())
+    return coordinateResponse.decode(this.#body())
   }
   async keys() {
     const { keys = {}, ...summary } = keySummary.decode(this.#body())
@@ -203,8 +203,8 @@ async function replay(name: string, lines: readonly Line[]): Promise<RpcRequest[
   const deps = { clock: agent.clock, log: silentLog }
   const dispatcher = new RpcDispatcher(agent, deps, bytes => out.push(bytes) > 0)
   const asked: RpcRequest[] = []
-  for (const { request, answer, sent } of exchangesIn(lines)) {
-    agent.expect(answer)
+  for (const { request, response, sent } of exchangesIn(lines)) {
+    agent.expect(response)
     out.length = 0
     session.receive(bytesOf(request))
     for (let step = session.next(); step.kind !== 'wait'; step = session.next()) {

@@ -46,7 +46,7 @@ type Saved = z.output<typeof Saved>
 interface FirewallConfig {
   readonly stateDir: string
   readonly runDir: string
-  /** The time for which an earlier agent's balancer is let in, if it does not appear in the ring. */
+  /** The time for which an earlier agent's balancer is let in, if it does not appear in the cluster. */
   readonly forgetAfterMs: number
   /** True if this agent announces all its servers to Traefik. */
   readonly feedsTraefik: boolean
@@ -105,7 +105,7 @@ export class Firewall {
   }
 
   /** True if another member is a balancer, or an agent that feeds Traefik. */
-  hasBalancerInRing(): boolean {
+  hasBalancerInCluster(): boolean {
     return balancersAfter([], this.sources.members(), 0).length > 0
   }
 

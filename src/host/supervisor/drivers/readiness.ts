@@ -30,7 +30,7 @@ const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**
  * Checks once whether a service is ready. A redirect to HTTPS proves little, because a middleware sends
- * it even if every page is broken. So the check then repeats the request, as a balancer would send it
+ * it even if every page is broken. So the check then retries the request, as a balancer would send it
  * for an HTTPS visitor. Never throws.
  */
 export async function checkReadiness(
@@ -56,7 +56,7 @@ export async function checkReadiness(
 
 /**
  * Waits briefly until the service's port is free, before a start. If another program had the port, its
- * answers would pass the readiness check.
+ * responses would pass the readiness check.
  * @throws LaunchError if the port stays taken
  */
 export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {

@@ -225,7 +225,7 @@ export class Service implements ManagedService {
     return verdict === 'near-limit'
   }
 
-  /** Marks this replica as surplus. The ring has enough other replicas, so it does not wait for the disruption budget. */
+  /** Marks this replica as surplus. The cluster has enough other replicas, so it does not wait for the disruption budget. */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
     this.#stopTimes.markSurplus(urgency, mayWait)

@@ -1062,7 +1062,7 @@ test.each(['auto', 'fixed'])(
   },
 )
 
-test('a service does not start while another program has its port, whose answers would pass the readiness check', async () => {
+test('a service does not start while another program has its port, whose responses would pass the readiness check', async () => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   const { port } = other.address() as AddressInfo
@@ -1074,7 +1074,9 @@ test('a service does not start while another program has its port, whose answers
 })
 
 test('a service waits for the disruption budget, also after the image of its next instance was pulled', async () => {
-  const engine = createHttpServer((_, answer) => void answer.end('{}')).listen(config().dockerSocket)
+  const engine = createHttpServer((_, response) => void response.end('{}')).listen(
+    config().dockerSocket,
+  )
   const supervisor = await supervise(sleeper)
   const isWaitCutShort = new Promise<boolean>(resolve =>
     supervisor.setDrainer({
@@ -1111,10 +1113,10 @@ test('an instance that a killed agent has left is removed, also a container with
     Config: {},
     HostConfig: { NetworkMode: '', PublishAllPorts: false },
   }
-  const engine = createHttpServer(({ method, url = '' }, answer) => {
+  const engine = createHttpServer(({ method, url = '' }, response) => {
     if (method === 'DELETE') removed.push(url.replace(/.*\/|\?.*/g, ''))
     const isList = url.includes('/containers/json')
-    answer.end(JSON.stringify(isList ? [container] : container))
+    response.end(JSON.stringify(isList ? [container] : container))
   }).listen(config().dockerSocket)
   mkdirSync(stateDir())
   for (const name of ['gone.log.engine-time', 'web.json', 'web.b.json'])

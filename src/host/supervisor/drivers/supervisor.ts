@@ -60,7 +60,7 @@ const LEAK_BUDGET_WAIT_MS = 60_000
  * The timeout of `answersReadyProbe`. A process that does not answer within this time is considered
  * hung.
  */
-const ANSWER_MS = 3_000
+const RESPONSE_MS = 3_000
 /** Maximum wait for the previous agent, which may still be stopping. */
 const LOCK_WAIT_MS = 2000
 
@@ -333,7 +333,7 @@ export class Supervisor implements AsyncDisposable {
   async answersReadyProbe(instanceId: string): Promise<boolean> {
     const target = this.#withInstance(instanceId)?.readinessTarget
     if (target === undefined) return false
-    const options = { timeoutMs: ANSWER_MS, clock: this.#deps.clock, signal: this.#ended.signal }
+    const options = { timeoutMs: RESPONSE_MS, clock: this.#deps.clock, signal: this.#ended.signal }
     return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
   }
 

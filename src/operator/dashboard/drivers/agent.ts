@@ -1,6 +1,6 @@
 /** Sends requests to the agent, and stores the login key that authorizes them. */
 import { effect } from '@preact/signals'
-import type { AnswerOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
+import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
 import { printable } from '../words.ts'
@@ -51,7 +51,7 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
     .text()
     .then(parse<{ error?: string }>)
     .catch(() => ({ error: '' }))
-  throw new AgentError(response.status, error || `The answer has the status ${response.status}`)
+  throw new AgentError(response.status, error || `The response has the status ${response.status}`)
 }
 
 /** Sends a request of the table in `api/routes.ts`. @throws AgentError */
@@ -59,7 +59,7 @@ export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
   endpoint: E,
   query: ClientRequestOf<E>,
   init?: RequestInit,
-): Promise<AnswerOf<E>> {
+): Promise<ResponseOf<E>> {
   const { method, path } = toRawRequest(endpoint, query)
   return parse(await (await request(path, { ...init, method })).text())
 }

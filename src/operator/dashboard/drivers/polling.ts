@@ -1,7 +1,7 @@
 /** Polls the agent for data that the event stream does not include, while the page shows that data. */
 import { effect, useSignal } from '@preact/signals'
 import { useEffect } from 'preact/hooks'
-import type { AnswerOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
+import type { ResponseOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
 import { hasManyPools } from '../pools.ts'
 import { charts, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
@@ -18,7 +18,7 @@ export const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
 const RETRY_MS = 2_000
 
 interface Polled<E extends EndpointFor<'viewer'>> {
-  readonly answer?: AnswerOf<E>
+  readonly response?: ResponseOf<E>
   readonly error?: string
 }
 
@@ -39,10 +39,10 @@ export function followCharts(): void {
 }
 
 /**
- * Polls an endpoint, and returns the newest answer or error. The result is empty until the first poll
+ * Polls an endpoint, and returns the newest response or error. The result is empty until the first poll
  * ends, and while `query` is undefined.
  */
-export function useAnswer<E extends EndpointFor<'viewer'>>(
+export function useResponse<E extends EndpointFor<'viewer'>>(
   endpoint: E,
   query: ClientRequestOf<E> | undefined,
   pauseMs: number,
@@ -66,7 +66,7 @@ function poll<E extends EndpointFor<'viewer'>>(
   return repeatWhileVisible(Math.min(pauseMs, RETRY_MS), async signal => {
     if (performance.now() < dueMs) return
     const fresh: Polled<E> = await ask(endpoint, query, { signal }).then(
-      answer => ({ answer }),
+      response => ({ response }),
       (error: Error) => ({ error: error.message }),
     )
     if (signal.aborted) return

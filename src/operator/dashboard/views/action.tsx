@@ -20,7 +20,7 @@ interface Props extends ReportAction {
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
 export function Action({ label, command = '', method, path, done = '', takesReason = false }: Props) {
   const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
-  const running = useSignal('') // the button can get another action before the answer comes
+  const running = useSignal('') // the button can get another action before the response comes
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null
   const { text, status, isAsking } = state.value.path === path ? state.value : {}

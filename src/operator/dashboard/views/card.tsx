@@ -4,7 +4,7 @@ import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportContainer, ReportServer } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
-import { useAnswer } from '../drivers/polling.ts'
+import { useResponse } from '../drivers/polling.ts'
 import { hasManyPools, isMuted, nameOf } from '../pools.ts'
 import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { amount, percent, sentence, timeParts } from '../words.ts'
@@ -119,7 +119,7 @@ export function Card({ server, pool }: Subject) {
  */
 function LiveParts({ server, pool }: Subject) {
   const node = server.unreachable === undefined ? server.member : undefined
-  const { answer: host, error } = useAnswer(
+  const { response: host, error } = useResponse(
     'GET /v1/host',
     node === undefined ? undefined : { node },
     HOST_POLL_MS,
@@ -211,7 +211,7 @@ function EngineCommands({ name, host }: ReportContainer) {
 }
 
 function Facts({ server: { id, container, weight, isBackup } }: { server: ReportServer }) {
-  const { requests = 0, failed = 0, answerMs, times } = traffic.value?.servers?.[id] ?? {}
+  const { requests = 0, failed = 0, responseMs, times } = traffic.value?.servers?.[id] ?? {}
   const none =
     traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
   const rates = [`${amount(requests)}/s`, failed > 0 ? `${amount(failed)}/s fail` : 'no errors']
@@ -220,11 +220,11 @@ function Facts({ server: { id, container, weight, isBackup } }: { server: Report
     <>
       <Fact name="Requests" parts={requests + failed > 0 ? rates : [none]} />
       <Fact
-        name="Answers"
+        name="Responses"
         parts={
           times
             ? [`median ${time(times.medianMs)}`, `95 % within ${time(times.p95Ms)}`]
-            : [answerMs !== undefined && `mean ${time(answerMs)}`]
+            : [responseMs !== undefined && `mean ${time(responseMs)}`]
         }
       />
       <Fact name="Share" parts={[isBackup && 'backup', weight !== undefined && `weight ${weight}`]} />
@@ -246,7 +246,7 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
       <Fact name="Version" parts={[version]} />
       <Fact name="Folder" parts={[directory]} />
       <Fact
-        name="Processor"
+        name="CPU"
         parts={[cpu !== undefined && `${percent(cpu)} of a core`, `host ${percent(host.cpu)}`]}
       />
       <Fact

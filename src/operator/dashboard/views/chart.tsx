@@ -32,14 +32,14 @@ for (const choice of [place, range]) choice.subscribe(() => (pointedMs.value = u
  * `10m` shrinks, so that the data fills the width.
  */
 const span = computed(() => {
-  const { fromMs = 0, untilMs = 1, range, series } = charts.value.answer ?? {}
+  const { fromMs = 0, untilMs = 1, range, series } = charts.value.response ?? {}
   const firstMs = range === '10m' ? (series?.points[0]?.atMs ?? fromMs) : fromMs
   return { fromMs: Math.max(fromMs, Math.min(firstMs, untilMs - MINUTE_MS)), untilMs }
 })
 
 /** The data point under the pointer, and its time as text. `point` is undefined in a gap of the data. */
 export const pointed = computed(() => {
-  const [atMs, series] = [pointedMs.value, charts.value.answer?.series]
+  const [atMs, series] = [pointedMs.value, charts.value.response?.series]
   if (atMs === undefined || series === undefined) return undefined
   const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
   return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
@@ -50,7 +50,7 @@ export const pointed = computed(() => {
  * fault.
  */
 export function Chart({ title, lines, format, tone }: Props) {
-  const { points = [], stepMs = 1 } = charts.value.answer?.series ?? {}
+  const { points = [], stepMs = 1 } = charts.value.response?.series ?? {}
   const { fromMs, untilMs } = span.value
   const most = Math.max(0, ...points.flatMap(point => lines.map(line => point[line] ?? 0)))
   const top = roundUp(most)
@@ -137,7 +137,7 @@ export function Chart({ title, lines, format, tone }: Props) {
         {mark(report.value?.summary.sinceMs, 'since')}
         {mark(pointedMs.value ?? past.value?.atMs, 'pointer')}
       </svg>
-      {charts.value.answer && (
+      {charts.value.response && (
         <small class="axis">
           <span>{label(fromMs)}</span>
           <span>{label((fromMs + untilMs) / 2)}</span>

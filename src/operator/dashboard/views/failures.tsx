@@ -1,7 +1,7 @@
 /** The requests that have failed, with their status, path and server, and those that were slow. */
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { RANGE_POLL_MS, useAnswer } from '../drivers/polling.ts'
+import { RANGE_POLL_MS, useResponse } from '../drivers/polling.ts'
 import { nameOf, openPool, allPools, titleOf } from '../pools.ts'
 import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
 import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
@@ -20,30 +20,30 @@ type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string
  */
 export function Failures({ pool }: { pool: string | undefined }) {
   const query = past.value ? undefined : { range: range.value, pool }
-  const { answer, error } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS[range.value])
-  const isMissed = pool !== undefined || (charts.value.answer?.series.failed ?? 0) > 0
+  const { response, error } = useResponse('GET /v1/failures', query, RANGE_POLL_MS[range.value])
+  const isMissed = pool !== undefined || (charts.value.response?.series.failed ?? 0) > 0
   if (error !== undefined)
     return isMissed ? (
       <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
     ) : null
-  if (answer === undefined) return null
+  if (response === undefined) return null
   return (
     <>
-      <Failed answer={answer} />
-      <Slow answer={answer} />
+      <Failed response={response} />
+      <Slow response={response} />
     </>
   )
 }
 
-function Slow({ answer }: { answer: FailureList }) {
-  const [shown, more] = useFirst(answer.slow ?? [], ROWS_SHOWN)
+function Slow({ response }: { response: FailureList }) {
+  const [shown, more] = useFirst(response.slow ?? [], ROWS_SHOWN)
   if (shown.length === 0) return null
   const hasSeveralPools = !openPool.value && allPools.value.length > 1
   return (
     <section class="failures">
       <table>
         <caption>
-          <h2>The slowest answers in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}</h2>
+          <h2>The slowest responses in the last {RANGE_NAMES[response.range].replace(/^1 /, '')}</h2>
         </caption>
         <thead>
           <tr>
@@ -74,17 +74,17 @@ function Slow({ answer }: { answer: FailureList }) {
   )
 }
 
-function Failed({ answer }: { answer: FailureList }) {
-  const [shown, more] = useFirst(kindsOf(answer), ROWS_SHOWN)
-  if (answer.failed + shown.length === 0) return null
+function Failed({ response }: { response: FailureList }) {
+  const [shown, more] = useFirst(kindsOf(response), ROWS_SHOWN)
+  if (response.failed + shown.length === 0) return null
   const hasSeveralPools = !openPool.value && allPools.value.length > 1
   return (
     <section class="failures">
       <table>
         <caption>
           <h2>
-            {formatCount(Math.max(answer.failed, ...shown.map(({ count }) => count)), 'request')} failed
-            in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}
+            {formatCount(Math.max(response.failed, ...shown.map(({ count }) => count)), 'request')}{' '}
+            failed in the last {RANGE_NAMES[response.range].replace(/^1 /, '')}
           </h2>
         </caption>
         <thead class={shown.length === 0 ? 'unseen' : ''}>
@@ -121,8 +121,8 @@ function Failed({ answer }: { answer: FailureList }) {
         </tbody>
       </table>
       {more}
-      {answer.others > 0 && (
-        <p class="hint">Not in the list: {formatCount(answer.others, 'request')}.</p>
+      {response.others > 0 && (
+        <p class="hint">Not in the list: {formatCount(response.others, 'request')}.</p>
       )}
     </section>
   )
@@ -131,8 +131,8 @@ function Failed({ answer }: { answer: FailureList }) {
 /** Shows which requests to a pool have failed in the last minute. Lists at most `count` kinds. */
 export function NewFailures({ pool, count }: { pool: string; count: number }) {
   const query = past.value ? undefined : ({ range: '10m', pool } as const)
-  const { answer } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS['10m'])
-  const kinds = kindsOf(answer).filter(({ lastMs }) => shownMs.value - lastMs < 60_000)
+  const { response } = useResponse('GET /v1/failures', query, RANGE_POLL_MS['10m'])
+  const kinds = kindsOf(response).filter(({ lastMs }) => shownMs.value - lastMs < 60_000)
   if (kinds.length === 0) return null
   return (
     <ul class="new-failures" aria-label="Failed requests">

@@ -1,7 +1,7 @@
 /** Shows the hosts, shared addresses, providers and log sinks. */
 import type { ReportAddress, ReportProvider, SinkReport } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { useAnswer } from '../drivers/polling.ts'
+import { useResponse } from '../drivers/polling.ts'
 import { titleOf } from '../pools.ts'
 import { badClass, isFound, past } from '../state.ts'
 import { sentence } from '../words.ts'
@@ -16,14 +16,14 @@ const SINKS_SHOWN = 4
 
 /** Lists the members. Those that have failed are first. */
 export function Hosts() {
-  const { answer, error } = useAnswer('GET /v1/hosts', past.value ? undefined : {}, HOSTS_POLL_MS)
-  const found = (answer?.hosts ?? [])
+  const { response, error } = useResponse('GET /v1/hosts', past.value ? undefined : {}, HOSTS_POLL_MS)
+  const found = (response?.hosts ?? [])
     .filter(({ name, address, version }) => isFound(name, address, version))
     .sort((a, b) => Number(b.status === 'failed') - Number(a.status === 'failed'))
   const [shown, more] = useFirst(found, HOSTS_SHOWN)
   if (past.value) return <p class="hint">Only the live page has the list of hosts.</p>
   if (error !== undefined) return <p class="hint">The hosts are not known: {sentence(error)}</p>
-  if (answer && found.length === 0) return <p class="hint">No host is found.</p>
+  if (response && found.length === 0) return <p class="hint">No host is found.</p>
   return (
     <section class="host-rows">
       <table>

@@ -24,7 +24,7 @@ export function Metrics() {
   const now = health ? metricsOfPool(health.pool.name) : traffic.value?.total
   const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
   const { medianMs, p95Ms } = shown ?? {}
-  const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.answerMs
+  const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.responseMs
   const isTall = health !== undefined || range.value !== '10m'
   const windowMs = pointed.value ? 0 : (now?.times?.windowMs ?? 0)
   const slowest =
@@ -42,14 +42,14 @@ export function Metrics() {
           {failedText()}
         </Metric>
         <Metric
-          title={meanMs === undefined ? 'Answer time, median' : 'Answer time, mean'}
+          title={meanMs === undefined ? 'Response time, median' : 'Response time, mean'}
           lines={['medianMs', 'p95Ms']}
           value={medianMs ?? meanMs}
           parts={timeParts}
           more={slowest}
         >
           {slowest ??
-            (now === undefined ? 'not measured' : meanMs === undefined && 'no answer was timed')}
+            (now === undefined ? 'not measured' : meanMs === undefined && 'no response was timed')}
         </Metric>
         <Metric
           title="Waiting for a server"
@@ -71,14 +71,14 @@ export function Metrics() {
 function Heading() {
   const health = openPool.value
   const { balancers = [] } = report.value ?? {}
-  const { answer, error } = charts.value
-  const missing = sample.value?.missing ?? answer?.missing ?? []
+  const { response, error } = charts.value
+  const missing = sample.value?.missing ?? response?.missing ?? []
   const lacks = [
     ...missing.map(({ name, why }) => `Without ${name}: ${why}`),
     ...(error === undefined ? [] : [`No charts: ${error}`]),
   ]
   const together = balancers.length > 1 && missing.length === 0
-  const { notes = [] } = answer ?? {}
+  const { notes = [] } = response ?? {}
   const showsNotes = useSignal(false)
   return (
     <header>
@@ -156,7 +156,7 @@ function Metric({ title, lines, value, parts, isBad, more, children }: MetricPro
 }
 
 function usualText(): string {
-  const { points = [], stepMs = 0 } = charts.value.answer?.series ?? {}
+  const { points = [], stepMs = 0 } = charts.value.response?.series ?? {}
   const before = rateBefore({ points, stepMs }, report.value?.summary.sinceMs ?? 0)
   if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the fault`
   return inRange(
@@ -165,12 +165,12 @@ function usualText(): string {
 }
 
 function failedText(): string {
-  const { failed = 0 } = charts.value.answer?.series ?? {}
+  const { failed = 0 } = charts.value.response?.series ?? {}
   return inRange(failed > 0 ? failed.toLocaleString('en') : 'none')
 }
 
 function waitingText(): string {
-  const { points = [] } = charts.value.answer?.series ?? {}
+  const { points = [] } = charts.value.response?.series ?? {}
   const most = Math.max(0, ...points.map(({ waiting }) => waiting))
   return inRange(most > 0 ? `up to ${amount(most)}` : 'none')
 }
@@ -180,12 +180,12 @@ function waitingText(): string {
  * shorter than the chosen range.
  */
 function inRange(text: string): string {
-  const { answer } = charts.value
-  if (answer === undefined || past.value) return ''
-  const knownMs = answer.series.points.length * answer.series.stepMs
+  const { response } = charts.value
+  if (response === undefined || past.value) return ''
+  const knownMs = response.series.points.length * response.series.stepMs
   if (knownMs === 0) return 'not measured'
-  const [first] = answer.series.points
-  if (knownMs > 0.97 * (answer.untilMs - answer.fromMs))
-    return `${text} in ${RANGE_NAMES[answer.range]}`
-  return `${text} in ${formatDuration(Math.min(knownMs, answer.untilMs - (first?.atMs ?? 0)))}${answer.range === '10m' ? '' : ' measured'}`
+  const [first] = response.series.points
+  if (knownMs > 0.97 * (response.untilMs - response.fromMs))
+    return `${text} in ${RANGE_NAMES[response.range]}`
+  return `${text} in ${formatDuration(Math.min(knownMs, response.untilMs - (first?.atMs ?? 0)))}${response.range === '10m' ? '' : ' measured'}`
 }

@@ -126,7 +126,7 @@ function Rows({ pools }: { pools: readonly PoolHealth[] }) {
           <th class="n" title={`Failed requests in ${RANGE_NAMES[range.value]}`}>
             Failed
           </th>
-          <th class="n" title="95 % of the answers took this long, or less">
+          <th class="n" title="95 % of the responses took this long, or less">
             95 %
           </th>
         </tr>
@@ -142,7 +142,7 @@ function Rows({ pools }: { pools: readonly PoolHealth[] }) {
 
 function PoolRow({ health: { pool, level, state, isServing } }: { health: PoolHealth }) {
   const { requests, times } = metricsOfPool(pool.name) ?? {}
-  const failed = past.value ? undefined : charts.value.answer?.pools?.[pool.name]?.failed
+  const failed = past.value ? undefined : charts.value.response?.pools?.[pool.name]?.failed
   const hasDots = isServing && pool.servers.length <= DOTS_MAX
   return (
     <tr class={`is-${level}`}>

@@ -162,8 +162,8 @@ function Numbers({
         {amount(metrics.requests)}
         <small>/s</small>
       </span>
-      <span class={isSlow ? 'look' : ''} title={metrics.times ? 'Median answer time' : undefined}>
-        <Time ms={metrics.times?.medianMs ?? metrics.answerMs} />
+      <span class={isSlow ? 'look' : ''} title={metrics.times ? 'Median response time' : undefined}>
+        <Time ms={metrics.times?.medianMs ?? metrics.responseMs} />
       </span>
     </span>
   )

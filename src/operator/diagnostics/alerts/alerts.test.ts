@@ -10,8 +10,8 @@ import {
   BALANCER,
   balancer,
   check,
-  RING,
-  ring,
+  CLUSTER,
+  cluster,
   down,
   DOWN,
   DRAIN,
@@ -39,7 +39,7 @@ import { ALERT_TYPES, type Code } from './types/table.ts'
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
-const WARNING = { code: 'no-ring-key', address: '10.0.0.1:7946' } as const
+const WARNING = { code: 'no-cluster-key', address: '10.0.0.1:7946' } as const
 
 /** A situation: the alert that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
 type Situation = readonly [code: Code, level: Level, changes: Otherwise, named: readonly string[]]
@@ -230,7 +230,7 @@ const SITUATIONS: readonly Situation[] = [
     'check-fails',
     'error',
     check({ status: 'L7RSP', words: 'Layer7 invalid response' }),
-    ['the answer is not what the check expects'],
+    ['the response is not what the check expects'],
   ],
   ['recovering', 'error', check({ status: 'L7OK' }), ['next good checks']],
   [
@@ -371,7 +371,7 @@ const SITUATIONS: readonly Situation[] = [
     'error',
     {
       ...member({ status: 'failed' }),
-      ring: { ...RING, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
+      cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
     },
     ['9 s ago', 'web-2 and web-3', 'lb-1'],
   ],
@@ -391,7 +391,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'no-balancer',
     'error',
-    { ...service({}), balancer: undefined, ring: { ...RING, balancers: [] } },
+    { ...service({}), balancer: undefined, cluster: { ...CLUSTER, balancers: [] } },
     ['web-2', 'no balancer'],
   ],
   [
@@ -443,7 +443,7 @@ const SITUATIONS: readonly Situation[] = [
     'leaving',
     'intended',
     { ...member({ status: 'leaving', endpoints: [] }), servers: [] },
-    ['web-2', 'ring'],
+    ['web-2', 'cluster'],
   ],
   ['announced', 'ok', { servers: [], pools: [] }, ['port 3000', 'pool web']],
   [
@@ -485,8 +485,8 @@ const SITUATIONS: readonly Situation[] = [
   [
     'haproxy-down',
     'error',
-    balancer({ haproxy: 'unreachable', problem: { code: 'balancer-problem', message: 'no answer' } }),
-    ['lb-1', 'unreachable', 'no answer'],
+    balancer({ haproxy: 'unreachable', problem: { code: 'balancer-problem', message: 'no response' } }),
+    ['lb-1', 'unreachable', 'no response'],
   ],
   [
     'template',
@@ -571,11 +571,11 @@ const SITUATIONS: readonly Situation[] = [
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'restored', agoMs: 1_000 }] }),
     ['restored'],
   ],
-  ['alone', 'error', ring({ isAlone: true }), ['lb-1']],
+  ['alone', 'error', cluster({ isAlone: true }), ['lb-1']],
   [
     'partition',
     'error',
-    ring({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
+    cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
     ['lb-1', '2 members', 'web-2 and web-3'],
   ],
   ['key-mismatch', 'error', raised(KEY), ['web-2', '10.0.0.7']],
@@ -589,7 +589,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'failed-members',
     'error',
-    node({ balancer: undefined, ring: { ...RING, failed: ['web-9'] } }),
+    node({ balancer: undefined, cluster: { ...CLUSTER, failed: ['web-9'] } }),
     ['1 member', 'muster force-leave web-9'],
   ],
   // pool
@@ -683,7 +683,7 @@ test("another agent's texts cannot put a new line or a terminal's code into a se
   expect(texts.filter(text => /\p{C}/u.test(text ?? ''))).toEqual([])
 })
 
-test('an answer that came after the reason for a slow start is not quoted as its cause', () => {
+test('a response that came after the reason for a slow start is not quoted as its cause', () => {
   const late = probe({ code: 200, body: 'hello' })
   const starting = service({ state: 'starting', reason: 'nothing listens yet', probe: late })
   expect(sentenceOf(firstAlert(starting))).not.toContain('hello')
@@ -724,9 +724,9 @@ test('for doctor, a member that left on purpose is no problem', () => {
   expect(codesOf(alertsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual(['well ok'])
 })
 
-test('a node that has another key than the ring is not said to get no answer', () => {
+test('a node that has another key than the cluster is not said to get no response', () => {
   const alerts = [{ code: 'key-mismatch', ip: '10.0.0.9', member: undefined }] as const
-  const facts = withFacts({ ...ring({ isAlone: true }), raised: alerts })
+  const facts = withFacts({ ...cluster({ isAlone: true }), raised: alerts })
   expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch error'])
 })
 
@@ -769,7 +769,7 @@ test('a problem in the present files is shown instead of an older problem', () =
   expect(sentenceOf(first as Alert)).toMatch(/site.hbs:2: new$/)
 })
 
-test('a server that does not give the expected answer is not reported as frozen', () => {
+test('a server that does not give the expected response is not reported as frozen', () => {
   const facts = withFacts({
     ...check({ status: 'L7TOUT' }),
     pools: [{ ...POOL, expects: 'string role:master' }],
@@ -782,7 +782,7 @@ test('the worst alert of a node comes first, and an unknown name has no alerts',
     ...raised(WARNING),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'no-ring-key warning'])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'no-cluster-key warning'])
   expect(alertsOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 
@@ -827,7 +827,7 @@ test("an operator's reason never adds or changes an alert", () => {
 })
 
 test('a service without a pool does not miss a balancer, although its host has another service with a pool', () => {
-  const alone = { balancer: undefined, servers: [], ring: { ...RING, balancers: [] } }
+  const alone = { balancer: undefined, servers: [], cluster: { ...CLUSTER, balancers: [] } }
   const facts = withFacts({
     ...service({ name: 'cron', pool: undefined }),
     ...alone,

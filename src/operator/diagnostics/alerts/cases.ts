@@ -7,7 +7,7 @@ import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts
 import {
   applicationOf,
   isBalancer,
-  isOnTrial,
+  hasLease,
   poolsIn,
   unreadyPoolsIn,
 } from '../../../cluster/tags/index.ts'
@@ -202,7 +202,7 @@ export function unknownPool({ facts: { pools, services }, member, service }: Cas
     .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // containers have alerts of their own
     .map(({ pool }) => pool)
     .filter(pool => !pools.some(({ name }) => name === pool))
-    .find(pool => !isOfOtherService(pool) && !isOnTrial(member.tags, applicationOf(pool)))
+    .find(pool => !isOfOtherService(pool) && !hasLease(member.tags, applicationOf(pool)))
 }
 
 /**
@@ -280,7 +280,7 @@ export function hasOtherReadyInstance({ facts, service }: Case): boolean {
   )
 }
 
-/** Returns the balancers that have left the ring on purpose. */
+/** Returns the balancers that have left the cluster on purpose. */
 export function leftBalancers({ facts }: Named): string[] {
   const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
   return left.map(({ name }) => name)
@@ -308,7 +308,7 @@ export function isOff({ member }: Pick<Case, 'member'>): boolean {
 /** Returns the failed members, without those that an operator has drained. */
 export function lostMembers({ facts }: Pick<Case, 'facts'>): string[] {
   const drains = facts.drains.filter(({ takenBack, pool }) => !takenBack && pool === undefined)
-  return facts.ring.failed.filter(name => !drains.some(({ server }) => server === name))
+  return facts.cluster.failed.filter(name => !drains.some(({ server }) => server === name))
 }
 
 function memberNameOf({ pool, name, address }: ServerFacts): string {

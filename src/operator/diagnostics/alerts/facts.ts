@@ -14,7 +14,7 @@ import type {
   HostServerFacts,
   HostServiceFacts,
   SharedAlert,
-} from '../answers.ts'
+} from '../responses.ts'
 import type { Endpoint } from '../../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
@@ -90,8 +90,8 @@ export interface BalancerFacts {
   readonly detections: readonly Detection[]
 }
 
-/** The ring, as this node sees it. */
-export interface RingFacts {
+/** The cluster, as this node sees it. */
+export interface ClusterFacts {
   /** Numbers of members with the status `alive` and `left`. */
   readonly alive: number
   readonly left: number
@@ -100,7 +100,7 @@ export interface RingFacts {
   readonly failedTogether: number
   /** Names of the alive balancers. */
   readonly balancers: readonly string[]
-  /** True if Traefik fetches the ring's servers from an alive member. */
+  /** True if Traefik fetches the cluster's servers from an alive member. */
   readonly hasTraefik?: boolean
   /** True if this node has a join list, but no other member was found. */
   readonly isAlone: boolean
@@ -125,7 +125,7 @@ export interface Facts extends AgentFacts {
    * address or a balancer's name.
    */
   readonly addresses: readonly AddressReport[]
-  /** All services and pools with `scale` in the ring. */
+  /** All services and pools with `scale` in the cluster. */
   readonly scaled: readonly Replicas[]
   /** Wall clock time in ms, for the age of drains and records. */
   readonly nowMs: number
@@ -141,11 +141,11 @@ export interface Facts extends AgentFacts {
   readonly titles?: ReadonlyMap<string, string>
   /** Undefined if this node is not a balancer. */
   readonly balancer?: BalancerFacts | undefined
-  readonly ring: RingFacts
+  readonly cluster: ClusterFacts
   readonly raised: readonly RaisedAlert[]
   readonly reported: readonly ReportedAlert[]
   readonly environments: readonly EnvironmentFacts[]
-  /** True if other agents cannot be asked, because the ring has no key. */
+  /** True if other agents cannot be asked, because the cluster has no key. */
   readonly needsKey: boolean
   readonly eventLogProblem?: string | undefined
   /** Agents that did not answer. */

@@ -1,5 +1,5 @@
 /** Groups alerts with the same title, and makes the few words of a summary, such as `web-1 and web-2 keep crashing`. */
-import type { SharedAlert } from '../answers.ts'
+import type { SharedAlert } from '../responses.ts'
 import { groupBy, joinNames, say, type Title, type Words } from '../../../base/tools/index.ts'
 import { type Alert, codeOf, sentenceOf, titleFor } from './alert.ts'
 

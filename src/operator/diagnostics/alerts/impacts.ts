@@ -30,7 +30,7 @@ export const IMPACTS: Readonly<Record<Impact, ImpactRow>> = {
   'none-active': { status: 'outage', sentence: 'Users cannot connect.' },
   waiting: { status: 'outage', sentence: 'Users are waiting.' },
   /** A pool is empty, and its requests have waited or failed. */
-  unserved: { status: 'outage', sentence: 'Users get no answer.' },
+  unserved: { status: 'outage', sentence: 'Users get no response.' },
   backup: { status: 'outage' },
   expired: { status: 'outage', sentence: 'Browsers refuse to connect.' },
   'failing-often': { status: 'outage' },

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import {
-  RING,
+  CLUSTER,
   DOWN,
   MEMBER,
   type Otherwise,
@@ -36,7 +36,7 @@ const DEMAND: Demand = {
   alerts: [],
 }
 
-interface Ring {
+interface Cluster {
   readonly a?: Partial<LocalReplicas>
   readonly b?: Partial<LocalReplicas> & { readonly status?: 'failed' }
   readonly both?: Partial<LocalReplicas>
@@ -47,8 +47,8 @@ interface Ring {
 }
 
 /** The facts of `muster why web` on lb-1. The hosts a and b have three and two replicas. */
-function factsOf(ring: Ring) {
-  const demands = ring.demand === null ? [] : [{ ...DEMAND, ...ring.demand }]
+function factsOf(cluster: Cluster) {
+  const demands = cluster.demand === null ? [] : [{ ...DEMAND, ...cluster.demand }]
   const host = (name: string, local: LocalReplicas, status: Peer['status'] = 'alive') => ({
     name,
     status,
@@ -57,8 +57,8 @@ function factsOf(ring: Ring) {
     tags: { 'pool.web': '', ...localReplicasTags('web', local) },
   })
   const hosts = [
-    host('a', { ...LOCAL, serving: 3, ...ring.both, ...ring.a }),
-    host('b', { ...LOCAL, serving: 2, ...ring.both, ...ring.b }, ring.b?.status),
+    host('a', { ...LOCAL, serving: 3, ...cluster.both, ...cluster.a }),
+    host('b', { ...LOCAL, serving: 2, ...cluster.both, ...cluster.b }, cluster.b?.status),
   ]
   const balancers = demands.map(({ wanted }): Peer => {
     const balancer = { wanted: new Map([['web', wanted]]), isDown: () => false }
@@ -68,23 +68,23 @@ function factsOf(ring: Ring) {
     searchTerm: 'web',
     members: hosts.map(({ name, status, tags }) => ({ ...MEMBER, name, status, tags, endpoints: [] })),
     servers: [],
-    ring: { ...RING, balancers: balancers.map(({ name }) => name) },
+    cluster: { ...CLUSTER, balancers: balancers.map(({ name }) => name) },
     scaled: replicasIn({
       members: [...hosts, ...balancers],
       demands,
-      overrideOf: () => ring.override,
+      overrideOf: () => cluster.override,
       detailOf: () => 'its own words',
     }),
-    ...ring.facts,
+    ...cluster.facts,
   })
 }
 
-const doctorOn = (ring: Ring) => alertsOf({ ...factsOf(ring), searchTerm: undefined })
+const doctorOn = (cluster: Cluster) => alertsOf({ ...factsOf(cluster), searchTerm: undefined })
 const without = (unschedulable: LocalReplicas['unschedulable']) => ({ capacity: 0, unschedulable })
 const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
 
-test.each<[Ring, string]>([
+test.each<[Cluster, string]>([
   [{}, 'web: 5 replicas (3 to 12). 140 requests/s need 4.6.'],
   [
     { b: { serving: 0, starting: 2 } },
@@ -113,11 +113,11 @@ test.each<[Ring, string]>([
     { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL },
     'web: 0 replicas (0 to 12). No request has come lately; the next one starts a replica.',
   ],
-])('muster why says how many replicas there are, and why: %#', (ring, sentence) => {
-  expect(alertsOf(factsOf(ring)).map(sentenceOf)[0]).toBe(sentence)
+])('muster why says how many replicas there are, and why: %#', (cluster, sentence) => {
+  expect(alertsOf(factsOf(cluster)).map(sentenceOf)[0]).toBe(sentence)
 })
 
-test.each<[string, Ring, string]>([
+test.each<[string, Cluster, string]>([
   ['at-max', { demand: { alerts: ['at-max'] } }, 'requests wait. Raise services.web.scale.max'],
   [
     'needs-concurrency',
@@ -163,8 +163,8 @@ test.each<[string, Ring, string]>([
     },
     'b failed 9 s ago, its agent or host does not respond; other hosts have replaced it: web has 5 of 5 replicas',
   ],
-])('doctor has one alert, %s, whose sentence says what is wrong', (code, ring, words) => {
-  const alerts = doctorOn(ring)
+])('doctor has one alert, %s, whose sentence says what is wrong', (code, cluster, words) => {
+  const alerts = doctorOn(cluster)
   expect(alerts).toMatchObject([{ code }])
   expect(alerts.map(sentenceOf)[0]).toContain(words)
   const texts = alerts.flatMap(alert => [sentenceOf(alert), causeOf(alert), nextStepOf(alert).advice])
@@ -173,7 +173,7 @@ test.each<[string, Ring, string]>([
 
 const STARTING = { ...SERVICE, node: 'b', name: 'web.2', state: 'starting', stateAgeMs: 40_000 }
 
-test.each<[string, Ring]>([
+test.each<[string, Cluster]>([
   ['a host runs no replica', { a: { serving: 5 }, b: { serving: 0 } }],
   ['a replica starts slowly', { b: { serving: 0, starting: 2 }, facts: { services: [STARTING] } }],
   [
@@ -199,10 +199,10 @@ test.each<[string, Ring]>([
       facts: EMPTY_POOL,
     },
   ],
-])('nothing is wrong if %s', (_, ring) => {
-  expect(doctorOn(ring).map(({ code }) => code)).toEqual(['well'])
+])('nothing is wrong if %s', (_, cluster) => {
+  expect(doctorOn(cluster).map(({ code }) => code)).toEqual(['well'])
   expect(
-    alertsOf(factsOf(ring))
+    alertsOf(factsOf(cluster))
       .filter(alert => isAtLeast('warning', alert))
       .map(sentenceOf),
   ).toEqual([])
@@ -240,7 +240,7 @@ test.each([
       facts: {
         members: [{ ...MEMBER, name: 'b', status: 'failed', tags, endpoints: [] }],
         servers: pools.map(pool => ({ ...DOWN, pool, name: 'b', state: 'maint', why: 'failed-down' })),
-        ring: { ...RING, balancers: ['lb-1'], failed: ['b'] },
+        cluster: { ...CLUSTER, balancers: ['lb-1'], failed: ['b'] },
         ...more,
       },
     })

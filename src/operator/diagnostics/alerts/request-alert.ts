@@ -3,7 +3,12 @@ import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
 
 /** Why some requests of a pool have failed. */
 export interface RequestCause {
-  readonly code: LastingCause | 'answer-broken' | 'call-failed' | 'request-abandoned' | 'error-answer'
+  readonly code:
+    | LastingCause
+    | 'response-broken'
+    | 'call-failed'
+    | 'request-abandoned'
+    | 'error-response'
   readonly pool: string
   /** The affected requests, such as `GET /export`, the most frequent first. */
   readonly requests: readonly string[]
@@ -19,8 +24,8 @@ export const LASTING_CAUSES = [
   'request-crashes',
   'request-timed-out',
   'upload-timed-out',
-  'answer-timed-out',
-  'answer-refused',
+  'response-timed-out',
+  'response-refused',
 ] as const
 type LastingCause = (typeof LASTING_CAUSES)[number]
 

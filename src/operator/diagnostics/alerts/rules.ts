@@ -137,8 +137,8 @@ function isChangedByHand({ server }: Case): boolean {
 function lacksBalancer({ facts, member, service, server }: Case): boolean {
   const hasPool =
     service === undefined ? (member?.endpoints.length ?? 0) > 0 : service.pool !== undefined
-  const hasBalancer = facts.balancer !== undefined || facts.ring.balancers.length > 0
-  return hasPool && server === undefined && !hasBalancer && facts.ring.hasTraefik !== true
+  const hasBalancer = facts.balancer !== undefined || facts.cluster.balancers.length > 0
+  return hasPool && server === undefined && !hasBalancer && facts.cluster.hasTraefik !== true
 }
 
 /** True if an alive member announces nothing, because its service is withdrawn or not ready. */
@@ -366,7 +366,7 @@ export const CASE_RULES: readonly Rule<Case>[] = [
   rule('refused-connection', failingChecks('refused')),
   rule('timeout', failingChecks('timeout')),
   rule('unreachable', failingChecks('unreachable')),
-  rule('check-fails', failingChecks('status', 'tls', 'answer', 'socket')),
+  rule('check-fails', failingChecks('status', 'tls', 'response', 'socket')),
   rule('recovering', having('server', isRecovering)),
   rule(
     'entering',
@@ -469,7 +469,7 @@ export const REPLICA_RULES: readonly Rule<ReplicasCase>[] = [
   ruleFor('hosts-busy', c => hasDemandAlert(c, 'hosts-busy') && c),
   ruleFor(
     'number-stays',
-    c => c.replicas.why.code === 'scale-unwatched' && c.facts.ring.balancers.length === 0 && c,
+    c => c.replicas.why.code === 'scale-unwatched' && c.facts.cluster.balancers.length === 0 && c,
   ),
   ruleFor(
     'scale-differs',
@@ -478,7 +478,7 @@ export const REPLICA_RULES: readonly Rule<ReplicasCase>[] = [
   ruleFor('set-by-hand', c => isSetByHand(c.replicas) && c),
 ]
 
-/** Rules for this node, its HAProxy and its files, and for the ring. */
+/** Rules for this node, its HAProxy and its files, and for the cluster. */
 export const NODE_RULES: readonly Rule<Named>[] = [
   ruleFor('haproxy-down', withHaproxyDown),
   ruleFor('alone', c => isAlone(c) && c),
@@ -534,7 +534,7 @@ export function isHaproxyDown({ balancer }: Facts): boolean {
  * network works.
  */
 function isPartition({ facts }: Named): boolean {
-  const { failedTogether, alive } = facts.ring
+  const { failedTogether, alive } = facts.cluster
   if (failedTogether < 2 || alive > 1 || lostMembers({ facts }).length < 2) return false
   return !checksOfOtherHosts(facts).includes('refused')
 }
@@ -555,8 +555,8 @@ function checksOfOtherHosts(facts: Facts) {
 }
 
 /**
- * True if no address in the join list has answered. An answer with a wrong ring key counts as an answer.
+ * True if no address in the join list has answered. A response with a wrong cluster key counts as a response.
  */
-function isAlone({ facts: { ring, raised } }: Named): boolean {
-  return ring.isAlone && !raised.some(({ code }) => code === 'key-mismatch')
+function isAlone({ facts: { cluster, raised } }: Named): boolean {
+  return cluster.isAlone && !raised.some(({ code }) => code === 'key-mismatch')
 }

@@ -25,7 +25,7 @@ type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boo
 type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
 /**
- * The last changes in the ring. A change that repeats is listed once, with a count such as `3 times`.
+ * The last changes in the cluster. A change that repeats is listed once, with a count such as `3 times`.
  */
 export class Changes {
   /** The newest is first. */

@@ -34,7 +34,7 @@ export interface AlertGroup {
 }
 
 /**
- * A group as an incident keeps it. A whole alert refers to the facts of the whole ring, so each incident
+ * A group as an incident keeps it. A whole alert refers to the facts of the whole cluster, so each incident
  * would keep megabytes.
  */
 export interface Cause extends Omit<AlertGroup, 'alerts'> {

@@ -2,7 +2,7 @@ import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.t
 import { groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
 import { isBalancer, mayHaveServers, localReplicasIn } from '../../../cluster/tags/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
+import { RESPONSE_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
 import { sortedByName } from '../alerts/groups.ts'
 
 interface Known {
@@ -65,7 +65,7 @@ export class Hosts {
   #versionOf({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
     const { serf, peers } = this.#deps
     if (name === serf.local().name) return { version: VERSION, note: '' }
-    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be asked without a ring key' }
+    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be asked without a cluster key' }
     const { version, state } = this.#known.get(name) ?? {}
     if (status !== 'alive') return { version, note: '' }
     if (version !== undefined)
@@ -76,7 +76,7 @@ export class Hosts {
   }
 
   /**
-   * Asks the members whose version is unknown or old. Waits at most `WAIT_MS`. Answers that come later
+   * Asks the members whose version is unknown or old. Waits at most `WAIT_MS`. Responses that come later
    * appear in the next list.
    */
   async #askForVersions(): Promise<void> {
@@ -94,10 +94,10 @@ export class Hosts {
     const ask = async ({ name }: SerfMember) => {
       const before = this.#known.get(name)?.version
       this.#known.set(name, { version: before, askedAtMs: clock.nowMs(), state: 'asked' })
-      const answer = await this.#questions
-        .run(() => peers.ask(name, 'GET /v1/version', {}, { timeoutMs: ANSWER_MS_MAX }))
+      const response = await this.#questions
+        .run(() => peers.ask(name, 'GET /v1/version', {}, { timeoutMs: RESPONSE_MS_MAX }))
         .catch(() => undefined)
-      const version = answer?.version
+      const version = response?.version
       const isValid = version !== undefined && VERSION_PATTERN.test(version)
       const state = isValid ? 'answered' : 'silent'
       this.#known.set(name, { version: isValid ? version : before, askedAtMs: clock.nowMs(), state })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import {
   BAD,
   BALANCER,
-  RING,
+  CLUSTER,
   DRAIN,
   FACTS,
   MEMBER,
@@ -77,12 +77,12 @@ function factsOf(second: Second, raised: readonly RaisedAlert[] = []): Facts {
 }
 
 function poolSampleOf({ requests = 100, failed = 0, waiting = 0, hangs = false, status }: Traffic) {
-  const answers = waiting === 0 && !hangs ? requests : 0
+  const responses = waiting === 0 && !hangs ? requests : 0
   const failures =
     status === undefined
       ? []
       : [{ code: 'server-error', status, method: 'GET', path: '/report', count: failed } as never]
-  return { requests, failed, waiting, failures, answers, hasWaited: waiting > 0 }
+  return { requests, failed, waiting, failures, responses, hasWaited: waiting > 0 }
 }
 
 /** `after` lets seconds pass, and returns the status and the summary. */
@@ -126,7 +126,7 @@ function balancer(name = 'lb-1') {
 
 test('"All is well" needs an answered request, and an idle site raises no alarm', () => {
   const { after } = balancer()
-  const idle = 'ok: No trouble is known. No answer was counted in the last minute.'
+  const idle = 'ok: No trouble is known. No response was counted in the last minute.'
   expect(after(5, { requests: 0 })).toBe(idle)
   expect(after(1, { requests: 1 })).toBe('ok: All is well.')
   expect(after(60, { requests: 0 })).toBe(idle)
@@ -213,7 +213,7 @@ test('visitors who get the backup server are affected, and the summary names it'
 test('`outage` ends 10 s after the last failed request, although the pool stays empty', () => {
   const { after } = balancer()
   expect(after(1, { requests: 6, failed: 6, servers: ALL_DOWN })).toMatch(
-    /^outage: Users get no answer/,
+    /^outage: Users get no response/,
   )
   expect(after(10, { requests: 0, servers: ALL_DOWN })).toMatch(
     /^degraded: .* The next request will wait/,
@@ -343,7 +343,7 @@ test('the summary names one fault, and the others are listed beside it', () => {
 
 test('a drained host that is switched off is no outage', () => {
   const members = [{ ...MEMBER, status: 'failed' as const }]
-  const facts = { members, drains: [DRAIN], ring: { ...RING, failed: ['web-2'] } }
+  const facts = { members, drains: [DRAIN], cluster: { ...CLUSTER, failed: ['web-2'] } }
   const second = { facts, servers: { 'web-2': REFUSES } }
   expect(balancer().after(1, second)).toBe('ok: All is well.')
   expect(alertsOf(factsOf(second)).filter(({ level }) => level === 'error')).toEqual([])
@@ -383,13 +383,15 @@ test('while a new instance replaces one that is ready, the site is well, and no 
 
 test('the summary names a host that has left, as for a reboot', () => {
   const facts = factsOf({ facts: { members: [{ ...MEMBER, status: 'left' }] } })
-  expect(serversSummary([], facts)).toContain('traffic. web-2 has left the ring.')
+  expect(serversSummary([], facts)).toContain('traffic. web-2 has left the cluster.')
 })
 
 test('a refused connection or a heard balancer rules out that this balancer is cut off', () => {
   const codesWith = (alive: number, server: Partial<ServerFacts>) => {
-    const ring = { ...RING, alive, failed: ['web-1', 'web-2', 'web-3'], failedTogether: 3 }
-    return alertsOf(factsOf({ facts: { ring }, servers: { 'web-1': server } })).map(({ code }) => code)
+    const cluster = { ...CLUSTER, alive, failed: ['web-1', 'web-2', 'web-3'], failedTogether: 3 }
+    return alertsOf(factsOf({ facts: { cluster }, servers: { 'web-1': server } })).map(
+      ({ code }) => code,
+    )
   }
   expect(codesWith(1, HANGS)).toContain('partition')
   expect(codesWith(2, HANGS)).not.toContain('partition')
@@ -509,7 +511,7 @@ test('when a server is back, the cause of its absence is not told any more', () 
   expect(detail()).not.toContain(SERVER.address)
 })
 
-test('an incident does not keep the facts of the whole ring', () => {
+test('an incident does not keep the facts of the whole cluster', () => {
   const { after, tracker } = balancer()
   after(1, { servers: ALL_DOWN, failed: 5 })
   expect(tracker.named?.code).toBe('pool-empty')

@@ -190,7 +190,7 @@ export class ImpactTracker {
     this.#holdsNothing =
       facts.addresses.length > 0 && facts.addresses.every(({ active }) => !active.includes(facts.node))
     if (wasActive) this.#ownRequestAtMs = Number.NEGATIVE_INFINITY
-    this.firing.update(atMs, this.#withHaproxy(observed), facts.ring.balancers)
+    this.firing.update(atMs, this.#withHaproxy(observed), facts.cluster.balancers)
     this.#incidents.expire(atMs, key => this.firing.holds(key))
     const candidates = [...this.#ofRequests(observed), ...this.#ofAlerts(observed)]
     for (const incident of this.#incidents.all()) incident.unseen ??= unheard[0]
@@ -230,7 +230,7 @@ export class ImpactTracker {
     for (const [pool, { failures }] of pools)
       for (const { status, count } of failures) {
         const statuses = this.#incidents.latestOf(pool)?.statuses
-        // An answer can fail after its status 200.
+        // A response can fail after its status 200.
         if (status !== undefined && status >= 500)
           statuses?.set(status, (statuses.get(status) ?? 0) + count)
       }
@@ -315,7 +315,7 @@ export class ImpactTracker {
   }
 
   /**
-   * Ends HAProxy's downtime, and stores its length in the incident.
+   * Records that HAProxy is up again, and adds the downtime to the incident.
    * @param untilMs the time of the first sample that HAProxy has answered again
    */
   #endOfDown(untilMs: number): void {
@@ -330,7 +330,7 @@ export class ImpactTracker {
     const sinceMs = this.#down?.sinceMs ?? atMs
     const getsNoRequests = this.#holdsNothing && sinceMs - this.#ownRequestAtMs > OWN_REQUESTS_MS
     if (impact === 'down' && getsNoRequests) return 'backup-down'
-    // Visitors can have another cable than the ring.
+    // Visitors can have another cable than the cluster.
     if (impact === 'cut-off' && (getsNoRequests || this.traffic.isAnswering(atMs))) return 'unsure'
     return impact
   }

@@ -39,8 +39,8 @@ const alertFor = (id: string, isInhibited: boolean, node: string): ReportedAlert
   isInhibited,
 })
 
-/** Makes a ring whose balancers append their messages to one file. */
-function ring() {
+/** Makes a cluster whose balancers append their messages to one file. */
+function cluster() {
   const clock = new VirtualClock()
   const directory = mkdtempSync(join(tmpdir(), 'notify-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
@@ -107,7 +107,7 @@ function ring() {
 }
 
 test('each new alert is sent, and so is its end, although the status stays the same', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['disk'] })
   await stay(all, 14, { alerts: ['disk', 'web-2'] })
@@ -122,7 +122,7 @@ test('each new alert is sent, and so is its end, although the status stays the s
 })
 
 test('an outage is two messages, although its failed requests count for some seconds after the repair', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 30, { alerts: ['no server'], inhibited: ['requests fail'], status: 'outage' })
   await stay(all, 10, { alerts: ['requests fail'], status: 'outage' })
@@ -131,7 +131,7 @@ test('an outage is two messages, although its failed requests count for some sec
 })
 
 test('a short alert is not sent, and alerts that come together are one message', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 10, { alerts: ['one failed request'] })
   await stay(all, 20)
@@ -141,7 +141,7 @@ test('a short alert is not sent, and alerts that come together are one message',
 })
 
 test('an alert that comes back after short pauses is sent once', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   for (let i = 0; i < 6; i++) {
     await stay(all, 5, { alerts: ['web-1'] })
@@ -151,7 +151,7 @@ test('an alert that comes back after short pauses is sent once', async () => {
 })
 
 test('an inhibited alert is not sent, and one that was sent does not end by its inhibition', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-1'] })
   await stay(all, 30, { alerts: ['cut-off'], inhibited: ['web-1', 'web-2'] })
@@ -159,7 +159,7 @@ test('an inhibited alert is not sent, and one that was sent does not end by its 
 })
 
 test('of two balancers the first one sends, and the second one takes over when the first is dead', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const [first, second] = [await start('lb-1'), await start('lb-2')]
   await stay([first, second], 30, { alerts: ['web-1'] })
   await stay([undefined, second], 30, { alerts: ['web-2'] })
@@ -168,7 +168,7 @@ test('of two balancers the first one sends, and the second one takes over when t
 })
 
 test('the alert of a dead balancer does not end before that balancer is back', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['disk'], nodes: ['lb-2'] })
   await stay(all, 60, { alerts: ['lb-2'], unheard: ['lb-2'] })
@@ -177,7 +177,7 @@ test('the alert of a dead balancer does not end before that balancer is back', a
 })
 
 test('a balancer tells the end of an alert that it has shared with a dead balancer', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-1'], nodes: ['lb-1', 'lb-2'] })
   await stay(all, 3, { alerts: ['web-1'], nodes: ['lb-2'] })
@@ -186,19 +186,19 @@ test('a balancer tells the end of an alert that it has shared with a dead balanc
 })
 
 test('balancers that do not hear each other both send', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   await stay([await start('lb-1'), await start('lb-2')], 30, { alerts: ['web-1'], isSplit: true })
   expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-1'])
 })
 
 test('if the command of the first balancer fails, the second one sends', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   await stay([await start('lb-1', 'exit 1'), await start('lb-2')], 30, { alerts: ['web-1'] })
   expect(messages()).toEqual(['lb-2 degraded +web-1'])
 })
 
 test('a command that fails runs again after a pause', async () => {
-  const { start, stay, messages, path } = ring()
+  const { start, stay, messages, path } = cluster()
   const all = [await start('lb-1', `cat >> ${path}; exit 1`)]
   await stay(all, 40, { alerts: ['web-1'] })
   expect(messages()).toHaveLength(1)
@@ -207,7 +207,7 @@ test('a command that fails runs again after a pause', async () => {
 })
 
 test('the next agent does not repeat an alert, and tells its end', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   await stay([await start('lb-1')], 14, { alerts: ['web-1'] })
   const next = [await start('lb-1')]
   await stay(next, 20, { alerts: ['web-1'] })
@@ -215,8 +215,8 @@ test('the next agent does not repeat an alert, and tells its end', async () => {
   expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
 })
 
-test('requests of a quiet site that fail far apart add up, and the end waits for an answer', async () => {
-  const { start, stay, messages } = ring()
+test('requests of a quiet site that fail far apart add up, and the end waits for a response', async () => {
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   for (let i = 0; i < 3; i++) {
     await stay(all, 10, { alerts: ['web'], status: 'outage', hasFailedLast: true })
@@ -228,7 +228,7 @@ test('requests of a quiet site that fail far apart add up, and the end waits for
 })
 
 test('a chat message says each thing once', async () => {
-  const { start, stay, path } = ring()
+  const { start, stay, path } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2. See: muster why web'] })
   await stay(all, 14, { alerts: ['disk'], status: 'outage' })
@@ -242,7 +242,7 @@ test('a chat message says each thing once', async () => {
 })
 
 test('the message about an end says which servers are out on purpose, because a drain ends an alert, too', async () => {
-  const { start, stay, path } = ring()
+  const { start, stay, path } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-2'] })
   await stay(all, 14, { summary: { title: 'All is well.', detail: 'Earlier, web-2 crashed.' } })
@@ -254,7 +254,7 @@ test('the message about an end says which servers are out on purpose, because a 
 })
 
 test('the message about an end counts the failed requests of its own fault, but not those of an earlier one', async () => {
-  const { start, stay, path, clock } = ring()
+  const { start, stay, path, clock } = cluster()
   const all = [await start('lb-1')]
   const summary = { title: '1 request failed.', sinceMs: clock.wallMs() }
   for (const alert of ['blog', 'web-2']) {
@@ -267,14 +267,14 @@ test('the message about an end counts the failed requests of its own fault, but 
 })
 
 test('in the body of a mail, a command has no full stop', async () => {
-  const { start, stay, path } = ring()
+  const { start, stay, path } = cluster()
   const all = [await start('lb-1', `echo "$NOTIFY_DETAIL" >> ${path}`)]
   await stay(all, 14, { alerts: ['See: muster why a', 'See: muster why b'] })
   expect(readFileSync(path, 'utf8')).toBe('See: muster why a – See: muster why b\n')
 })
 
 test('the message about an end does not report an error that has only just begun', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-1'] })
   await stay(all, 9)
@@ -284,7 +284,7 @@ test('the message about an end does not report an error that has only just begun
 })
 
 test('no message says ok between two errors, if the second one lasts', async () => {
-  const { start, stay, messages } = ring()
+  const { start, stay, messages } = cluster()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-1'] })
   await stay(all, 9)

@@ -6,7 +6,7 @@
  */
 import * as z from 'zod'
 import { type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
-import type { SharedAlert } from '../answers.ts'
+import type { SharedAlert } from '../responses.ts'
 import {
   backoffMs,
   type Clock,
@@ -31,7 +31,7 @@ export interface Notified {
   readonly alerts: readonly { readonly id: string; readonly title: string }[]
 }
 
-/** The state of the ring in one second. */
+/** The state of the cluster in one second. */
 export interface NotifierInput {
   readonly summary: Summary
   /**
@@ -57,7 +57,7 @@ interface NotifierDeps {
   readonly node: string
   readonly eventLog: Pick<EventLog, 'append'>
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
-  /** The setting `notify` that is in force. */
+  /** The setting `notify` that is active. */
   readonly command: () => string | undefined
 }
 
@@ -75,7 +75,7 @@ const DIP_MS_MAX = 3_000
  * If no request was answered since the last failure, an error must be gone this long to count as ended.
  * On a quiet site, failed requests can be far apart.
  */
-const ANSWER_WAIT_MS = 60_000
+const RESPONSE_WAIT_MS = 60_000
 /** A message waits this long for more changes. */
 const GROUP_WAIT_MS = 1_000
 /**
@@ -153,7 +153,7 @@ export class Notifier {
     const goneMsOf = ({ id }: { readonly id: string }) =>
       nowMs - (this.#seen.get(id)?.lastMs ?? this.#notifiedAtMs)
     const begun = [...this.#seen.values()].filter(seen => seen.lastMs === nowMs && isNew(seen))
-    const endMs = state.hasFailedLast ? ANSWER_WAIT_MS : FOR_MS
+    const endMs = state.hasFailedLast ? RESPONSE_WAIT_MS : FOR_MS
     // An end waits for the alerts that may be ending right now, so that one message has them all.
     const goneMs = sent.map(goneMsOf)
     const isEndDue = goneMs.some(ms => ms >= endMs) && !goneMs.some(ms => ms > 0 && ms <= DIP_MS_MAX)
@@ -167,7 +167,7 @@ export class Notifier {
     if (!isDue || nowMs - (this.#dueSinceMs ?? nowMs) < waitMs || nowMs < this.#retry.atMs) return
     // The message also has the changes that are not due yet, so that they need no second one.
     const ended = sent.filter(
-      alert => goneMsOf(alert) > (state.hasFailedLast ? ANSWER_WAIT_MS - 1_000 : DIP_MS_MAX),
+      alert => goneMsOf(alert) > (state.hasFailedLast ? RESPONSE_WAIT_MS - 1_000 : DIP_MS_MAX),
     )
     await this.#send(
       command,
@@ -220,7 +220,7 @@ export class Notifier {
     for (const [id, seen] of this.#seen) {
       const isEndUnknown = isAlert(seen.alert) && [...seen.nodes].every(node => unheard.includes(node))
       if (isSent(id) && isEndUnknown) this.#seen.set(id, { ...seen, lastMs: nowMs })
-      if (!isSent(id) && nowMs - seen.lastMs > (hasFailedLast ? ANSWER_WAIT_MS : DIP_MS_MAX))
+      if (!isSent(id) && nowMs - seen.lastMs > (hasFailedLast ? RESPONSE_WAIT_MS : DIP_MS_MAX))
         this.#seen.delete(id)
     }
   }

@@ -1,6 +1,6 @@
 /** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
 import type { Summary } from '../../../cluster/api/index.ts'
-import type { BalancerView } from '../answers.ts'
+import type { BalancerView } from '../responses.ts'
 import { type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
@@ -51,7 +51,7 @@ export class OtherBalancerViews {
     string,
     { readonly view: DatedBalancerView; readonly atMs: number; readonly bytes: number }
   >()
-  /** The number of questions that each balancer has not answered, since its last answer. */
+  /** The number of questions that each balancer has not answered, since its last response. */
   readonly #misses = new Map<string, number>()
   /**
    * The balancers that have announced a change, and whose new view is being fetched. The value is true
@@ -155,7 +155,7 @@ export class OtherBalancerViews {
   }
 }
 
-/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if the ring has no balancer */
+/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if the cluster has no balancer */
 export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
   const balancers = balancersIn(deps.serf)
   if (balancers.length === 0) return summaryWithoutBalancers(deps)
@@ -164,7 +164,7 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
   if (views.length > 0) return summaryOf(views)
   const why = hasKey
     ? 'no balancer has answered'
-    : 'this host can ask the balancers only with a ring key'
+    : 'this host can ask the balancers only with a cluster key'
   return {
     status: 'unknown',
     title: `Not known: ${why}.`,
@@ -186,7 +186,7 @@ function summaryWithoutBalancers({ serf }: Deps): Summary | undefined {
 }
 
 /** Converts a view for sending to another balancer. Its wall clock times become ages. */
-export function toAnswer(view: DatedBalancerView, nowMs: number): BalancerView {
+export function toResponse(view: DatedBalancerView, nowMs: number): BalancerView {
   const { balancer: _, sinceMs, untilMs, gapSinceMs, gapUntilMs, notified, ...rest } = view
   const ago = (ms: number) => Math.max(0, Math.round(nowMs - ms))
   const hasGap = gapSinceMs !== undefined && gapUntilMs !== undefined
@@ -199,8 +199,8 @@ export function toAnswer(view: DatedBalancerView, nowMs: number): BalancerView {
   }
 }
 
-function fromAnswer(balancer: string, answer: BalancerView, nowMs: number): DatedBalancerView {
-  const { sinceAgoMs, untilAgoMs, gap, notified, ...rest } = answer
+function fromResponse(balancer: string, response: BalancerView, nowMs: number): DatedBalancerView {
+  const { sinceAgoMs, untilAgoMs, gap, notified, ...rest } = response
   const at = (agoMs: number) => Math.max(0, Math.round(nowMs - agoMs))
   return {
     ...rest,
@@ -220,8 +220,8 @@ async function askForViews(
   onView?: (view: DatedBalancerView) => void,
 ): Promise<DatedBalancerView[]> {
   const views: DatedBalancerView[] = []
-  const onAnswer = (name: string, answer: BalancerView) => {
-    const view = fromAnswer(name, answer, clock.wallMs())
+  const onResponse = (name: string, response: BalancerView) => {
+    const view = fromResponse(name, response, clock.wallMs())
     views.push(view)
     onView?.(view)
   }
@@ -229,7 +229,7 @@ async function askForViews(
     names.slice(0, BALANCERS_MAX),
     'GET /internal/view',
     { changed },
-    { timeoutMs: TIMEOUT_MS, onAnswer },
+    { timeoutMs: TIMEOUT_MS, onResponse },
   )
   return views
 }

@@ -43,9 +43,9 @@ import type { NamedImpact } from './summary.ts'
 const OFF_NAMED_MAX = 2
 const STARTING = 'starting'
 const REFUSALS_MAX = 100
-const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+const NO_CLUSTER_KEY = 'Agents ask each other only with a cluster key (cluster.encrypt).'
 
-/** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
+/** Lists all servers that the pools have or should have. @param canAskOthers false without a cluster key */
 export function poolsFor(
   facts: Facts,
   { pools }: BalancerStatus,
@@ -204,7 +204,7 @@ function whyUnreachable(
   if (member?.status !== 'alive') return 'Its agent does not answer.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
     return 'It is a plain Serf member, without Muster.'
-  return canAskOthers || member.name === facts.node ? undefined : NO_RING_KEY
+  return canAskOthers || member.name === facts.node ? undefined : NO_CLUSTER_KEY
 }
 
 /** Returns the `id` of the server that an alert is about. */
@@ -259,7 +259,7 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
     .filter(({ name, status }) => status === 'left' && !off.some(({ server }) => server === name))
     .map(({ name }) => name)
   const leftText =
-    left.length === 0 ? '' : say` ${left} ${left.length === 1 ? 'has' : 'have'} left the ring.`
+    left.length === 0 ? '' : say` ${left} ${left.length === 1 ? 'has' : 'have'} left the cluster.`
   return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${offText.join('')}${onPurpose}${leftText}`
 }
 

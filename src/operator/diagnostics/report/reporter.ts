@@ -10,7 +10,7 @@ import type {
   TrafficHistory,
   TrafficSample,
 } from '../../../cluster/api/index.ts'
-import type { BalancerView, SharedAlert } from '../answers.ts'
+import type { BalancerView, SharedAlert } from '../responses.ts'
 import {
   isAtLeast,
   JobQueue,
@@ -48,20 +48,20 @@ import { ContainerChanges } from './container-changes.ts'
 import { type BalancerImpact, ImpactTracker, NO_IMPACT } from './impact.ts'
 import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
-import { OtherBalancerViews, toAnswer, type DatedBalancerView } from './other-balancers.ts'
+import { OtherBalancerViews, toResponse, type DatedBalancerView } from './other-balancers.ts'
 import { Past } from './past.ts'
-import type { RingTraffic } from './ring-traffic.ts'
+import type { ClusterTraffic } from './cluster-traffic.ts'
 import { summaryOf } from './summary.ts'
 import * as parts from './parts.ts'
 
 export interface ReporterDeps {
   readonly sources: Sources
   readonly balancing: BalancerSource
-  readonly traffic: RingTraffic
+  readonly traffic: ClusterTraffic
   readonly peers: Peers
   readonly supervisor: Supervisor
   readonly eventLog: EventLog
-  /** The configuration in force. */
+  /** The active configuration. */
   readonly config: () => {
     readonly run_dir: string
     readonly state_dir: string
@@ -82,7 +82,7 @@ const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1 }
  */
 const SERVERS_PER_SECOND = 40
 /**
- * At most this many servers are reported per second, on average. So very large rings get fewer reports.
+ * At most this many servers are reported per second, on average. So very large clusters get fewer reports.
  * The reason: a pass over 5,000 servers reads 4 MB, and delays changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
@@ -92,14 +92,14 @@ const QUIET_PASS_SECONDS = 10
  * An agent with an alert is asked for its facts again after this time. The time is `watched` while a
  * dashboard is open, otherwise `unwatched`.
  */
-const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
+const RESPONSE_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** A client can poll instead of keeping a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000
 /** The request rate that another balancer has reported is valid for this long. */
 const RATE_VALID_MS = 5_000
 const ALERTS_MAX = 20
 
-/** Keeps the report of the whole ring up to date: observe the facts, find the alerts and their impact, tell everybody. */
+/** Keeps the report of the whole cluster up to date: observe the facts, find the alerts and their impact, tell everybody. */
 export class Reporter {
   readonly past: Past
   readonly #deps: ReporterDeps
@@ -287,7 +287,7 @@ export class Reporter {
    */
   view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.follow(changed)
-    const view = toAnswer(this.#ownView(), this.#wallMs())
+    const view = toResponse(this.#ownView(), this.#wallMs())
     return isRestricted === true
       ? { ...view, detail: '', alerts: view.alerts.map(withoutSentence) }
       : view
@@ -396,9 +396,9 @@ export class Reporter {
     return this.#deps.traffic.now(withServers, Object.fromEntries(rates))
   }
 
-  /** Asks the agents of servers for their facts. Does not wait for their answers. */
+  /** Asks the agents of servers for their facts. Does not wait for their responses. */
   #askOthers(): void {
-    const ageMsMax = this.#isWatched() ? ANSWER_AGE_MS.watched : ANSWER_AGE_MS.unwatched
+    const ageMsMax = this.#isWatched() ? RESPONSE_AGE_MS.watched : RESPONSE_AGE_MS.unwatched
     void this.#deps.sources.others
       .askDue(this.#downMembers, ageMsMax)
       .then(hasNews => hasNews && this.wake())
@@ -458,7 +458,7 @@ export class Reporter {
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
     const unheard = this.#unheardBalancers(facts)
-    const others = facts.ring.balancers.filter(name => name !== facts.node)
+    const others = facts.cluster.balancers.filter(name => name !== facts.node)
     const hearsNoBalancer = unheard.length > 0 && others.every(name => unheard.includes(name))
     const isLinkDown = this.#isLinkDown()
     const isCutOff = isLinkDown || (hearsNoBalancer && reachesNoServer(facts))
@@ -488,7 +488,7 @@ export class Reporter {
   #reportOf(facts: Facts, alerts: readonly Alert[]): HealthReport {
     const { sources, balancing, config, peers, deploys } = this.#deps
     const { firing } = this.#tracker
-    const { node, ring, nowMs } = facts
+    const { node, cluster, nowMs } = facts
     const pools = parts.poolsFor(
       facts,
       balancing.status(),
@@ -521,7 +521,7 @@ export class Reporter {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
       node,
-      hears: { alive: ring.alive, all: ring.alive + ring.failed.length },
+      hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
       summary: { ...summary, detail: `${summary.detail} ${servers}`.trim(), server },
       next: alert === undefined || isStarting(alert) ? undefined : nextStepOf(alert),
       alerts: others.slice(0, ALERTS_MAX).map(({ alerts, present, detail }) => ({

@@ -1,4 +1,4 @@
-/** Makes the summary of the ring. Its input is the impact on users that each balancer reports. */
+/** Makes the summary of the cluster. Its input is the impact on users that each balancer reports. */
 import type { Summary } from '../../../cluster/api/index.ts'
 import { EVIDENCE } from '../codes.ts'
 import { formatAge, formatCount, ifKnown, say, sumOf, utc } from '../../../base/tools/index.ts'
@@ -40,11 +40,11 @@ const DURING_GAP =
 const UNAFFECTED: Readonly<Record<Evidence, string>> = {
   stall: 'Requests come in, but are not answered yet.',
   answers: 'Users are not affected.',
-  nothing: 'No answer was counted in the last minute.', // a new agent knows only a part of that minute
+  nothing: 'No response was counted in the last minute.', // a new agent knows only a part of that minute
 }
 
 /**
- * Makes the ring's summary. The text comes from the balancer with the worst impact. The counts are
+ * Makes the cluster's summary. The text comes from the balancer with the worst impact. The counts are
  * summed over the balancers that had the fault at the same time.
  * @param all the impacts of one or more balancers. The first balancer wins a tie. If another balancer
  *   supplies the text, the summary names it: "Seen by lb-2"

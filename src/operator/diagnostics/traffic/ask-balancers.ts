@@ -1,7 +1,7 @@
-/** Asks other balancers for their metrics. Their answers are not trusted, so they are validated. */
+/** Asks other balancers for their metrics. Their responses are not trusted, so they are validated. */
 import * as z from 'zod'
 import {
-  InvalidAnswerError,
+  InvalidResponseError,
   type MissingBalancer,
   NotFoundError,
   type RequestOf,
@@ -11,7 +11,7 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import { type Absence, absenceText } from './sentences.ts'
-import type { AllMetrics } from './ring-metrics.ts'
+import type { AllMetrics } from './cluster-metrics.ts'
 import { type MetricQuery, OwnMetrics } from './traffic-store.ts'
 
 export interface AskDeps {
@@ -25,18 +25,18 @@ export interface AskDeps {
  * a balancer.
  */
 const BALANCERS_MAX = 16
-/** The time limit for an answer. It is short, because a person waits. */
-export const ANSWER_MS_MAX = 3_000
+/** The time limit for a response. It is short, because a person waits. */
+export const RESPONSE_MS_MAX = 3_000
 
 /** Lists the other balancers. Those with an `absence` cannot be asked. */
 export function otherBalancersOf({ serf, peers }: AskDeps) {
   const self = serf.local().name
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => {
-    const ofRing = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
+    const ofCluster = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
     return {
       name,
-      absence: ofRing ?? (peers.canAsk('GET /internal/own-metrics') ? undefined : 'no-key'),
+      absence: ofCluster ?? (peers.canAsk('GET /internal/own-metrics') ? undefined : 'no-key'),
     }
   })
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
@@ -49,7 +49,7 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
     })
 }
 
-/** Asks one balancer. Returns its validated answer, or the reason why there is none. Never throws. */
+/** Asks one balancer. Returns its validated response, or the reason why there is none. Never throws. */
 export async function askBalancer<
   E extends 'GET /internal/own-traffic' | 'GET /internal/own-metrics',
   T extends object,
@@ -61,10 +61,10 @@ export async function askBalancer<
   schema: z.ZodType<T>,
 ): Promise<T | Absence> {
   try {
-    const answer = await peers.ask(name, endpoint, request, { timeoutMs: ANSWER_MS_MAX })
-    return z.validate(schema, answer) ? schema.parse(answer) : 'invalid'
+    const response = await peers.ask(name, endpoint, request, { timeoutMs: RESPONSE_MS_MAX })
+    return z.validate(schema, response) ? schema.parse(response) : 'invalid'
   } catch (failure) {
-    if (failure instanceof InvalidAnswerError) return 'invalid'
+    if (failure instanceof InvalidResponseError) return 'invalid'
     return failure instanceof NotFoundError ? 'unmeasured' : 'silent'
   }
 }
@@ -86,12 +86,12 @@ export async function askForMetrics(
         absence ?? askBalancer(deps, name, 'GET /internal/own-metrics', query, OwnMetrics),
       ] as const,
   )
-  const answers = new Map<string, OwnMetrics>(own && [[deps.serf.local().name, await own]])
+  const responses = new Map<string, OwnMetrics>(own && [[deps.serf.local().name, await own]])
   const missing: MissingBalancer[] = []
   for (const [name, pending] of asked) {
-    const answer = await pending
-    if (typeof answer === 'string') missing.push({ name, why: absenceText(answer) })
-    else answers.set(name, answer)
+    const response = await pending
+    if (typeof response === 'string') missing.push({ name, why: absenceText(response) })
+    else responses.set(name, response)
   }
-  return { query, untilMs, answers, missing }
+  return { query, untilMs, responses, missing }
 }

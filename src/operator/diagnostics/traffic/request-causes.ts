@@ -59,11 +59,11 @@ export class RequestCauses {
 function codeOf(request: AccessRecord): RequestCause['code'] | undefined {
   if (request.isSuspect) return 'request-crashes'
   if (request.server === undefined) return undefined
-  if (request.ending === 'PH' && request.status === 502) return 'answer-refused'
+  if (request.ending === 'PH' && request.status === 502) return 'response-refused'
   if (request.isStalledUpload) return 'upload-timed-out'
   if (request.ending === 'sH') return 'request-timed-out'
-  if (request.ending === 'sD' && request.status !== 101) return 'answer-timed-out'
-  if (request.ending === 'SD' && request.status !== 101) return 'answer-broken'
+  if (request.ending === 'sD' && request.status !== 101) return 'response-timed-out'
+  if (request.ending === 'SD' && request.status !== 101) return 'response-broken'
   if (isFailedCall(request)) return 'call-failed'
   return isAbandoned(request) ? 'request-abandoned' : undefined
 }

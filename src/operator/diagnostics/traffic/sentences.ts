@@ -2,10 +2,10 @@
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
 const ABSENCES = {
-  'too-many': 'is not asked, because the ring has more than 16 other balancers',
+  'too-many': 'is not asked, because the cluster has more than 16 other balancers',
   silent: 'does not answer',
-  left: 'has left the ring',
-  'no-key': 'cannot be asked without a ring key (cluster.encrypt)',
+  left: 'has left the cluster',
+  'no-key': 'cannot be asked without a cluster key (cluster.encrypt)',
   invalid: 'has sent metrics that cannot be read',
   unmeasured: 'has no metrics from its HAProxy',
 } as const
@@ -23,9 +23,9 @@ export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 export function lackText(lack: MetricsLack, balancers: readonly string[]): string {
   const names = joinNames(balancers)
   return {
-    'log-off': `There are no answer times and no paths from ${names}, because balancer.access_log is false.`,
-    'log-unknown': `There are no answer times and no paths from ${names}, because the template does not write Muster's access log. docs/reference/logs.md has the lines for it.`,
-    sampled: `Answer times and paths on ${names} come from a sample, because the agent could not read all of the access log. The numbers of all requests and of all failures are exact.`,
+    'log-off': `There are no response times and no paths from ${names}, because balancer.access_log is false.`,
+    'log-unknown': `There are no response times and no paths from ${names}, because the template does not write Muster's access log. docs/reference/logs.md has the lines for it.`,
+    sampled: `Response times and paths on ${names} come from a sample, because the agent could not read all of the access log. The numbers of all requests and of all failures are exact.`,
     unsaved: `The metrics cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
   }[lack]
 }

@@ -38,7 +38,7 @@ const ROLLUPS_MAX = 400
 
 /** The metrics of one balancer for one question. */
 export const OwnMetrics = z.object({
-  /** The time of the answer, by that balancer's clock. */
+  /** The time of the response, by that balancer's clock. */
   untilMs: count,
   /**
    * The time of the balancer's oldest metrics. The time before it is not a gap, because the balancer may
@@ -69,7 +69,7 @@ export interface MetricQuery {
   readonly range: Range
   /** The pool to report on. Default: all pools together. */
   readonly pool?: string | undefined
-  /** If true, the answer also has `shortSteps`: a coarser time series for each pool. */
+  /** If true, the response also has `shortSteps`: a coarser time series for each pool. */
   readonly each?: boolean | undefined
 }
 

@@ -16,7 +16,7 @@ function watchAfter(end: typeof GAVE_UP, clients: readonly string[], isAnswering
     requests: 10,
     failed: 4,
     abandoned: end === GAVE_UP ? 4 : 0,
-    answers: isAnswering ? 6 : 0,
+    responses: isAnswering ? 6 : 0,
   }
   const watch = new TrafficWatch()
   watch.add(1_000, sampleOf({ web }, { earlyEnds }), 0)

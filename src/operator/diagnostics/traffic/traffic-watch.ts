@@ -24,7 +24,7 @@ const FAILED = { shareMin: 0.05, countMin: 3, shareOfFewMin: 0.25 }
  * One impatient visitor must not cause the status `outage`. So abandoned requests and stalled uploads
  * count as failures only in two cases:
  * - They come from at least this many client addresses in 10 s.
- * - At least this many requests are abandoned while the pool sends no answer.
+ * - At least this many requests are abandoned while the pool sends no response.
  */
 const ABANDONED_MIN = 3
 /**
@@ -44,9 +44,9 @@ const SHARE_SAMPLES = 3
  * HTTP.
  */
 const UNREAD_MIN = 10
-/** For this long, a successful answer counts as evidence that the site works. */
-const ANSWER_VALID_MS = 60_000
-/** A pool stalls if `requestsMin` requests have come since its last answer, and the first one is `msMin` old. */
+/** For this long, a successful response counts as evidence that the site works. */
+const RESPONSE_VALID_MS = 60_000
+/** A pool stalls if `requestsMin` requests have come since its last response, and the first one is `msMin` old. */
 const STALL = { requestsMin: 3, msMin: 3_000 }
 
 export type Evidence = (typeof EVIDENCE)[number]
@@ -77,7 +77,7 @@ export class TrafficWatch {
   #answeredAtMs = Number.NEGATIVE_INFINITY
   /** The time of each pool's last failed request, if none was answered after it. */
   readonly #failedAtMs = new Map<string, number>()
-  /** The requests since each pool's last answer, and the time of the first one. */
+  /** The requests since each pool's last response, and the time of the first one. */
   readonly #open = new Map<string, { readonly requests: number; readonly sinceMs: number }>()
   readonly #causes = new RequestCauses()
   #visitors: NotableVisitors = { full: undefined, proxies: [], addressCount: 0 }
@@ -116,13 +116,13 @@ export class TrafficWatch {
       const failed = sumOf(samples, 'failed')
       const queues = samples.slice(-QUEUE_SAMPLES).filter(sample => sample.queued > 0)
       if (queues.length === QUEUE_SAMPLES) alerts.push({ code: 'requests-queue', pool, queued })
-      const cause = newCauses.find(cause => cause.pool === pool && cause.code !== 'answer-timed-out')
+      const cause = newCauses.find(cause => cause.pool === pool && cause.code !== 'response-timed-out')
       if (failed > 0)
         alerts.push({
           code: 'requests-fail',
           pool,
           failed,
-          cause: cause ?? errorAnswersIn(pool, samples),
+          cause: cause ?? errorResponsesIn(pool, samples),
         })
     }
     return [...alerts, ...this.silence.alerts()]
@@ -141,7 +141,7 @@ export class TrafficWatch {
       const last = samples.slice(-SHARE_SAMPLES)
       const failing = last.slice(last.findLastIndex(sample => sample.failed === 0) + 1)
       // After a surge, more old requests are given up than new ones come.
-      const ended = sumOf(failing, 'answers') + sumOf(failing, 'abandoned')
+      const ended = sumOf(failing, 'responses') + sumOf(failing, 'abandoned')
       const failedShare = sumOf(failing, 'failed') / Math.max(1, sumOf(failing, 'requests'), ended)
       return { pool, failed, failsOften: this.#failsOften(pool), failedShare, hasWaited, backup }
     })
@@ -152,7 +152,7 @@ export class TrafficWatch {
       ({ requests, sinceMs }) => requests >= STALL.requestsMin && atMs - sinceMs >= STALL.msMin,
     )
     if (isStalled) return 'stall'
-    return atMs - this.#answeredAtMs < ANSWER_VALID_MS ? 'answers' : 'nothing'
+    return atMs - this.#answeredAtMs < RESPONSE_VALID_MS ? 'answers' : 'nothing'
   }
 
   /** True if a request was answered in the last two samples. */
@@ -181,16 +181,16 @@ export class TrafficWatch {
     this.#visitors = sample.visitors ?? this.#visitors
     this.#rates = [...this.#rates, rate].slice(-60)
     this.silence.add(atMs, rate, this.#visitors.addressCount, otherRate)
-    for (const [pool, { answers, requests, failed }] of pools) {
-      const isAnswering = answers > 0
-      // An answer with 5xx is an answer, too.
-      const hasGoodAnswer = isAnswering && (failed === 0 || failed < requests)
-      if (hasGoodAnswer) this.#answeredAtMs = atMs
-      if (hasGoodAnswer) this.#failedAtMs.delete(pool)
+    for (const [pool, { responses, requests, failed }] of pools) {
+      const isAnswering = responses > 0
+      // A response with 5xx is a response, too.
+      const hasGoodResponse = isAnswering && (failed === 0 || failed < requests)
+      if (hasGoodResponse) this.#answeredAtMs = atMs
+      if (hasGoodResponse) this.#failedAtMs.delete(pool)
       else if (failed > 0) this.#failedAtMs.set(pool, atMs)
       const { requests: earlier = 0, sinceMs = atMs } = this.#open.get(pool) ?? {}
-      // Connections of mode tcp, and clients that leave at once, have no answer. So a stall ends by itself.
-      const isOld = atMs - sinceMs > ANSWER_VALID_MS
+      // Connections of mode tcp, and clients that leave at once, have no response. So a stall ends by itself.
+      const isOld = atMs - sinceMs > RESPONSE_VALID_MS
       if (isAnswering || failed > 0 || isOld) this.#open.delete(pool)
       else if (requests > 0) this.#open.set(pool, { requests: earlier + requests, sinceMs })
     }
@@ -212,7 +212,7 @@ export class TrafficWatch {
     const earlyEnds = this.#samples.flatMap(sample => sample.earlyEnds.filter(end => end.pool === pool))
     const uploads = earlyEnds.filter(({ isStalledUpload }) => isStalledUpload)
     const clients = [...earlyEnds.filter(isAbandoned), ...uploads].map(({ client }) => client)
-    const hanging = samples.filter(({ answers }) => answers === 0)
+    const hanging = samples.filter(({ responses }) => responses === 0)
     const isGeneral =
       new Set(clients).size >= ABANDONED_MIN || sumOf(hanging, 'abandoned') >= ABANDONED_MIN
     const excused = isGeneral ? 0 : sumOf(samples, 'abandoned') + uploads.length
@@ -240,7 +240,7 @@ function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {
 }
 
 /** Names the requests that servers have answered with a status 5xx, the most frequent first. */
-function errorAnswersIn(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
+function errorResponsesIn(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
   const errors = samples.flatMap(({ failures }) =>
     failures.filter(({ code, path }) => code === 'server-error' && path !== '*'),
   )
@@ -250,5 +250,5 @@ function errorAnswersIn(pool: string, samples: readonly PoolSample[]): RequestCa
     .map(([request]) => request)
   return requests.length === 0
     ? undefined
-    : { code: 'error-answer', pool, requests: requests.slice(0, 3), tookMs: 0 }
+    : { code: 'error-response', pool, requests: requests.slice(0, 3), tookMs: 0 }
 }

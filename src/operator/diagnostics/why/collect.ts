@@ -1,6 +1,6 @@
 /** Collects the facts for a question from this node and from other agents. */
 import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster/api/index.ts'
-import type { HostFacts } from '../answers.ts'
+import type { HostFacts } from '../responses.ts'
 import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
 import { addressUseOf } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
@@ -19,7 +19,7 @@ import {
 import type {
   AgentFacts,
   BalancerFacts,
-  RingFacts,
+  ClusterFacts,
   DrainFacts,
   Facts,
   MemberFacts,
@@ -48,7 +48,7 @@ const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'addr
  * - It probes no server.
  * - It skips the event log.
  * - It reads the configuration files only after an error.
- * - It uses the last answers of other agents instead of asking them.
+ * - It uses the last responses of other agents instead of asking them.
  */
 export async function collectFacts(
   sources: Sources,
@@ -76,7 +76,7 @@ export async function collectFacts(
       : { subject: nameInEventLog(searchTerm, own.servers) }
   const [others, drains, records, balancerFacts, scaled, addresses, checked] = await Promise.all([
     isQuick
-      ? { answers: [...sources.others.lastAnswers()], silent: [] }
+      ? { responses: [...sources.others.lastResponses()], silent: [] }
       : askOthers(sources, members, own, sharedName),
     isQuick ? localDrains(sources, own) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
@@ -89,8 +89,8 @@ export async function collectFacts(
     balancer?.status().pools.flatMap(pool => pool.servers) ?? [],
     ({ ip }) => ip,
   )
-  const all = [own, ...others.answers.map(([name, answer]) => factsFrom(name, answer))]
-  const last = [...sources.others.lastAnswers()]
+  const all = [own, ...others.responses.map(([name, response]) => factsFrom(name, response))]
+  const last = [...sources.others.lastResponses()]
   const environments = [[node, { environments: environmentsOf(sources) }] as const, ...last]
   return {
     searchTerm,
@@ -109,7 +109,7 @@ export async function collectFacts(
     unusedPools: balancer?.unusedPools() ?? [],
     titles: balancer?.titles() ?? new Map(),
     balancer: balancerFacts,
-    ring: ringFacts(sources),
+    cluster: clusterFacts(sources),
     raised: [
       ...serf.alerts(),
       ...sources.raised(),
@@ -178,7 +178,7 @@ async function askOthers(
   const self = serf.local().name
   if (searchTerm === undefined && balancer !== undefined) {
     const silent = await others.askAll()
-    return { answers: [...others.lastAnswers()], silent }
+    return { responses: [...others.lastResponses()], silent }
   }
   const isReady = (member: string) =>
     own.servers.some(({ name, state }) => name === member && state === 'ready')
@@ -187,8 +187,8 @@ async function askOthers(
     .map(({ name }) => name)
     .sort((a, b) => Number(isReady(a)) - Number(isReady(b)))
   const balancers = balancer === undefined ? otherBalancers(serf) : []
-  const { answers, silent } = await others.askAbout([...balancers, ...nodes], searchTerm ?? self)
-  return { answers: [...answers], silent }
+  const { responses, silent } = await others.askAbout([...balancers, ...nodes], searchTerm ?? self)
+  return { responses: [...responses], silent }
 }
 
 /**
@@ -296,7 +296,7 @@ function hasNewStatus(record: HistoryRecord, member: string, status: string): bo
   return record.after.status === status && record.before?.status !== status
 }
 
-function ringFacts(sources: Sources): RingFacts {
+function clusterFacts(sources: Sources): ClusterFacts {
   const { serf, clock, hasJoinList } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')

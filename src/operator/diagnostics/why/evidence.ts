@@ -5,7 +5,7 @@ import {
   type WhyEvidence,
   type WhyFact,
 } from '../../../cluster/api/index.ts'
-import type { ProbeFacts } from '../answers.ts'
+import type { ProbeFacts } from '../responses.ts'
 import { toOneLine } from '../../../base/tools/index.ts'
 import type { Detection } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
@@ -74,7 +74,7 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
     ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
     ...detections.map(detection => detectionEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
-    ...(isAboutNode || facts.raised.length > 0 ? [ringEvidence(facts)] : []),
+    ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
     ...(eventLogProblem === undefined
       ? []
       : [block('balancer', 'event-log', node, { problem: eventLogProblem })]),
@@ -171,11 +171,11 @@ function serverEvidence(server: ServerFacts): WhyEvidence[] {
 function probeEvidence(about: string, seenBy: string, probe: ProbeFacts | undefined): WhyEvidence[] {
   if (probe === undefined) return []
   const { request, problem, code, body, tookMs } = probe
-  const answer = problem ?? (code === undefined ? 'good' : `answered ${code}`)
+  const response = problem ?? (code === undefined ? 'good' : `answered ${code}`)
   return [
     block('readiness', about, seenBy, {
       asked: request,
-      answer,
+      response,
       body: body && toOneLine(body),
       tookMs,
     }),
@@ -211,11 +211,11 @@ function balancerEvidence({ node }: Facts, balancer: BalancerFacts): WhyEvidence
   })
 }
 
-function ringEvidence(facts: Facts): WhyEvidence {
-  const { node, ring, raised } = facts
-  const { alive, failed, left, balancers } = ring
+function clusterEvidence(facts: Facts): WhyEvidence {
+  const { node, cluster, raised } = facts
+  const { alive, failed, left, balancers } = cluster
   const alerts = raised.map(alert => sentenceOf(fromRaised(alert, facts)))
-  return block('ring', node, node, { alive, left, failed, balancers, alerts })
+  return block('cluster', node, node, { alive, left, failed, balancers, alerts })
 }
 
 function block(

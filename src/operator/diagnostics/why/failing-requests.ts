@@ -1,7 +1,7 @@
 import type { FailureList } from '../../../cluster/api/index.ts'
 import { sumOf } from '../../../base/tools/index.ts'
 import type { Facts } from '../alerts/facts.ts'
-import { type AllMetrics, failuresOf } from '../traffic/ring-metrics.ts'
+import { type AllMetrics, failuresOf } from '../traffic/cluster-metrics.ts'
 
 const POOLS_MAX = 4
 

@@ -1,6 +1,6 @@
 /** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
 import { createHash } from 'node:crypto'
-import type { HostEnvironment, ProbeFacts } from '../answers.ts'
+import type { HostEnvironment, ProbeFacts } from '../responses.ts'
 import { concurrenciesIn } from '../../../cluster/tags/index.ts'
 import {
   formatAddress,
@@ -201,7 +201,7 @@ function statisticsFor(
   const found = rows.find(row => row.backend === server.pool) ?? rows[0]
   if (found === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = found
-  // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
+  // A pool has a second backend with the same servers, for requests that are unsafe to retry.
   const unsafe = byName.get(found.server)?.find(row => row.backend === `${found.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   // HAProxy's own counters include the errors of versions that are gone, and a reload resets them.

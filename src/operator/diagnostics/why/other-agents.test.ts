@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../lab/simulator/index.ts'
 import { SERVICE } from '../../../../test/support/sample-facts.ts'
-import type { HostFacts } from '../answers.ts'
+import type { HostFacts } from '../responses.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { OtherAgents } from './other-agents.ts'
 
@@ -14,8 +14,12 @@ const WELL: HostFacts = {
   servers: [],
 }
 
-/** @param answerOf returns undefined for a member that does not answer */
-function ringOf(size: number, tags: Record<string, string>, answerOf: () => HostFacts | undefined) {
+/** @param responseOf returns undefined for a member that does not answer */
+function clusterOf(
+  size: number,
+  tags: Record<string, string>,
+  responseOf: () => HostFacts | undefined,
+) {
   const clock = new VirtualClock()
   const members = Array.from(
     { length: size },
@@ -26,12 +30,12 @@ function ringOf(size: number, tags: Record<string, string>, answerOf: () => Host
     names: string[],
     _: string,
     __: object,
-    options: { onAnswer(name: string, facts: HostFacts): void },
+    options: { onResponse(name: string, facts: HostFacts): void },
   ) => {
     asked.push(...names)
-    const answer = answerOf()
-    if (answer !== undefined) for (const name of names) options.onAnswer(name, answer)
-    return { answers: new Map(), failures: new Map() }
+    const response = responseOf()
+    if (response !== undefined) for (const name of names) options.onResponse(name, response)
+    return { responses: new Map(), failures: new Map() }
   }
   const serf = { local: () => ({ name: 'lb' }) as SerfMember, members: () => members }
   const others = new OtherAgents({
@@ -39,7 +43,7 @@ function ringOf(size: number, tags: Record<string, string>, answerOf: () => Host
     clock,
     peers: { canAsk: () => true, askEach: askEach as never },
   })
-  /** @returns how often an answer was news */
+  /** @returns how often a response was news */
   const stay = async (seconds: number) => {
     let news = 0
     for (let i = 0; i < seconds; i++) {
@@ -51,8 +55,8 @@ function ringOf(size: number, tags: Record<string, string>, answerOf: () => Host
   return { others, asked, stay }
 }
 
-test('a quiet ring of 200 members costs two questions a second, and no new report', async () => {
-  const { asked, stay } = ringOf(200, { 'pool.web': '3000' }, () => WELL)
+test('a quiet cluster of 200 members costs two questions a second, and no new report', async () => {
+  const { asked, stay } = clusterOf(200, { 'pool.web': '3000' }, () => WELL)
   await stay(20)
   asked.length = 0
   expect(await stay(300)).toBe(0)
@@ -60,39 +64,39 @@ test('a quiet ring of 200 members costs two questions a second, and no new repor
 })
 
 test('the crash of a worker is found, although its host has no tag that changes', async () => {
-  let answer = WELL
-  const { others, stay } = ringOf(6, {}, () => answer)
+  let response = WELL
+  const { others, stay } = clusterOf(6, {}, () => response)
   await stay(10)
-  answer = { ...WELL, services: [{ ...SERVICE, pool: undefined, state: 'backoff' }] }
+  response = { ...WELL, services: [{ ...SERVICE, pool: undefined, state: 'backoff' }] }
   expect(await stay(5)).toBeGreaterThan(0)
-  expect(others.lastAnswers().get('m5')?.services).toMatchObject([{ state: 'backoff' }])
+  expect(others.lastResponses().get('m5')?.services).toMatchObject([{ state: 'backoff' }])
 })
 
 test('only its host can tell that a service stays up after a crash', async () => {
   const services = [{ ...SERVICE, failure: 'exit status 1', stateAgeMs: 2_000 }]
-  const { others, stay } = ringOf(1, {}, () => ({ ...WELL, services }))
+  const { others, stay } = clusterOf(1, {}, () => ({ ...WELL, services }))
   await stay(5)
-  expect(others.lastAnswers().get('m0')?.services).toMatchObject([{ stateAgeMs: 2_000 }])
+  expect(others.lastResponses().get('m0')?.services).toMatchObject([{ stateAgeMs: 2_000 }])
 })
 
 test('a plain Serf member is asked less and less often', async () => {
-  const { asked, stay } = ringOf(1, { role: 'backend' }, () => undefined)
+  const { asked, stay } = clusterOf(1, { role: 'backend' }, () => undefined)
   await stay(3_600)
   expect(asked.length).toBeLessThan(20)
 })
 
-test('an old answer does not call a service ready that the tags have withdrawn', async () => {
+test('an old response does not call a service ready that the tags have withdrawn', async () => {
   const tags = { 'pool.web': '3000' }
-  const { others, stay } = ringOf(1, tags, () => WELL)
+  const { others, stay } = clusterOf(1, tags, () => WELL)
   await stay(1)
-  expect(others.lastAnswers().get('m0')?.services).toHaveLength(1)
+  expect(others.lastResponses().get('m0')?.services).toHaveLength(1)
   tags['pool.web'] = ''
-  expect(others.lastAnswers().get('m0')?.services).toEqual([])
+  expect(others.lastResponses().get('m0')?.services).toEqual([])
 })
 
-test('large answers of invented members are not all kept', async () => {
+test('large responses of invented members are not all kept', async () => {
   const services = [{ ...SERVICE, reason: 'x'.repeat(400_000) }]
-  const { others, stay } = ringOf(100, {}, () => ({ ...WELL, services }))
+  const { others, stay } = clusterOf(100, {}, () => ({ ...WELL, services }))
   await stay(10)
-  expect(others.lastAnswers().size).toBe(2)
+  expect(others.lastResponses().size).toBe(2)
 })

@@ -1,4 +1,4 @@
-import type { HostFacts, HostServiceFacts } from '../answers.ts'
+import type { HostFacts, HostServiceFacts } from '../responses.ts'
 import { backoffMs, type Clock, crowdPauseMs, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
@@ -12,24 +12,24 @@ interface OtherAgentsDeps {
   readonly clock: Clock
 }
 
-/** The time limit for another agent's answer. It is short, because a person may be waiting. */
+/** The time limit for another agent's response. It is short, because a person may be waiting. */
 const TIMEOUT_MS = 2_000
 /** The number of agents that are asked in one round. */
 const ASKED_MAX = 16
 /**
- * A healthy agent is asked again when its answer is this old: `perMember` for each member, but at least
+ * A healthy agent is asked again when its response is this old: `perMember` for each member, but at least
  * `min`. So at most two healthy agents are asked per second.
  */
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
 /** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 /**
- * An answer above `usual` is kept only while all such answers stay below `inAll`. A member can invent
- * others, and can give each of them the largest answer.
+ * A response above `usual` is kept only while all such responses stay below `inAll`. A member can invent
+ * others, and can give each of them the largest response.
  */
 const KEPT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
 
-/** True if an answer with this many bytes of JSON may be kept beside the answers of the other members. */
+/** True if a response with this many bytes of JSON may be kept beside the responses of the other members. */
 export function mayKeep(bytes: number, others: readonly { readonly bytes: number }[]): boolean {
   const large = others.filter(other => other.bytes > KEPT_BYTES.usual)
   return bytes <= KEPT_BYTES.usual || sumOf(large, 'bytes') + bytes <= KEPT_BYTES.inAll
@@ -41,8 +41,8 @@ interface Known {
   readonly askedAtMs: number
   /** The number of questions so far. */
   readonly questions: number
-  /** The last answer. It stays if the agent does not answer again. */
-  readonly answer?:
+  /** The last response. It stays if the agent does not answer again. */
+  readonly response?:
     | { readonly facts: HostFacts; readonly atMs: number; readonly bytes: number }
     | undefined
 }
@@ -60,40 +60,40 @@ export class OtherAgents {
     this.#deps = deps
   }
 
-  /** True if there are other members, and this agent lacks the ring key to ask them. */
+  /** True if there are other members, and this agent lacks the cluster key to ask them. */
   get needsKey(): boolean {
     return !this.#deps.peers.canAsk('GET /internal/facts') && this.#members().length > 0
   }
 
-  /** Returns the last answers of the members that are alive. */
-  lastAnswers(): Map<string, HostFacts> {
+  /** Returns the last responses of the members that are alive. */
+  lastResponses(): Map<string, HostFacts> {
     const nowMs = this.#deps.clock.nowMs()
     const members = new Map(this.#members().map(member => [member.name, member]))
-    const answers = new Map<string, HostFacts>()
-    for (const [name, { answer }] of this.#known) {
+    const responses = new Map<string, HostFacts>()
+    for (const [name, { response }] of this.#known) {
       const member = members.get(name)
       if (member === undefined) this.#known.delete(name)
-      else if (answer !== undefined)
-        answers.set(name, asOfNow(answer.facts, nowMs - answer.atMs, member))
+      else if (response !== undefined)
+        responses.set(name, asOfNow(response.facts, nowMs - response.atMs, member))
     }
-    return answers
+    return responses
   }
 
   /**
    * Asks `nodes` for their facts about the search term `what`, with probes. Never throws. Asks nobody if
-   * this agent has no ring key.
-   * @returns the `answers`, and in `silent` the asked nodes that have not answered
+   * this agent has no cluster key.
+   * @returns the `responses`, and in `silent` the asked nodes that have not answered
    */
   async askAbout(nodes: readonly string[], what: string) {
     const { peers } = this.#deps
     const asked = peers.canAsk('GET /internal/facts') ? nodes.slice(0, ASKED_MAX) : []
-    const { answers, failures } = await peers.askEach(
+    const { responses, failures } = await peers.askEach(
       asked,
       'GET /internal/facts',
       { what, probe: true },
       { timeoutMs: TIMEOUT_MS },
     )
-    return { answers, silent: [...failures.keys()] }
+    return { responses, silent: [...failures.keys()] }
   }
 
   /**
@@ -115,10 +115,10 @@ export class OtherAgents {
   }
 
   /**
-   * Asks the members that have changed, and those whose answer is too old. Call it each second.
+   * Asks the members that have changed, and those whose response is too old. Call it each second.
    * @param down members with a server that fails its checks
    * @param unwellAgeMs a member that is not well is asked again after this time
-   * @returns true if an answer can change the alerts
+   * @returns true if a response can change the alerts
    */
   async askDue(down: ReadonlySet<string>, unwellAgeMs: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
@@ -135,7 +135,7 @@ export class OtherAgents {
       // A service without a pool can crash without any change of tags.
       const ageMsMax = isUnwell(member) ? Math.min(unwellAgeMs, wellAgeMs) : wellAgeMs
       const pauseMs =
-        known.answer === undefined && !runsServices(member)
+        known.response === undefined && !runsServices(member)
           ? backoffMs(UNANSWERED_BACKOFF, known.questions)
           : ageMsMax
       return nowMs - known.askedAtMs >= pauseMs
@@ -162,40 +162,40 @@ export class OtherAgents {
         (a, b) => Number(this.#isUnwell(b)) - Number(this.#isUnwell(a)) || lastMsOf(a) - lastMsOf(b),
       )
       .slice(0, ASKED_MAX)
-    // Until the answer comes, the last one counts, and the member is not asked a second time.
+    // Until the response comes, the last one counts, and the member is not asked a second time.
     for (const member of asked) {
-      const { state = '', questions = 0, answer } = this.#known.get(member.name) ?? {}
+      const { state = '', questions = 0, response } = this.#known.get(member.name) ?? {}
       this.#known.set(member.name, {
         state: stateOf?.(member) ?? state,
         askedAtMs,
         questions: questions + 1,
-        answer,
+        response,
       })
     }
     if (asked.length === 0 || !peers.canAsk('GET /internal/facts')) return []
-    const onAnswer = (name: string, facts: HostFacts) => {
+    const onResponse = (name: string, facts: HostFacts) => {
       const known = this.#known.get(name)
-      if (known === undefined || askedAtMs < (known.answer?.atMs ?? 0)) return
+      if (known === undefined || askedAtMs < (known.response?.atMs ?? 0)) return
       const bytes = JSON.stringify(facts).length
       const others = [...this.#known.values()].flatMap(other =>
-        other === known ? [] : (other.answer ?? []),
+        other === known ? [] : (other.response ?? []),
       )
       // Only a question with a search term asks for pools and servers.
-      const answer = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
-      this.#known.set(name, { ...known, answer: mayKeep(bytes, others) ? answer : undefined })
+      const response = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
+      this.#known.set(name, { ...known, response: mayKeep(bytes, others) ? response : undefined })
     }
     const names = asked.map(({ name }) => name)
     const { failures } = await peers.askEach(
       names,
       'GET /internal/facts',
       { probe },
-      { timeoutMs: TIMEOUT_MS, onAnswer },
+      { timeoutMs: TIMEOUT_MS, onResponse },
     )
     return asked.filter(({ name }) => failures.has(name))
   }
 
   #isUnwell(member: SerfMember): boolean {
-    const { services = [], alerts = [] } = this.#known.get(member.name)?.answer?.facts ?? {}
+    const { services = [], alerts = [] } = this.#known.get(member.name)?.response?.facts ?? {}
     const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'ended'
     return alerts.length > 0 || services.some(isBad) || unreadyPool({ member }) !== undefined
   }
@@ -203,7 +203,7 @@ export class OtherAgents {
   /** False for a member that has been asked, and has never answered. */
   #mayAnswer({ name }: SerfMember): boolean {
     const known = this.#known.get(name)
-    return known === undefined || known.answer !== undefined
+    return known === undefined || known.response !== undefined
   }
 
   #members(): SerfMember[] {
@@ -222,7 +222,7 @@ export function runsServices({ status, tags }: SerfMember): boolean {
 }
 
 /**
- * Brings a cached answer up to date: adds `ageMs` to the ages of its services. A ready service that has
+ * Brings a cached response up to date: adds `ageMs` to the ages of its services. A ready service that has
  * failed lately keeps its age, because it may have crashed again. Also removes a ready service if the
  * member's tags say that it is not ready, because the tags are newer.
  */

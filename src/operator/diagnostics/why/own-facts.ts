@@ -1,6 +1,6 @@
 /** Answers `GET /internal/facts`, with which another agent asks for the facts of this host. */
 import type { Handlers } from '../../../cluster/api/index.ts'
-import type { SharedAlert } from '../answers.ts'
+import type { SharedAlert } from '../responses.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
 import { fromRaised } from '../alerts/alert.ts'
 import { isWell } from '../alerts/facts.ts'
@@ -26,7 +26,7 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
   return async ({ what, probe }, { isRestricted }) => {
     const sources =
       isRestricted === true ? { ...all, services: () => all.services().map(withoutOutput) } : all
-    // The answer to a probe can have a stack trace.
+    // The response to a probe can have a stack trace.
     const mayProbe = probe === true && isRestricted !== true && probing < PROBING_MAX
     if (mayProbe) probing++
     // A balancer tells its servers only if the question names some.
@@ -39,7 +39,7 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
     const alerts =
       sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : []
     // Parsing drops the fields that only this agent needs.
-    return (await import('../answers.ts')).HostFacts.parse({
+    return (await import('../responses.ts')).HostFacts.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
         ...service,
         lines: undefined,

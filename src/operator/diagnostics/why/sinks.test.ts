@@ -18,7 +18,7 @@ const WELL: SinkStatus = {
 function watchOf(own: SinkStatus[], other: readonly SinkStatus[] = []) {
   const clock = new VirtualClock()
   const serf = { local: () => ({ name: 'lb' }) as SerfMember }
-  const others = { lastAnswers: () => new Map([['web-2', { sinks: other } as never]]) }
+  const others = { lastResponses: () => new Map([['web-2', { sinks: other } as never]]) }
   const watch = new SinkWatch({ serf, others, clock, own: () => own })
   return { watch, clock, codes: () => watch.alerts().map(({ code }) => code) }
 }

@@ -1,6 +1,6 @@
 /** Shows how the sinks of `log.ship` are doing: those of this host, and on a balancer those of all hosts. */
 import type { SinkReport } from '../../../cluster/api/index.ts'
-import type { HostFacts } from '../answers.ts'
+import type { HostFacts } from '../responses.ts'
 import {
   type Clock,
   formatAge,
@@ -17,8 +17,8 @@ import type { OtherAgents } from './other-agents.ts'
 
 interface Deps {
   readonly serf: Pick<Serf, 'local'>
-  /** The last answers of other agents. Only a balancer asks them. */
-  readonly others: Pick<OtherAgents, 'lastAnswers'>
+  /** The last responses of other agents. Only a balancer asks them. */
+  readonly others: Pick<OtherAgents, 'lastResponses'>
   readonly clock: Clock
   /** Returns the sinks of this host. */
   readonly own: () => readonly SinkStatus[]
@@ -78,7 +78,7 @@ export class SinkWatch {
     return [
       // The query of a URL can have a key.
       ...sinks.map(sink => ({ ...sink, host, target: sink.target.replace(/\?.*/, '') })),
-      ...[...others.lastAnswers()]
+      ...[...others.lastResponses()]
         .sort(([a], [b]) => (a < b ? -1 : 1))
         .flatMap(([name, heard]) => heard.sinks.map(sink => ({ ...sink, host: name }))),
     ]
@@ -147,7 +147,7 @@ function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
   return failure !== undefined && failure.forMs >= msMin
 }
 
-/** Returns for example `5 s behind (12 KiB); has failed for 5 s: no answer`. */
+/** Returns for example `5 s behind (12 KiB); has failed for 5 s: no response`. */
 function noteOf({
   behindBytes,
   behindMs,

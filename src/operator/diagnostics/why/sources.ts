@@ -5,7 +5,7 @@ import type {
   ReportProvider,
   SinkReport,
 } from '../../../cluster/api/index.ts'
-import type { HostFacts } from '../answers.ts'
+import type { HostFacts } from '../responses.ts'
 import type { Clock, Log } from '../../../base/tools/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'

@@ -66,7 +66,7 @@ function sources(...others: SerfMember[]): Sources {
   }
   const peers = {
     canAsk: () => true,
-    askEach: async () => ({ answers: new Map(), failures: new Map() }),
+    askEach: async () => ({ responses: new Map(), failures: new Map() }),
   }
   return {
     clock,
@@ -109,14 +109,14 @@ test('muster why finds a service that runs on the balancer itself, and says that
 })
 
 test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
-  const ring = [
+  const cluster = [
     member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
   ]
   const codes = ['unknown-pool', 'withdrawn']
-  const inStatus = async () => (await quickReport(sources(...ring))).alerts.map(({ code }) => code)
+  const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
   const inWhy = async () => {
-    const { answer, also } = await whyReport(sources(...ring), undefined)
+    const { answer, also } = await whyReport(sources(...cluster), undefined)
     return [answer, ...also].map(({ code }) => code)
   }
   expect([await inStatus(), await inWhy()]).toEqual([codes, codes])
@@ -132,7 +132,7 @@ test.each([
 ])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
   let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
-    raised = [] // as `Configuring` does if the files have the configuration in force
+    raised = [] // as `Configuring` does if the files have the active configuration
     return undefined
   }
   const { alerts } = await quickReport({ ...host, raised: () => raised, fileProblem })
@@ -145,7 +145,7 @@ test('status lists a member whose service is not ready as a server that is down'
   expect(missing).toEqual([{ pool: 'web', server }])
 })
 
-test("the evidence shows a server's answer on one line", () => {
+test("the evidence shows a server's response on one line", () => {
   const probe = {
     request: 'GET /',
     problem: 'answered 500',

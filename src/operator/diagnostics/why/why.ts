@@ -12,7 +12,7 @@ import type { Facts } from '../alerts/facts.ts'
 import { type Alert, codeOf, fromRaised, makeAlert, sentenceOf } from '../alerts/alert.ts'
 import { alertsOf, missingServers } from '../alerts/alerts.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
-import type { AllMetrics } from '../traffic/ring-metrics.ts'
+import type { AllMetrics } from '../traffic/cluster-metrics.ts'
 import { collectFacts } from './collect.ts'
 import { evidenceOf } from './evidence.ts'
 import { scaleReport } from './scale.ts'
@@ -28,7 +28,7 @@ const FURTHER_ALERTS_MAX = 32
 /**
  * Makes the answer of `muster why`.
  * @param askForMetrics asks all balancers for the metrics of their last minutes
- * @throws NotFoundError if the ring, HAProxy, this host and the event log all lack the name
+ * @throws NotFoundError if the cluster, HAProxy, this host and the event log all lack the name
  */
 export async function whyReport(
   sources: Sources,
@@ -123,7 +123,7 @@ function notFoundMessage(
   { serf, services, balancer, certificates, overview, containers, raised, others }: Sources,
   searchTerm: string,
 ): string {
-  const servers = [...others.lastAnswers()].flatMap(([node, facts]) =>
+  const servers = [...others.lastResponses()].flatMap(([node, facts]) =>
     facts.services
       .filter(({ name }) => name === searchTerm)
       .map(({ port }) => (port === undefined ? node : `${node}:${port}`)),

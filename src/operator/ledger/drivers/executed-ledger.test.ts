@@ -64,7 +64,7 @@ test('requests with invalid URLs are answered and recorded, also without a frame
   ledger.close()
 })
 
-test('ids are in the file before the answer, a restarted server appends to it, and invalid ids are ignored', async () => {
+test('ids are in the file before the response, a restarted server appends to it, and invalid ids are ignored', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'ledger-'))
   const file = join(directory, 'executed')
   for (const round of [1, 2]) {

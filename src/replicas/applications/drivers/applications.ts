@@ -11,13 +11,13 @@ import {
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { type ApplicationReport, NotFoundError } from '../../../cluster/api/index.ts'
-import type { TrialReport } from '../answers.ts'
+import type { LeaseReport } from '../responses.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import { applicationOf, completeNumberIn, deployTags } from '../../../cluster/tags/tags.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
-import { Application, type DeployId, type TrialRequest } from '../application.ts'
+import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
 import { type Layer, servicesOf, touchedDatabases } from '../layer.ts'
 import {
@@ -85,17 +85,17 @@ export function announceFirstDeploys(stateDir: string, tags: ApplicationsDeps['t
     tags.setScaleTags(name, deployTags(name, savedOrNothing(stateDir, name).complete[0]?.number))
 }
 
-/** Connects each `Application` of this host with its files, the ring and the configuration. */
+/** Connects each `Application` of this host with its files, the cluster and the configuration. */
 export class Applications {
   readonly #deps: ApplicationsDeps
-  readonly #inRing: CompleteReleases
+  readonly #inCluster: CompleteReleases
   readonly #all = new Map<string, Application>()
   readonly #changes: Listeners
   #apply: Apply = () => Promise.reject(new Error('the agent is starting'))
 
   constructor(deps: ApplicationsDeps) {
     this.#deps = deps
-    this.#inRing = new CompleteReleases(deps)
+    this.#inCluster = new CompleteReleases(deps)
     this.#changes = new Listeners('applications', deps.log)
     for (const name of applicationsIn(deps.stateDir)) this.#get(name)
   }
@@ -107,29 +107,29 @@ export class Applications {
       // A failure is in the application's alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
     }
-    scope.defer(this.#inRing.onChange(() => void passes()))
+    scope.defer(this.#inCluster.onChange(() => void passes()))
     const { clock } = this.#deps
     scope.run(async ended => {
       await poll(passes, { pauseMs: PASS_MS, clock, signal: AbortSignal.any([signal, ended]) })
     })
   }
 
-  /** Lets the workers wait for the ring at the next start. */
+  /** Lets the workers wait for the cluster at the next start. */
   forgetWorkers(): void {
     for (const name of this.#all.keys()) noteWorkers(this.#deps.runDir, name, false)
   }
 
   /** Calls the listener when `versionOf` may have changed. @returns a function that removes the listener */
   onChange(listener: () => void): () => void {
-    const stops = [this.#changes.add(listener), this.#inRing.onChange(listener)]
+    const stops = [this.#changes.add(listener), this.#inCluster.onChange(listener)]
     return () => stops.forEach(stop => stop())
   }
 
   /** Returns what placement must know of an application's version on this host. */
   versionOf(name: string) {
-    const { announced: took, isOnTrial } = this.#get(name)
-    const deploy = this.#inRing.get(name)?.number ?? 0
-    return { took, deploy, isOutdated: took < deploy, isDeploying: isOnTrial }
+    const { announced: took, hasLease } = this.#get(name)
+    const deploy = this.#inCluster.get(name)?.number ?? 0
+    return { took, deploy, isOutdated: took < deploy, isDeploying: hasLease }
   }
 
   reports(): ApplicationReport[] {
@@ -148,7 +148,7 @@ export class Applications {
     })
   }
 
-  /** Returns the layer that would be in force if a deploy were complete. */
+  /** Returns the layer that would be active if a deploy were complete. */
   layerAfter(
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
@@ -177,7 +177,7 @@ export class Applications {
   }
 
   /** @throws NotFoundError, and the errors of `Application.follow` */
-  async trial(request: TrialRequest): Promise<TrialReport> {
+  async lease(request: LeaseRequest): Promise<LeaseReport> {
     const { application: name, stage, release } = request
     const application = this.#all.get(name) // a member must not invent applications
     if (application === undefined) throw new NotFoundError(`${name} was never deployed here`)
@@ -209,10 +209,10 @@ export class Applications {
       })
     return new Application(name, savedOrNothing(stateDir, name), layers[name], {
       clock,
-      completeInRing: () => this.#inRing.get(name),
-      setCompleteInRing: deploy => this.#inRing.set(name, deploy),
+      completeInCluster: () => this.#inCluster.get(name),
+      setCompleteInCluster: deploy => this.#inCluster.set(name, deploy),
       numbersOfOthers: () => others().map(({ number }) => number),
-      knowsRing: () => others().some(({ status }) => status === 'alive') && !state.isBehind(),
+      knowsCluster: () => others().some(({ status }) => status === 'alive') && !state.isBehind(),
       hasOldServers: () =>
         supervisor
           .services()

@@ -37,7 +37,7 @@ interface OrchestrationDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
   readonly overrides: Pick<Overrides, 'get' | 'onChange'>
-  /** Returns the settings of the balancer's pools in force. */
+  /** Returns the active settings of the balancer's pools. */
   readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
   readonly onSettings: (listener: () => void) => () => void
   readonly status: () => Pick<BalancerStatus, 'pools'>

@@ -17,9 +17,9 @@ import { encodeFrame, type JuteField, Frames, type Reader, WireError } from '../
 
 const HANDSHAKE_MS_MAX = 5_000
 /**
- * The time limit for an answer, also to a ping. With `PING_MS`, a dead connection is found after 12 s.
+ * The time limit for a response, also to a ping. With `PING_MS`, a dead connection is found after 12 s.
  */
-const ANSWER_MS_MAX = 10_000
+const RESPONSE_MS_MAX = 10_000
 const PING_MS = 2_000
 /** The reserved transaction IDs (xid) of messages that do not belong to a numbered request. */
 const XID = { event: -1, ping: -2, auth: -4 }
@@ -109,13 +109,13 @@ export class Session {
     const problem = usesTls ? undefined : await localPortProblem(this.#socket, secret)
     if (problem !== undefined) this.#end(problem)
     const fields = [XID.auth, OP.auth, 0, 'digest', `${user}:${password}`]
-    return await this.#send(XID.auth, fields, ANSWER_MS_MAX, ({ code }) => code)
+    return await this.#send(XID.auth, fields, RESPONSE_MS_MAX, ({ code }) => code)
   }
 
   /** Sends a request. @param read turns the reply into the result, and throws only `WireError` */
   ask<T>(op: number, fields: readonly JuteField[], read: (reply: ZooKeeperReply) => T): Promise<T> {
     this.#xid = (this.#xid % 0x7fff_ffff) + 1
-    return this.#send(this.#xid, [this.#xid, op, ...fields], ANSWER_MS_MAX, read)
+    return this.#send(this.#xid, [this.#xid, op, ...fields], RESPONSE_MS_MAX, read)
   }
 
   /** Calls a function when the session ends. */
@@ -152,7 +152,7 @@ export class Session {
   #pingAfter(delayMs: number): void {
     if (!this.isOpen) return
     this.#pingTimer = this.#options.clock.after(delayMs, () => {
-      this.#send(XID.ping, [XID.ping, OP.ping], ANSWER_MS_MAX, () => undefined).then(
+      this.#send(XID.ping, [XID.ping, OP.ping], RESPONSE_MS_MAX, () => undefined).then(
         () => this.#pingAfter(delayMs),
         () => undefined, // the session has ended, and its owner learns why
       )
@@ -176,7 +176,7 @@ export class Session {
       return
     }
     const waiting = this.#waiting.get(xid)
-    if (waiting === undefined) throw new WireError('an answer without a request')
+    if (waiting === undefined) throw new WireError('a response without a request')
     waiting.take({ code, body })
     waiting.timer.cancel()
     this.#waiting.delete(xid)

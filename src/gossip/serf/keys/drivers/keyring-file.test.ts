@@ -21,7 +21,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { type Log, silentLog } from '../../../../base/tools/index.ts'
 import { Keyring } from '../../../memberlist/index.ts'
 import { decodeSerfMessage, encodeSerfMessage, type QueryMessage } from '../../messages.ts'
-import { answerKeyQuery } from './key-answers.ts'
+import { answerKeyQuery } from './key-responses.ts'
 import { lastGoodKeyringPath, repairKeyringFile, writeKeyringFile } from './keyring-file.ts'
 
 const [ONE, TWO] = ['AAECAwQFBgcICQoLDA0ODw==', 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=']
@@ -95,16 +95,16 @@ test('a directory, a device or a huge file at the path of the keyring is neither
   expect([statSync(path).size, existsSync(lastGoodKeyringPath(path))]).toEqual([2 ** 40, false])
 })
 
-test('if the keyring file cannot be written, the answer to the key query says so with the wording of Serf', async () => {
+test('if the keyring file cannot be written, the response to the key query says so with the wording of Serf', async () => {
   const path = '/proc/nobody/keys.json'
   const payload = encodeSerfMessage({ type: 'keyRequest', key: raw(TWO) })
   const query = { name: '_serf_install-key', payload } as QueryMessage
   const keyring = new Keyring([raw(ONE)])
-  const answer = decodeSerfMessage(
+  const response = decodeSerfMessage(
     await answerKeyQuery(query, { keyring, keyringPath: path }, () => true),
   )
-  expect(answer).toMatchObject({ type: 'keyResponse', result: false })
-  expect(answer).toHaveProperty('message', expect.stringMatching(/^Failed to write keyring file: /))
+  expect(response).toMatchObject({ type: 'keyResponse', result: false })
+  expect(response).toHaveProperty('message', expect.stringMatching(/^Failed to write keyring file: /))
   expect([keyring.keys.length, existsSync(path)]).toEqual([2, false])
 })
 

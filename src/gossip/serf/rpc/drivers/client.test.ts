@@ -49,7 +49,7 @@ test("a key command that fails on some nodes throws the agent's error with the e
   await expect(client.keys('install', 'AAAA')).rejects.toMatchObject({
     message: '1/2 nodes reported failure',
     code: 'RPC_REFUSED',
-    answer: { keys: {}, messages: { n2: 'No keyring' }, nodes: 2, responses: 2, errors: 1 },
+    response: { keys: {}, messages: { n2: 'No keyring' }, nodes: 2, responses: 2, errors: 1 },
   })
 })
 
@@ -91,7 +91,7 @@ test('a query ends at a record without a sender, and records after it are ignore
     send(...record('ack', 'n1'), ...record('ack', ''), ...record('done', ''))
   })
   const from: string[] = []
-  for await (const answer of await client.query({ name: 'load' })) from.push(answer.from)
+  for await (const response of await client.query({ name: 'load' })) from.push(response.from)
   expect(from).toEqual(['n1'])
   await client.leave()
 })
@@ -108,7 +108,7 @@ test('when the agent closes the connection, open calls and streams fail with cli
   await events.stop()
 })
 
-test('an answer with an unexpected form throws RpcProtocolError', async () => {
+test('a response with an unexpected form throws RpcProtocolError', async () => {
   const client = await connectTo((_command, seq, send) => send(header(seq), { Members: 7 }))
   await expect(client.members()).rejects.toMatchObject({ code: 'RPC_PROTOCOL' })
 })

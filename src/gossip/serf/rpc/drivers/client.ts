@@ -3,7 +3,7 @@ import { type Clock, Feed, systemClock } from '../../../../base/tools/index.ts'
 import { asMap, asText, type Decoded, wire } from '../../../../base/codec/index.ts'
 import type { Coordinate } from '../../core/coordinate.ts'
 import type { SerfMember } from '../../member.ts'
-import type { QueryAnswer } from '../../effects.ts'
+import type { ReceivedResponse } from '../../effects.ts'
 import type { QueryParams } from '../../serf-types.ts'
 import type { KeyOperation, KeySummary } from '../../keys/key-requests.ts'
 import {
@@ -15,7 +15,7 @@ import {
 } from '../errors.ts'
 import {
   bool,
-  coordinateAnswer,
+  coordinateResponse,
   count,
   type Fields,
   keySummary,
@@ -41,8 +41,8 @@ interface RpcClientOptions {
   readonly authKey?: string
   /** Limit for connecting, handshake and authentication together. */
   readonly timeoutMs: number
-  /** Limit for each later answer. Default 60 000. With 0, there is no limit. */
-  readonly answerTimeoutMs?: number
+  /** Limit for each later response. Default 60 000. With 0, there is no limit. */
+  readonly responseTimeoutMs?: number
   readonly clock?: Clock
 }
 
@@ -76,18 +76,18 @@ export type RpcEventRecord = wire.TypeOf<typeof eventFields> & {
   readonly fields: ReadonlyMap<string, Decoded>
 }
 
-/** A key command has failed on some nodes. `answer` has the details. */
+/** A key command has failed on some nodes. `response` has the details. */
 export class RpcKeyError extends RpcRefusedError {
-  readonly answer: KeySummary
+  readonly response: KeySummary
 
-  constructor(message: string, answer: KeySummary) {
+  constructor(message: string, response: KeySummary) {
     super(message)
-    this.answer = answer
+    this.response = response
   }
 }
 
 /**
- * A stream of events, log lines or query answers. It ends with `stop`, with an abort, or at a query's
+ * A stream of events, log lines or query responses. It ends with `stop`, with an abort, or at a query's
  * deadline.
  */
 export interface RpcSubscription<T> extends AsyncIterable<T> {
@@ -102,13 +102,13 @@ export interface RpcSubscription<T> extends AsyncIterable<T> {
  */
 export async function connectRpc(
   address: RpcTarget,
-  { authKey, timeoutMs, answerTimeoutMs = 60_000, clock = systemClock }: RpcClientOptions,
+  { authKey, timeoutMs, responseTimeoutMs = 60_000, clock = systemClock }: RpcClientOptions,
   signal?: AbortSignal,
 ): Promise<RpcClient> {
   signal?.throwIfAborted()
   const deadlineMs = clock.nowMs() + timeoutMs
   const socket = await openSocket(address, { timeoutMs, clock }, signal)
-  const client = new RpcClient(socket, { clock, answerTimeoutMs }, signal)
+  const client = new RpcClient(socket, { clock, responseTimeoutMs }, signal)
   try {
     await client.logIn(authKey, Math.max(1, deadlineMs - clock.nowMs()))
     return client
@@ -123,16 +123,16 @@ export async function connectRpc(
  * message), RpcAuthError, RpcClosedError, RpcTimedOutError or RpcProtocolError.
  */
 export class RpcClient implements Disposable {
-  readonly #answerTimeoutMs: number
+  readonly #responseTimeoutMs: number
   readonly #connection: RpcConnection
 
   /** @param signal closes the connection */
   constructor(
     socket: Socket,
-    options: { readonly clock: Clock; readonly answerTimeoutMs: number },
+    options: { readonly clock: Clock; readonly responseTimeoutMs: number },
     signal?: AbortSignal,
   ) {
-    this.#answerTimeoutMs = options.answerTimeoutMs
+    this.#responseTimeoutMs = options.responseTimeoutMs
     this.#connection = new RpcConnection(socket, options, signal)
   }
 
@@ -160,10 +160,10 @@ export class RpcClient implements Disposable {
 
   /**
    * The agent leaves the cluster, answers, and stops.
-   * @param extraMs the answer may take this much longer than other answers
+   * @param extraMs the response may take this much longer than other responses
    */
   async leave(extraMs = 0): Promise<void> {
-    await this.#call('leave', {}, { timeoutMs: this.#answerTimeoutMs + extraMs })
+    await this.#call('leave', {}, { timeoutMs: this.#responseTimeoutMs + extraMs })
   }
 
   async forceLeave(node: string, prune = false): Promise<void> {
@@ -194,7 +194,7 @@ export class RpcClient implements Disposable {
   }
 
   async coordinate(node: string): Promise<Coordinate | undefined> {
-    return decode(await this.#call('get-coordinate', { node }), coordinateAnswer.decode)
+    return decode(await this.#call('get-coordinate', { node }), coordinateResponse.decode)
   }
 
   /**
@@ -229,8 +229,8 @@ export class RpcClient implements Disposable {
   }
 
   /** Sends a query. Gives acknowledgements and responses until the query's deadline. */
-  async query(params: QueryParams, signal?: AbortSignal): Promise<RpcSubscription<QueryAnswer>> {
-    return this.#subscribe('query', params, decodeAnswer, signal)
+  async query(params: QueryParams, signal?: AbortSignal): Promise<RpcSubscription<ReceivedResponse>> {
+    return this.#subscribe('query', params, decodeResponse, signal)
   }
 
   close(): void {
@@ -252,7 +252,7 @@ export class RpcClient implements Disposable {
   }
 
   /**
-   * Sends a request, and returns the records that follow its answer as a stream.
+   * Sends a request, and returns the records that follow its response as a stream.
    * @param decoder returns undefined for a record that only marks the end
    */
   async #subscribe<T, C extends RpcCommand>(
@@ -303,7 +303,7 @@ function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
   try {
     return decoder(fields)
   } catch (cause) {
-    throw new RpcProtocolError("the agent's answer does not fit the command", { cause })
+    throw new RpcProtocolError("the agent's response does not fit the command", { cause })
   }
 }
 
@@ -311,14 +311,14 @@ function textsOf(section: Fields): Record<string, string> {
   return Object.fromEntries(Array.from(section, ([key, value]) => [key, asText(value)]))
 }
 
-const answerFields = wire.record({
+const responseFields = wire.record({
   from: ['From', text],
   type: ['Type', text],
   payload: ['Payload', payload],
 })
 
 /** Returns undefined for the last record of a query, which has no sender (serf-rpc §4.11). */
-function decodeAnswer(fields: Fields): QueryAnswer | undefined {
-  const { from, type, payload } = answerFields.decode(fields)
+function decodeResponse(fields: Fields): ReceivedResponse | undefined {
+  const { from, type, payload } = responseFields.decode(fields)
   return from === '' ? undefined : { kind: type === 'ack' ? 'ack' : 'response', from, payload }
 }

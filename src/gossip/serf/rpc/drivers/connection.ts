@@ -9,7 +9,7 @@ import {
 } from '../errors.ts'
 import { encodeRecord, type Fields, type Seq, text } from '../records.ts'
 import {
-  ANSWERS_WITH_BODY,
+  RESPONSES_WITH_BODY,
   AUTH_REQUIRED,
   encodeRequestBody,
   type RequestBody,
@@ -18,9 +18,9 @@ import {
 import { type Reply, ReplyReader } from '../reply-reader.ts'
 
 export interface CallOptions {
-  /** The time limit for the answer. 0 means no limit. Default: `answerTimeoutMs` of the connection. */
+  /** The time limit for the response. 0 means no limit. Default: `responseTimeoutMs` of the connection. */
   readonly timeoutMs?: number
-  /** Receives the records that the agent sends after the answer. */
+  /** Receives the records that the agent sends after the response. */
   readonly feed?: Feed<Fields>
 }
 
@@ -29,7 +29,7 @@ interface Call {
   readonly expectsBody: boolean
   readonly feed: Feed<Fields> | undefined
   readonly timer: Timer | undefined
-  resolve(answer: Reply): void
+  resolve(response: Reply): void
   reject(failure: Error): void
 }
 
@@ -37,7 +37,7 @@ interface Call {
 export class RpcConnection {
   readonly #socket: Socket
   readonly #clock: Clock
-  readonly #answerTimeoutMs: number
+  readonly #responseTimeoutMs: number
   readonly #reader = new ReplyReader((seq, error) => this.#hasBody(seq, error))
   readonly #calls = new Map<Seq, Call>()
   readonly #feeds = new Map<Seq, Feed<Fields>>()
@@ -46,12 +46,12 @@ export class RpcConnection {
 
   constructor(
     socket: Socket,
-    { clock, answerTimeoutMs }: { readonly clock: Clock; readonly answerTimeoutMs: number },
+    { clock, responseTimeoutMs }: { readonly clock: Clock; readonly responseTimeoutMs: number },
     signal?: AbortSignal,
   ) {
     this.#socket = socket
     this.#clock = clock
-    this.#answerTimeoutMs = answerTimeoutMs
+    this.#responseTimeoutMs = responseTimeoutMs
     const onAbort = () =>
       this.end(signal?.reason instanceof Error ? signal.reason : new RpcClosedError())
     signal?.addEventListener('abort', onAbort, { once: true })
@@ -68,7 +68,7 @@ export class RpcConnection {
   }
 
   /**
-   * Sends a request. If the agent refuses it, the answer has the error.
+   * Sends a request. If the agent refuses it, the response has the error.
    * @throws RpcClosedError, RpcTimedOutError, RpcProtocolError, or the signal's reason
    */
   call<C extends RpcCommand>(
@@ -78,17 +78,17 @@ export class RpcConnection {
   ): Promise<Reply> {
     if (this.#endReason !== undefined) return Promise.reject(this.#endReason)
     const seq = ++this.#lastSeq
-    const { feed, timeoutMs = this.#answerTimeoutMs } = options
+    const { feed, timeoutMs = this.#responseTimeoutMs } = options
     const bytes = Buffer.concat([
       encodeRecord({ Command: command, Seq: seq }),
       encodeRequestBody(command, body),
     ])
     return new Promise((resolve, reject) => {
-      // Ends the connection: if an answer came late, `#hasBody` could not tell if it has a
+      // Ends the connection: if a response came late, `#hasBody` could not tell if it has a
       // body.
       const onTimeout = () => this.end(new RpcTimedOutError(command, timeoutMs))
       const timer = timeoutMs === 0 ? undefined : this.#clock.after(timeoutMs, onTimeout)
-      const expectsBody = ANSWERS_WITH_BODY.has(command)
+      const expectsBody = RESPONSES_WITH_BODY.has(command)
       this.#calls.set(seq, { expectsBody, feed, timer, resolve, reject })
       this.#socket.write(bytes)
     })
@@ -128,7 +128,7 @@ export class RpcConnection {
       for (let reply = this.#reader.next(); reply !== undefined; reply = this.#reader.next())
         this.#handle(reply)
     } catch (cause) {
-      this.end(new RpcProtocolError(`the agent's answer is not RPC: ${messageOf(cause)}`, { cause }))
+      this.end(new RpcProtocolError(`the agent's response is not RPC: ${messageOf(cause)}`, { cause }))
     }
   }
 

@@ -11,7 +11,7 @@ import {
 } from '../../../../base/tools/index.ts'
 import type { QueryEvent, SerfEvent } from '../../events.ts'
 import type { SerfMember } from '../../member.ts'
-import type { QueryAnswer } from '../../effects.ts'
+import type { ReceivedResponse } from '../../effects.ts'
 import type { RpcBackend } from '../backend.ts'
 import { connectRpc, type RpcEventRecord } from './client.ts'
 import { startRpcServer } from './server.ts'
@@ -87,7 +87,7 @@ class SmallAgent implements RpcBackend {
     this.listeners.add(listener)
     return () => void this.listeners.delete(listener)
   }
-  async *query(): AsyncGenerator<QueryAnswer> {
+  async *query(): AsyncGenerator<ReceivedResponse> {
     yield { kind: 'ack', from: 'web-1', payload: new Uint8Array(0) }
     yield { kind: 'response', from: 'web-1', payload: Buffer.from('1.5\n') }
     await sleep(systemClock, 200) // the `serf` command handles waiting records in random order, so the end must come later
@@ -207,9 +207,9 @@ test('our client works with our agent: members, tags, joins, streams and queries
   expect(agent.own).toEqual({ a: '1' })
   expect(await client.join(['10.0.0.8'])).toBe(1)
   await expect(client.join(['192.0.2.1'])).rejects.toMatchObject({ code: 'RPC_REFUSED' })
-  const answers: QueryAnswer[] = []
-  for await (const answer of await client.query({ name: 'load' })) answers.push(answer)
-  expect(answers.map(({ kind, from }) => [kind, from])).toEqual([
+  const responses: ReceivedResponse[] = []
+  for await (const response of await client.query({ name: 'load' })) responses.push(response)
+  expect(responses.map(({ kind, from }) => [kind, from])).toEqual([
     ['ack', 'web-1'],
     ['response', 'web-1'],
   ])
@@ -300,15 +300,15 @@ realTest(
     const first = await stream[Symbol.asyncIterator]().next()
     expect(first.value).toMatchObject({ kind: 'user', name: 'deploy' })
     await stream.stop()
-    const answers: string[] = []
+    const responses: string[] = []
     for await (const { kind, payload } of await client.query({
       name: 'load',
       wantAck: true,
       timeoutMs: 5_000,
     })) {
-      answers.push(`${kind} ${Buffer.from(payload).toString()}`)
+      responses.push(`${kind} ${Buffer.from(payload).toString()}`)
     }
-    expect(answers.sort()).toEqual(['ack ', 'response 1.5\n'])
+    expect(responses.sort()).toEqual(['ack ', 'response 1.5\n'])
     await expect(client.join(['127.0.0.1:1'])).rejects.toMatchObject({ code: 'RPC_REFUSED' })
     await client.leave()
     expect(await exited).toBe(0)

@@ -145,11 +145,11 @@ test("a client's queries end when it disconnects, even if their deadline is year
 
 const handshake = request('handshake', 1, { Version: 1 })
 
-/** Sends bytes. @returns the error of the answer, or `closed` */
-function answerTo(socket: Socket, bytes: Uint8Array): Promise<string> {
+/** Sends bytes. @returns the error of the response, or `closed` */
+function responseTo(socket: Socket, bytes: Uint8Array): Promise<string> {
   return new Promise(resolve => {
     if (socket.destroyed) return resolve('closed')
-    socket.once('data', answer => resolve(textField(decodeRecord(answer), 'Error')))
+    socket.once('data', response => resolve(textField(decodeRecord(response), 'Error')))
     socket.once('close', () => resolve('closed'))
     socket.write(bytes)
   })
@@ -158,18 +158,18 @@ function answerTo(socket: Socket, bytes: Uint8Array): Promise<string> {
 test('the server accepts 256 of a thousand connections, closes the others and logs it once', async () => {
   const { logged, dial } = await served({ members: () => [] })
   const sockets = await Promise.all(Array.from({ length: 1000 }, () => dial()))
-  const outcomes = await Promise.all(sockets.map(socket => answerTo(socket, handshake)))
+  const outcomes = await Promise.all(sockets.map(socket => responseTo(socket, handshake)))
   expect(outcomes.filter(outcome => outcome === 'closed')).toHaveLength(744)
   expect(logged.map(({ sentence }) => sentence)).toEqual([
     'refused an RPC client: too many connections',
   ])
   const greeted = sockets.filter((_, nth) => outcomes[nth] === '')
   expect(greeted).toHaveLength(256)
-  expect(await answerTo(greeted[255] as Socket, request('members', 2))).toBe('')
+  expect(await responseTo(greeted[255] as Socket, request('members', 2))).toBe('')
   greeted[0]?.destroy()
-  let answer = 'closed'
-  while (answer === 'closed') answer = await answerTo(await dial(), handshake) // until the agent has noticed the closed connection
-  expect(answer).toBe('')
+  let response = 'closed'
+  while (response === 'closed') response = await responseTo(await dial(), handshake) // until the agent has noticed the closed connection
+  expect(response).toBe('')
 })
 
 test("a client without the key gets Serf's error and is disconnected after ten seconds", async () => {

@@ -157,7 +157,7 @@ class Connection {
     switch (step.kind) {
       case 'wait':
         return false
-      case 'answer':
+      case 'response':
         await this.#write(step.bytes)
         return true
       case 'close':
@@ -166,12 +166,12 @@ class Connection {
         this.#closeAfterWrites()
         return false
       case 'perform': {
-        const answer = await this.#dispatcher.perform(step.request)
-        const written = this.#write(answer.bytes)
-        // `followUp` can run at once, because what it sends is queued behind the answer. But
-        // after `leave`, it stops the agent, so the answer must be sent first.
+        const response = await this.#dispatcher.perform(step.request)
+        const written = this.#write(response.bytes)
+        // `followUp` can run at once, because what it sends is queued behind the response. But
+        // after `leave`, it stops the agent, so the response must be sent first.
         if (step.request.command === 'leave') await written
-        answer.followUp?.()
+        response.followUp?.()
         await written
         return true
       }
@@ -198,7 +198,7 @@ class Connection {
     })
   }
 
-  /** Sends an event, log line or query answer. A client that reads too slowly misses it. */
+  /** Sends an event, log line or query response. A client that reads too slowly misses it. */
   #push(bytes: Uint8Array): boolean {
     if (this.#isClosed || this.#socket.writableLength > UNSENT_BYTES_MAX) return false
     this.#socket.write(bytes)

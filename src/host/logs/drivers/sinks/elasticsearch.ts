@@ -15,7 +15,7 @@ import { HttpTarget, hasStatus } from './http-target.ts'
 type Settings = NonNullable<ShipSettings['elasticsearch']>
 
 const DAY_MS = 86_400_000
-const ANSWER_FIELDS = 'items.*.status,items.*.error.type,items.*.error.reason'
+const RESPONSE_FIELDS = 'items.*.status,items.*.error.type,items.*.error.reason'
 const MAPPING_ERRORS = [
   'mapper_parsing_exception',
   'document_parsing_exception',
@@ -108,10 +108,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     signal: AbortSignal,
     indexAtMs?: number,
   ): Promise<Misfit[]> {
-    const request = { path: '/_bulk', query: { filter_path: ANSWER_FIELDS }, signal }
+    const request = { path: '/_bulk', query: { filter_path: RESPONSE_FIELDS }, signal }
     const body = bulkBody(this.#index, records, toDocument, indexAtMs)
-    const Answer = z.object({ items: Items.length(records.length) })
-    const { value } = await this.#target.post(request, 'application/x-ndjson', body, Answer)
+    const Response = z.object({ items: Items.length(records.length) })
+    const { value } = await this.#target.post(request, 'application/x-ndjson', body, Response)
     const nowMs = indexAtMs ?? this.#clock.wallMs()
     const misfits: Misfit[] = []
     const late: LogRecord[] = []
@@ -171,10 +171,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    */
   async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
-    const answer = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
+    const response = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
       if (!hasStatus(failure, 404, 410)) throw failure // servers without the older kind
     })
-    const templates = Object.values(OldTemplates.safeParse(answer?.value).data ?? {})
+    const templates = Object.values(OldTemplates.safeParse(response?.value).data ?? {})
     return templates.some(({ index_patterns }) =>
       index_patterns.some(text => matchesIndex(text, index)),
     )

@@ -21,13 +21,13 @@ interface Asked {
   readonly headers: IncomingHttpHeaders
   readonly body: string
 }
-type Answer = [status: number, body?: object | string, headers?: Record<string, string>]
+type Response = [status: number, body?: object | string, headers?: Record<string, string>]
 
 const { signal } = new AbortController()
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
-const TAKEN: Answer = [200, { partialSuccess: {} }]
+const TAKEN: Response = [200, { partialSuccess: {} }]
 
-async function serve(answer: (asked: Asked) => Answer) {
+async function serve(answer: (asked: Asked) => Response) {
   const requests: Asked[] = []
   const server = createServer((request, response) => {
     void buffer(request).then(bytes => {
@@ -60,7 +60,7 @@ function secretFile(text: string): string {
 }
 
 const linesIn = ({ body }: Asked): string[] => body.match(/line \d+/g) ?? []
-const stored = (asked: Asked): Answer => [
+const stored = (asked: Asked): Response => [
   200,
   { items: linesIn(asked).map(() => ({ create: { status: 201 } })) },
 ]
@@ -118,15 +118,15 @@ test('a user without the right to see templates ships lines, behind a prefix and
   ])
 })
 
-test.each<Answer>([
+test.each<Response>([
   [200, {}],
   [200, '<html>'],
   [200, { items: [{ create: { status: 201 } }] }],
   [200, { items: [{ create: { status: 201 } }, { create: { status: 403 } }] }],
   [400, { error: { reason: 'no' } }],
   [302],
-])('Elasticsearch has not confirmed two lines with %i %j', async (...answer: Answer) => {
-  const { url } = await serve(({ path }) => (path === '/_bulk' ? answer : [200, {}]))
+])('Elasticsearch has not confirmed two lines with %i %j', async (...response: Response) => {
+  const { url } = await serve(({ path }) => (path === '/_bulk' ? response : [200, {}]))
   await expect(sinkOf({ elasticsearch: url }).write(numberedRecords(2), signal)).rejects.toThrow(
     /answers/,
   )
@@ -158,7 +158,7 @@ test.each(['/otlp', '/otlp/', '/otlp/v1/logs'])(
   },
 )
 
-test.each<Answer>([
+test.each<Response>([
   [200, '<html>'],
   [200, { status: 'ok' }],
   [200],
@@ -172,20 +172,20 @@ test.each<Answer>([
   [503],
 ])(
   'the lines are kept if a receiver of OTLP answers each request with %i %j',
-  async (...answer: Answer) => {
-    const { url } = await serve(() => answer)
+  async (...response: Response) => {
+    const { url } = await serve(() => response)
     await expect(sinkOf({ otlp: url }).write(numberedRecords(3), signal)).rejects.toThrow(/answers/)
   },
 )
 
-test.each<[Answer, Answer, number]>([
+test.each<[Response, Response, number]>([
   [[200, { partialSuccess: { rejectedLogRecords: '2', errorMessage: 'too old' } }], TAKEN, 2],
   [[400, { message: 'too old' }], TAKEN, 3],
   [[400, 'too old'], [422], 3],
 ])(
   'lines that a receiver refuses with %j are counted, with its words',
-  async (answer, toEmpty, count) => {
-    const { url } = await serve(asked => (linesIn(asked).length > 0 ? answer : toEmpty))
+  async (response, toEmpty, count) => {
+    const { url } = await serve(asked => (linesIn(asked).length > 0 ? response : toEmpty))
     const rejected = await sinkOf({ otlp: url }).write(numberedRecords(3), signal)
     expect(rejected).toEqual({ count, reason: expect.stringContaining('"too old"') })
   },
@@ -199,7 +199,7 @@ test.each([
   async headers => {
     let nowMs = 0
     const { url, requests } = await serve(
-      (): Answer => (requests.length === 2 ? [429, 'slow down', headers] : TAKEN),
+      (): Response => (requests.length === 2 ? [429, 'slow down', headers] : TAKEN),
     )
     const sink = sinkOf({ otlp: url }, { ...systemClock, nowMs: () => nowMs })
     const page = numberedRecords(3_000)

@@ -35,9 +35,9 @@ const RETRY_AFTER_MS_MAX = 300_000
  * The timeout of a request. Usually the shorter timeout of `copyLog`, which calls the sink, ends it
  * first.
  */
-const ANSWER_MS_MAX = 60_000
-/** The maximum size of an answer: 2 KiB for each record of a batch. */
-const ANSWER_BYTES_MAX = 4 * 2 ** 20
+const RESPONSE_MS_MAX = 60_000
+/** The maximum size of a response: 2 KiB for each record of a batch. */
+const RESPONSE_BYTES_MAX = 4 * 2 ** 20
 /**
  * The system users that usually run log servers. If one of these users listens on a local port, the
  * password or token may be sent to that port without TLS.
@@ -108,7 +108,12 @@ export class HttpTarget {
       throw this.#pause.failure
     try {
       return await this.#client.ask(
-        { timeoutMs: ANSWER_MS_MAX, answerBytesMax: ANSWER_BYTES_MAX, hidesSecrets: true, ...request },
+        {
+          timeoutMs: RESPONSE_MS_MAX,
+          responseBytesMax: RESPONSE_BYTES_MAX,
+          hidesSecrets: true,
+          ...request,
+        },
         schema,
       )
     } catch (failure) {

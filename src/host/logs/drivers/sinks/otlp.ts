@@ -23,10 +23,10 @@ const PartialSuccess = z
   })
   .nullish()
 /**
- * The receiver's answer. The schema is strict, so that a `{"status":"ok"}` from some other kind of
+ * The receiver's response. The schema is strict, so that a `{"status":"ok"}` from some other kind of
  * server is not taken as a confirmation.
  */
-const Answer = z
+const Response = z
   .strictObject({ partialSuccess: PartialSuccess, partial_success: PartialSuccess })
   .optional()
 
@@ -42,7 +42,7 @@ export function otlpSink(
     signal: AbortSignal,
   ): Promise<Rejected | undefined> {
     const [request, body] = [{ path: PATH, signal }, JSON.stringify(toOtlp(records))]
-    const { value, status, headers } = await target.post(request, 'application/json', body, Answer)
+    const { value, status, headers } = await target.post(request, 'application/json', body, Response)
     // Some web servers answer each unknown path with an empty 200. Loki answers 204.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
       throw new Error(`${url}${PATH} answers 200, but not as a receiver of OTLP does`)
@@ -63,7 +63,7 @@ export function otlpSink(
       if (!hasStatus(failure, 400)) throw failure
       // A port that wants TLS or protobuf also answers 400, but then it does so without records, too.
       await post([], signal).catch((second: unknown) => {
-        if (!hasStatus(second, 422)) throw second // Loki's answer to an empty request
+        if (!hasStatus(second, 422)) throw second // Loki's response to an empty request
       })
       return { count: records.length, reason: failure.message }
     }
@@ -75,8 +75,8 @@ export function otlpSink(
   }
 }
 
-function rejectedIn(answer: z.infer<typeof Answer>, sent: number): Rejected | undefined {
-  const partial = answer?.partialSuccess ?? answer?.partial_success
+function rejectedIn(response: z.infer<typeof Response>, sent: number): Rejected | undefined {
+  const partial = response?.partialSuccess ?? response?.partial_success
   const rejected = Math.min(partial?.rejectedLogRecords ?? partial?.rejected_log_records ?? 0, sent)
   const words = quoteLine(partial?.errorMessage ?? partial?.error_message ?? undefined)
   return rejected === 0 ? undefined : { count: rejected, reason: words ?? 'no reason' }

@@ -12,8 +12,8 @@ test('the output of a container is read to its end, also if the log cannot be wr
   const socket = join(directory, 'docker')
   const line = Buffer.from('2026-12-21T22:51:28.123456789Z up\n')
   const frame = Buffer.concat([Buffer.from([1, 0, 0, 0, 0, 0, 0, line.length]), line])
-  const engine = createServer(({ url = '' }, answer) => {
-    answer.end(url.includes('/logs') ? frame : '{}')
+  const engine = createServer(({ url = '' }, response) => {
+    response.end(url.includes('/logs') ? frame : '{}')
   }).listen(socket)
   const warnings: string[] = []
   const log = { ...silentLog, warn: (_: object, sentence: string) => void warnings.push(sentence) }

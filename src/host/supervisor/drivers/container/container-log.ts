@@ -36,10 +36,10 @@ export class ContainerLog {
     const last = this.#lastTime()
     const query = { follow: 1, stdout: 1, stderr: 1, timestamps: 1, since: sinceOf(last) }
     const options = { query, timeoutMs: 0, signal }
-    const answer = await this.#engine.stream('GET', `/containers/${id}/logs`, options)
+    const response = await this.#engine.stream('GET', `/containers/${id}/logs`, options)
     const decoder = new LogDecoder()
     // The engine also sends lines that are there already.
-    for await (const chunk of answer as AsyncIterable<Buffer>)
+    for await (const chunk of response as AsyncIterable<Buffer>)
       this.#append(decoder.push(chunk).filter(({ at }) => at > last))
   }
 

@@ -25,7 +25,7 @@ const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
  */
 const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
 /**
- * The script of the shim's child. It sends its pid to the agent, waits for the answer, and only then
+ * The script of the shim's child. It sends its pid to the agent, waits for the response, and only then
  * runs the program. So the agent can identify even a program that ends at once.
  */
 const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'

@@ -1,5 +1,5 @@
 /** Diagnoses of a server that fails HAProxy's checks, or the agent's own probe. */
-import { type Advice, ifKnown, NO_ANSWER, quoteLine, say } from '../../../../base/tools/index.ts'
+import { type Advice, ifKnown, NO_RESPONSE, quoteLine, say } from '../../../../base/tools/index.ts'
 import { type Case, type CaseWith, hasPart, type Named } from '../cases.ts'
 import { nameAndTraffic, typesOf, whyCommand } from './parts.ts'
 
@@ -8,7 +8,7 @@ type ServerCase = CaseWith<'server'>
 /** The text for each way in which a check can fail. Each text completes a sentence about the server. */
 const FAILURES = {
   status: about =>
-    say`${request(about)} answered ${answer(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
+    say`${request(about)} answered ${response(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
   refused: about =>
     say`nothing listens on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
   timeout: about =>
@@ -17,11 +17,11 @@ const FAILURES = {
     say`no connection to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be off or disconnected, or packets are dropped on the way`,
   tls: about => say`TLS fails${haproxyWords(about)}${howOften(about)}`,
   socket: about => say`HAProxy cannot make a connection${haproxyWords(about)}${howOften(about)}`,
-  answer: about => {
+  response: about => {
     const { server, facts } = about
     const expected = facts.pools.find(({ name }) => name === server.pool)?.expects
     if (expected)
-      return say`${server.address} does not give the answer that the check expects (${expected})${howOften(about)}`
+      return say`${server.address} does not give the response that the check expects (${expected})${howOften(about)}`
     if (server.check?.words) return say`HAProxy reports${haproxyWords(about)}${howOften(about)}`
     return say`${request(about)}: ${server.probe?.problem ?? server.check?.status}`
   },
@@ -38,7 +38,7 @@ export const CHECK_ALERTS = typesOf<ServerCase>('server')({
     },
     cause: about =>
       checkFailureOf(about) === 'status'
-        ? say`The health check of ${about.name} answered ${answer(about)}${ifKnown`: ${quoteLine(about.server.probe?.body)}`}`
+        ? say`The health check of ${about.name} answered ${response(about)}${ifKnown`: ${quoteLine(about.server.probe?.body)}`}`
         : undefined,
     advice: about => [
       'Repair or restart the application, or correct its health check.',
@@ -57,20 +57,20 @@ export const CHECK_ALERTS = typesOf<ServerCase>('server')({
   timeout: {
     level: 'error',
     sentence: checkSentence,
-    title: NO_ANSWER,
-    cause: ({ name }) => say`The health check of ${name} gets no answer in time`,
+    title: NO_RESPONSE,
+    cause: ({ name }) => say`The health check of ${name} gets no response in time`,
   },
   unreachable: {
     level: 'error',
     sentence: checkSentence,
-    title: NO_ANSWER,
+    title: NO_RESPONSE,
     cause: about => say`HAProxy gets no connection to ${about.server.address}${haproxyWords(about)}`,
     advice: checkTheHost,
   },
 })
 
 /**
- * Maps HAProxy's `check_status` to the kind of failure. Any other failed status is of the kind `answer`.
+ * Maps HAProxy's `check_status` to the kind of failure. Any other failed status is of the kind `response`.
  */
 const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
   ['L4CON', 'refused'],
@@ -87,13 +87,13 @@ const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
  * specific message, such as `Connection refused`.
  */
 const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
-  ['Layer4 timeout', 'the attempt to connect got no answer'],
+  ['Layer4 timeout', 'the attempt to connect got no response'],
   ['Layer4 connection problem', 'the connection failed'],
-  ['Layer6 timeout', 'the TLS handshake got no answer'],
-  ['Layer6 invalid response', 'the answer is not TLS'],
-  ['Layer7 timeout', 'the answer came too late'],
-  ['Layer7 invalid response', 'the answer is not what the check expects'],
-  ['Layer7 wrong status', 'the answer has a wrong status'],
+  ['Layer6 timeout', 'the TLS handshake got no response'],
+  ['Layer6 invalid response', 'the response is not TLS'],
+  ['Layer7 timeout', 'the response came too late'],
+  ['Layer7 invalid response', 'the response is not what the check expects'],
+  ['Layer7 wrong status', 'the response has a wrong status'],
 ])
 /** Values of `check_status` for a check that has passed, or that has no result yet. */
 const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
@@ -102,12 +102,12 @@ const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
 export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | undefined {
   const { check, probe } = server
   if (check !== undefined && !NOT_FAILED.test(check.status)) {
-    const code = BY_CHECK_STATUS.get(check.status) ?? 'answer'
+    const code = BY_CHECK_STATUS.get(check.status) ?? 'response'
     const pool = facts.pools.find(
       ({ name, balancer }) => name === server.pool && balancer === server.balancer,
     )
-    // If the check expects a certain answer, a wrong answer also ends in a timeout.
-    if (code === 'timeout' && pool?.expects !== undefined) return 'answer'
+    // If the check expects a certain response, a wrong response also ends in a timeout.
+    if (code === 'timeout' && pool?.expects !== undefined) return 'response'
     // `L4CON` is a refused connection, or another error such as "no route to host".
     const hasOtherError = check.words !== '' && !/refused/i.test(check.words)
     return code === 'refused' && hasOtherError ? 'unreachable' : code
@@ -115,7 +115,7 @@ export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | un
   if (probe?.problem === undefined) return undefined
   if (probe.code !== undefined) return 'status'
   if (probe.failure === 'refused') return 'refused'
-  return probe.failure === 'late' ? 'timeout' : 'answer'
+  return probe.failure === 'late' ? 'timeout' : 'response'
 }
 
 /** Says how the server's check fails. Undefined if it does not fail. */
@@ -138,7 +138,7 @@ function request({ server }: ServerCase): string {
   return server.probe?.request ?? 'the check'
 }
 
-function answer({ server }: ServerCase): string | number {
+function response({ server }: ServerCase): string | number {
   return server.probe?.code || server.check?.code || 'with an error'
 }
 

@@ -57,7 +57,7 @@ export const CONTAINER_ALERTS = typesOf<ContainerCase>('container')({
   'container-unknown': {
     level: 'error',
     sentence: about =>
-      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not taken its labels. \`muster doctor\` there says why`,
+      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not accepted its route labels. \`muster doctor\` there says why`,
     title: is('refused by the balancer'),
   },
   'container-ready': {

@@ -1,4 +1,4 @@
-/** Diagnoses of a member, its tags, and the ring. */
+/** Diagnoses of a member, its tags, and the cluster. */
 import { isBalancer } from '../../../../cluster/tags/tags.ts'
 import {
   age,
@@ -7,7 +7,7 @@ import {
   has,
   ifKnown,
   is,
-  NO_ANSWER,
+  NO_RESPONSE,
   say,
   shell,
   type Title,
@@ -49,7 +49,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
   },
   left: {
     level: 'intended',
-    sentence: about => say`${theMember(about)} left the ring${sinceStatus(about)}`,
+    sentence: about => say`${theMember(about)} left the cluster${sinceStatus(about)}`,
   },
 
   // failures
@@ -61,7 +61,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
       const probes = isSilent ? say`, and the server does not answer ${about.facts.node}` : ''
       return say`${theMember(about)} failed${sinceStatus(about)}, its agent or host does not respond${checks}${probes}. ${forceLeaveHint(about.member.name)}`
     },
-    title: NO_ANSWER,
+    title: NO_RESPONSE,
     cause: ({ name, server }) =>
       say`The agent of ${name} is not heard${server === undefined ? '' : ', and its server is out of traffic'}`,
     advice: checkTheHost,
@@ -97,7 +97,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
     advice: about =>
       about.facts.needsKey
         ? [
-            say`Ask on ${about.member.name}. Agents tell each other the cause only with a ring key.`,
+            say`Ask on ${about.member.name}. Agents tell each other the cause only with a cluster key.`,
             DOCTOR,
           ]
         : undefined,
@@ -120,22 +120,22 @@ export const MEMBER_ALERTS = {
     gone: {
       level: 'error',
       sentence: about =>
-        say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the ring'} any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`,
+        say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'} any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`,
     },
     'no-balancer': {
       level: 'error',
       sentence: ({ name, facts }) =>
-        facts.ring.isAlone
+        facts.cluster.isAlone
           ? say`${name} gets no traffic: ${facts.node} has found no member to join`
           : facts.members.some(({ status, tags }) => status === 'failed' && isBalancer(tags))
             ? say`${name} may get no traffic: ${facts.node} hears no balancer. One that still runs keeps its servers`
-            : say`${name} gets no traffic: no balancer is alive in the ring`,
+            : say`${name} gets no traffic: no balancer is alive in the cluster`,
     },
     leaving: {
       level: 'intended',
       sentence: about => {
         const { name, server } = about
-        if (server === undefined) return say`${name} is leaving the ring`
+        if (server === undefined) return say`${name} is leaving the cluster`
         return say`${nameAndTraffic(about)}: ${server.reason}${ifKnown`; ${count(server.traffic?.sessions, 'session')} left`}`
       },
     },

@@ -1,4 +1,4 @@
-/** Alerts about this node, its HAProxy, and the ring as a whole. */
+/** Alerts about this node, its HAProxy, and the cluster as a whole. */
 import type { AddressReport } from '../../../../cluster/api/index.ts'
 import {
   type Advice,
@@ -47,11 +47,11 @@ const OF_NODE = typesOf<Named>('host')({
   'vip-no-backup': {
     level: 'warning',
     sentence: about =>
-      say`${withoutBackup(about).map(({ ip }) => ip)} has no backup, because ${leftBalancers(about)} has left the ring. If ${about.name} fails now, visitors cannot reach the site. Start another balancer`,
+      say`${withoutBackup(about).map(({ ip }) => ip)} has no backup, because ${leftBalancers(about)} has left the cluster. If ${about.name} fails now, visitors cannot reach the site. Start another balancer`,
   },
 })
 
-const OF_RING = typesOf<Named>('member')({
+const OF_CLUSTER = typesOf<Named>('member')({
   alone: {
     level: 'error',
     isSymptom: true,
@@ -64,15 +64,15 @@ const OF_RING = typesOf<Named>('member')({
     level: 'error',
     sentence: about => {
       const failed = lostMembers(about)
-      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. ${forceLeaveHint(failed[0])}`
+      return say`${count(failed.length, 'member')} of the cluster failed: ${failed}. ${forceLeaveHint(failed[0])}`
     },
-    cause: about => say`The ring has lost ${lostMembers(about)}`,
+    cause: about => say`The cluster has lost ${lostMembers(about)}`,
   },
 })
 
 export const NODE_ALERTS = {
   ...OF_NODE,
-  ...OF_RING,
+  ...OF_CLUSTER,
   // These two also explain the state of each server.
   ...typesOf<Case>('host')({
     partition: {
@@ -80,9 +80,9 @@ export const NODE_ALERTS = {
       name: ({ facts }) => facts.node,
       sentence: about => {
         const { member, facts } = about
-        const { failed, failedTogether } = facts.ring
+        const { failed, failedTogether } = facts.cluster
         const by = facts.raised.some(({ code }) => code === 'key-mismatch')
-          ? 'another ring key'
+          ? 'another cluster key'
           : 'the network'
         if (member === undefined)
           return say`${facts.node} is likely cut off by ${by}: ${count(failedTogether, 'member')} failed together (${failed})`
@@ -91,7 +91,7 @@ export const NODE_ALERTS = {
       title: HEARS_NOBODY,
       balancerNote: 'does not hear agents',
       cause: ({ facts }) =>
-        say`${facts.node} lost contact with ${count(facts.ring.failedTogether, 'host')} at about the same time`,
+        say`${facts.node} lost contact with ${count(facts.cluster.failedTogether, 'host')} at about the same time`,
       advice: ({ facts }) => [
         say`Check the network of ${facts.node}, and its gossip port for UDP and TCP.`,
       ],
@@ -141,7 +141,7 @@ export const NODE_ALERTS = {
     reported: {
       level: 'error',
       name: () => '', // the other agent's title has it
-      sentence: ({ sentence }) => say`${sentence}`, // `checkAnswer` has marked it as that agent's words
+      sentence: ({ sentence }) => say`${sentence}`, // `checkResponse` has marked it as that agent's words
       title: ({ title, pastTitle }) => ({ present: say`${title}`, past: say`${pastTitle}` }),
       advice: ({ node }) => [say`Ask ${node}, on that host.`, DOCTOR],
     },
@@ -156,7 +156,7 @@ function askHaproxy({ facts }: Named): Advice {
 }
 
 function wellSentence({ facts }: Named): string {
-  const { node, balancer, ring } = facts
+  const { node, balancer, cluster } = facts
   const pools = facts.pools
     .filter(({ name }) => !facts.unusedPools?.includes(name))
     .map(pool => poolSummary({ facts, name: pool.name, pool }))
@@ -164,5 +164,5 @@ function wellSentence({ facts }: Named): string {
   const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
   const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
-  return say`nothing is wrong on ${node}: ${ifKnown`${pools}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(ring.alive, 'member')} alive`
+  return say`nothing is wrong on ${node}: ${ifKnown`${pools}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
 }

@@ -1,6 +1,6 @@
 /** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/acme/sentences.ts'
-import { RING_ALERTS, type RingAlert } from '../../../../cluster/node/sentences.ts'
+import { CLUSTER_ALERTS, type ClusterAlert } from '../../../../cluster/node/sentences.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../../balancer/haproxy/sentences.ts'
 import { REGISTRY_ALERTS, type RegistryAlert } from '../../../../balancer/providers/sentences.ts'
@@ -20,7 +20,7 @@ import { SINK_ALERTS, type SinkAlert } from './sinks.ts'
 
 export type ModuleAlert =
   | SerfAlert
-  | RingAlert
+  | ClusterAlert
   | ServiceAlert
   | FirewallAlert
   | BalancerAlert
@@ -36,7 +36,7 @@ export type ModuleAlert =
 
 export const RAISED_ALERTS = {
   ...SERF_ALERTS,
-  ...RING_ALERTS,
+  ...CLUSTER_ALERTS,
   ...SUPERVISOR_ALERTS,
   ...FIREWALL_ALERTS,
   ...BALANCER_ALERTS,

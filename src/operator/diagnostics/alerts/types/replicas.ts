@@ -7,7 +7,7 @@ import {
   has,
   ifKnown,
   is,
-  NO_ANSWER,
+  NO_RESPONSE,
   say,
   shell,
 } from '../../../../base/tools/index.ts'
@@ -111,9 +111,9 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
     level: 'error',
     impact: 'queue',
     sentence: about =>
-      say`requests for ${about.name} wait while its processors idle, so no replica is added. ${addConcurrency(about)}`,
+      say`requests for ${about.name} wait while its CPUs idle, so no replica is added. ${addConcurrency(about)}`,
     title: is('overloaded'),
-    cause: () => 'Requests wait while the processors idle, so no replica is added',
+    cause: () => 'Requests wait while the CPUs idle, so no replica is added',
     advice: about => [`${addConcurrency(about)}.`],
   },
   'replicas-no-help': {
@@ -129,9 +129,9 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
     level: 'error',
     impact: 'queue',
     sentence: ({ name }) =>
-      say`requests for ${name} wait, and the processors of all its hosts are busy, so more replicas would not help. Add a host`,
+      say`requests for ${name} wait, and the CPUs of all its hosts are busy, so more replicas would not help. Add a host`,
     title: is('overloaded'),
-    cause: () => 'The processors of all its hosts are busy',
+    cause: () => 'The CPUs of all its hosts are busy',
     advice: () => ['Add a host.'],
   },
 })
@@ -153,7 +153,7 @@ export const REPLICA_HOST_ALERTS = typesOf<Case>('member')({
     level: 'error',
     sentence: about =>
       say`${about.name} failed${ifKnown` ${age(about.member?.statusAgeMs)} ago`}, its agent or host does not respond; ${replacement(about)}. ${forceLeaveHint(about.name)}`,
-    title: about => (isReplaced(about) ? is('lost, and replaced') : NO_ANSWER),
+    title: about => (isReplaced(about) ? is('lost, and replaced') : NO_RESPONSE),
     cause: about => say`The agent of ${about.name} is not heard; ${replacement(about)}`,
     advice: ({ name }) => [
       say`Check the host ${name}. If it does not come back, remove it.`,

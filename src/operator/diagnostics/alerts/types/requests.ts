@@ -20,21 +20,21 @@ const CRASH_AGE_MS_MAX = 15_000
 
 const CAUSES: Readonly<Record<RequestCause['code'], (cause: RequestCause) => string>> = {
   'request-crashes': ({ requests, pool }) =>
-    say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without an answer. Muster does not repeat such a request for ten minutes`,
+    say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without a response. Muster does not retry such a request for ten minutes`,
   'request-timed-out': ({ requests, tookMs, pool }) =>
-    say`${requests} got no answer in ${age(tookMs)}, so the client got a 504. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-timed-out': ({ requests, tookMs, pool }) =>
-    say`${requests} was cut after ${age(tookMs)}, because the server paused in its answer. For longer pauses, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-refused': ({ requests, pool }) =>
-    say`${requests} got a 502, because HAProxy refused the answer. If its headers have more than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
+    say`${requests} got no response in ${age(tookMs)}, so the client got a 504. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
+  'response-timed-out': ({ requests, tookMs, pool }) =>
+    say`${requests} was cut after ${age(tookMs)}, because the server paused in its response. For longer pauses, raise balancer.pools.${pool}.timeouts.server`,
+  'response-refused': ({ requests, pool }) =>
+    say`${requests} got a 502, because HAProxy refused the response. If its headers have more than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
   'upload-timed-out': ({ requests, tookMs, pool }) =>
     say`${requests} got a 504 after ${age(tookMs)}: the client stopped sending its upload, or the server did not answer. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-broken': ({ requests }) => say`The server broke off its answer to ${requests}`,
+  'response-broken': ({ requests }) => say`The server broke off its response to ${requests}`,
   'call-failed': ({ requests }) =>
     say`The server answered ${requests} with a gRPC error. muster logs access shows its grpc-status`,
   'request-abandoned': ({ requests, tookMs }) =>
-    say`Clients gave up on ${requests} after ${age(tookMs)} without an answer. The application hangs, or is too slow`,
-  'error-answer': ({ requests }) => say`The application answers ${requests} with an error`,
+    say`Clients gave up on ${requests} after ${age(tookMs)} without a response. The application hangs, or is too slow`,
+  'error-response': ({ requests }) => say`The application answers ${requests} with an error`,
 }
 
 /**
@@ -52,8 +52,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   'request-crashes': LASTING_CAUSE,
   'request-timed-out': LASTING_CAUSE,
   'upload-timed-out': LASTING_CAUSE,
-  'answer-timed-out': LASTING_CAUSE,
-  'answer-refused': LASTING_CAUSE,
+  'response-timed-out': LASTING_CAUSE,
+  'response-refused': LASTING_CAUSE,
   'requests-fail': {
     topic: 'pool',
     level: 'error',
@@ -128,7 +128,7 @@ export function requestCauseText(cause: RequestCause): string {
 function failureCause({ facts, pool, cause }: RequestAlert & { code: 'requests-fail'; facts: Facts }) {
   const servers = facts.servers.filter(server => server.pool === pool)
   const isUnchecked =
-    cause?.code === 'error-answer' && servers.length > 0 && servers.every(checksOnlyPort)
+    cause?.code === 'error-response' && servers.length > 0 && servers.every(checksOnlyPort)
   const hint = isUnchecked
     ? say`. The health check only tests the port; to test a page, set balancer.pools.${pool}.check.http`
     : ''

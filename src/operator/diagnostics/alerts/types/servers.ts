@@ -173,7 +173,7 @@ export const SERVER_ALERTS = {
             : count(sessions, 'open session')
         if (isOff(about))
           return say`${wasDrained(about)} and is off; to undo: ${shell`muster drain --undo ${server}`}`
-        return say`${wasDrained(about)}: ${left}${ifKnown`, no answer from ${silent}`}; to undo: ${shell`muster drain --undo ${server}`}`
+        return say`${wasDrained(about)}: ${left}${ifKnown`, no response from ${silent}`}; to undo: ${shell`muster drain --undo ${server}`}`
       },
       cause: ({ name, drain }) =>
         say`${name} was drained by ${drain.by}${ifKnown`: ${quoteLine(drain.reason)}`}`,

@@ -27,7 +27,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
     sentence: ({ name, service, facts }) => {
       const since = say`for ${age(service.stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
       if (service.pool === undefined) return say`${name} has been running ${since}; it serves no pool`
-      const unconfirmed = ifKnown`; no balancer (${facts.ring.balancers}) has confirmed that it has this server`
+      const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
       return say`${name} has been ready ${since} and is announced for pool ${service.pool}${unconfirmed}`
     },
   },
@@ -91,7 +91,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       const loopback = isLoopback
         ? say`; it listens on port ${port} only for this host, so let it listen on 0.0.0.0`
         : ''
-      // Without a problem, the answer has come after the service's reason, and does not explain it.
+      // Without a problem, the response has come after the service's reason, and does not explain it.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
       return say`${theService(about)} has run for ${age(stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}${loopback}${body}${lastOutput(about)}`
     },

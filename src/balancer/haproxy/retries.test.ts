@@ -1,0 +1,316 @@
+/** A request is retried only because its server has died, and then once (docs/decisions/0022). */
+// @module-tag system
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http'
+import { createServer } from 'node:https'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { afterEach, expect, test } from 'vitest'
+import { endAll, endings, freshPort, get, web } from '../../../test/support/drivers/haproxy-rig.ts'
+import {
+  certificateIn,
+  curl,
+  serversWith,
+  siteWith,
+  STATUS,
+  temporaryDirectory,
+} from '../../../test/support/drivers/site.ts'
+import { until } from '../../../lab/harness/wait.ts'
+
+afterEach(endAll)
+
+/** HAProxy 2.8 cannot tell a reset from a close. It excuses one attempt at a pool's only server instead. */
+const seesResets = () => !execFileSync('haproxy', ['-v']).includes('version 2.8.')
+
+/** An application with one path for each way to fail. Each fails after it has read the whole request. */
+async function application(serverCount: number) {
+  const runs: string[] = []
+  const failures: Record<string, (request: IncomingMessage, response: ServerResponse) => void> = {
+    '/close': ({ socket }) => socket.destroy(),
+    '/reset': ({ socket }) => socket.resetAndDestroy(),
+    '/slow': () => undefined,
+    '/junk': ({ socket }) => socket.write('HTTP/1.1 200 OK\r\nno colon\r\n\r\n'),
+    '/cookie': (_, response) => response.setHeader('set-cookie', 'x'.repeat(20_000)).end(),
+    '/425': (_, response) => response.writeHead(425).end(),
+    '/500': (_, response) => response.writeHead(500).end(),
+  }
+  const servers = await serversWith(serverCount, (request, response) => {
+    request.resume().on('end', () => {
+      const path = request.url ?? ''
+      runs.push(path)
+      const fail = failures[path.split('?')[0] ?? '']
+      if (fail === undefined) response.end('ok')
+      else fail(request, response)
+    })
+  })
+  return { servers, failures, runsOf: (path: string) => runs.filter(run => run === path).length }
+}
+
+/** Sends a second request over the connection of a first one, as browsers do. curl retries it as they do. */
+async function secondRequest(site: string, path: string, ...options: string[]): Promise<string> {
+  const statuses = await curl(...STATUS, `${site}/`, '--next', ...STATUS, ...options, `${site}${path}`)
+  return statuses.trim().replace(/^200 /, '')
+}
+
+test('a slow request, and one whose response HAProxy refuses, run once', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers, { pools: { web: { timeouts: { server: '2s' } } } })
+  const cases = Object.entries({ '/slow': '504', '/junk': '502', '/cookie': '502', '/500': '500' })
+  const asked = cases.flatMap(([path, status]) =>
+    ['GET', 'POST'].flatMap(method =>
+      (['http', 'https'] as const).map(async scheme => {
+        const url = `${path}?${method}-${scheme}`
+        const answered = await secondRequest(
+          site[scheme],
+          url,
+          ...(method === 'POST' ? ['--data', 'x'] : []),
+        )
+        expect([url, answered, runsOf(url)]).toEqual([url, status, 1])
+      }),
+    ),
+  )
+  await Promise.all(asked)
+})
+
+test('a POST whose server dies gets a 502 and runs once, also if the client retries as browsers do', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  const file = join(temporaryDirectory(), 'upload')
+  writeFileSync(file, Buffer.alloc(2_000_000))
+  const bodies = {
+    form: ['--data', 'x=1'],
+    upload: ['--data-binary', `@${file}`, '-H', 'Expect:'],
+    expecting: ['--data-binary', `@${file}`, '-H', 'Expect: 100-continue'],
+    chunked: ['--data', 'x=1', '-H', 'Transfer-Encoding: chunked'],
+  }
+  for (const scheme of ['http', 'https'] as const)
+    for (const path of ['/close', '/reset'])
+      for (const [name, options] of Object.entries(bodies)) {
+        const url = `${path}?${scheme}-${name}`
+        const answered = await secondRequest(site[scheme], url, ...options)
+        expect([url, answered, runsOf(url)]).toEqual([url, '502', 1])
+      }
+})
+
+test('a POST runs once, also if its server resets the connection before HAProxy waits for the response', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  const post = () => secondRequest(site.http, '/reset', '--data', 'x')
+  // It is a race, which about one request in ten loses.
+  for (let round = 0; round < 50; round++)
+    expect(await Promise.all([post(), post()])).toEqual(['502', '502'])
+  expect(runsOf('/reset')).toBe(100)
+})
+
+test('a POST whose client has left runs once, and does not count as a death of its server', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  const socket = connect(site.port, new URL(site.http).hostname)
+  socket.write('POST /slow HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx')
+  await until(() => runsOf('/slow') === 1)
+  socket.destroy()
+  await until(() => site.requests().length === 1)
+  expect(site.requests()).not.toMatchObject([{ status: 502 }])
+  expect(runsOf('/slow')).toBe(1)
+})
+
+test('an upload runs once if its server dies while all buffers are full', async () => {
+  let uploads = 0
+  const servers = await serversWith(2, ({ method, socket }, response) => {
+    if (method !== 'POST') return void response.end()
+    uploads++
+    setTimeout(() => socket.destroy(), 500)
+  })
+  const site = await siteWith(servers)
+  const file = join(temporaryDirectory(), 'upload')
+  writeFileSync(file, Buffer.alloc(40_000_000))
+  const answered = await secondRequest(site.http, '/', '--data-binary', `@${file}`, '-H', 'Expect:')
+  expect(['502', '000']).toContain(answered) // a client that still sends can get the reset first
+  expect(uploads).toBe(1)
+})
+
+test('a POST whose server dies runs once, also after the clock was set back', async () => {
+  const { servers, runsOf } = await application(2)
+  // Lua's clock does not follow such a step, so it is ahead. The soak makes a real step with libfaketime.
+  const script = join(temporaryDirectory(), 'ahead.lua')
+  writeFileSync(script, 'core.now = function() return { sec = os.time() + 7200, usec = 0 } end')
+  const site = await siteWith(servers, { extra: { global: [`lua-load ${script}`] } })
+  expect([await secondRequest(site.http, '/close', '--data', 'x'), runsOf('/close')]).toEqual([
+    '502',
+    1,
+  ])
+})
+
+test.each([false, true])(
+  'with reuse_unsafe: %s, POSTs share connections or not, and none runs twice',
+  async reuse_unsafe => {
+    const used = new WeakSet<object>()
+    let runs = 0
+    // The server dies under each POST that comes on a used connection.
+    const servers = await serversWith(1, ({ method, socket }, response) => {
+      if (method === 'POST') runs++
+      if (used.has(socket)) socket.destroy()
+      else response.end()
+      used.add(socket)
+    })
+    const site = await siteWith(servers, { pools: { web: { reuse_unsafe } } })
+    const statuses = (await curl(...STATUS, '--data', 'x', `${site.http}/[1-40]`)).trim().split(' ')
+    expect(new Set(statuses)).toEqual(new Set(reuse_unsafe ? ['200', '502'] : ['200']))
+    expect(runs).toBe(40)
+  },
+)
+
+test('a POST to a hung server ends with an error, also if its client stalls in the body', async () => {
+  const server = await web('127.0.21.2', freshPort(), () => undefined)
+  server.http.on('connection', socket => socket.removeAllListeners('end')) // it does not even close
+  const site = await siteWith([server.server], {
+    pools: { web: { outliers: false } },
+    extra: { defaults: ['timeout client 1s'], pools: { web: ['http-request set-timeout server 3s'] } },
+  })
+  const responseTo = (length: number, sent: number, cookieBytes = 1) => {
+    const socket = connect(site.port, new URL(site.http).hostname)
+    const headers = `host: a\r\nconnection: close\r\ncookie: ${'c'.repeat(cookieBytes)}\r\ncontent-length: ${length}`
+    socket.write(`POST / HTTP/1.1\r\n${headers}\r\n\r\n${'x'.repeat(sent)}`)
+    return text(socket)
+  }
+  const [whole, ...stalled] = await Promise.all([
+    responseTo(5, 5),
+    responseTo(99_999, 1),
+    responseTo(14_000, 12_000, 7_000),
+  ])
+  expect(whole).toMatch(/^HTTP.1.1 504/)
+  for (const response of stalled) expect(response).toMatch(/^HTTP.1.1 (40[08]|504)/)
+})
+
+test.each([1, 4])(
+  'with %i servers, a GET that ends them runs twice, and the same GET again runs once',
+  async serverCount => {
+    const { servers, runsOf } = await application(serverCount)
+    const site = await siteWith(servers)
+    for (const scheme of ['http', 'https'] as const) {
+      const [url, runs] = [`/close?${scheme}`, serverCount > 1 || seesResets() ? 2 : 3]
+      expect([await secondRequest(site[scheme], url), runsOf(url)]).toEqual(['502', runs])
+      expect([await secondRequest(site[scheme], url), runsOf(url)]).toEqual(['502', runs + 1])
+    }
+  },
+)
+
+test("a POST that the application answers with the request queue's status 425 runs once", async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  expect([await secondRequest(site.http, '/425', '--data', 'x'), runsOf('/425')]).toEqual(['425', 1])
+})
+
+test('early hints give a request at most one more attempt', async () => {
+  const { servers, failures, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  for (const path of ['/close', '/425', '/500'])
+    failures[`/hint${path}`] = (request, response) => {
+      response.writeEarlyHints({ link: '</a.css>; rel=preload' })
+      setTimeout(() => failures[path]?.(request, response), 50)
+    }
+  const runsAfter = async (url: string, ...options: string[]) => {
+    await secondRequest(site.http, url, ...options)
+    return runsOf(url)
+  }
+  expect(await secondRequest(site.http, '/hint/500', '--data', 'x')).toBe('500')
+  expect(await runsAfter('/hint/close?post', '--data', 'x')).toBe(1)
+  // HAProxy 2 retries nothing after a hint.
+  expect(await runsAfter('/hint/425', '--data', 'x')).toBeLessThanOrEqual(2)
+  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(3)
+  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(5)
+})
+
+test('a GET that was only near two crashes is retried again after its next response', async () => {
+  const { servers, failures, runsOf } = await application(3)
+  const site = await siteWith(servers)
+  const failingRuns = [1, 2, 4]
+  failures['/page'] = ({ socket }, response) =>
+    failingRuns.includes(runsOf('/page')) ? socket.destroy() : response.end()
+  const ask = () => curl(...STATUS, `${site.http}/page`)
+  expect([await ask(), await ask(), await ask(), runsOf('/page')]).toEqual(['502 ', '200 ', '200 ', 5])
+})
+
+test('a reset counts as an attempt that the server has not read, but only once', async () => {
+  const { servers, runsOf } = await application(4)
+  const site = await siteWith(servers)
+  expect([await secondRequest(site.http, '/reset'), runsOf('/reset')]).toEqual([
+    '502',
+    seesResets() ? 3 : 2,
+  ])
+})
+
+test.each([
+  [{ attempts: 0 }, 'GET', 1],
+  [{ attempts: 2 }, 'GET', 3],
+  [{ unsafe: true }, 'POST', 2],
+])('with retries %j, a %s runs %i times', async (retries, method, runs) => {
+  const { servers, runsOf } = await application(4)
+  const site = await siteWith(servers, { pools: { web: { retries } } })
+  expect([await secondRequest(site.http, '/close', '-X', method), runsOf('/close')]).toEqual([
+    '502',
+    runs,
+  ])
+})
+
+test('open GETs are answered after their only server is killed and started again', async () => {
+  const [ip, port] = ['127.0.21.2', freshPort()]
+  const startServer = async (onRequest: string) => {
+    const code = `require('http').createServer((_, response) => { ${onRequest} }).listen(${port}, '${ip}', () => console.log())`
+    const child = spawn(process.execPath, ['-e', code], { stdio: ['ignore', 'pipe', 'inherit'] })
+    endings.push(async () => child.kill('SIGKILL'))
+    await once(child.stdout, 'data')
+    return child
+  }
+  const first = await startServer(`process.stdout.write('.')`)
+  let openCount = 0
+  first.stdout.on('data', (dots: Buffer) => (openCount += dots.length))
+  const server = { pool: 'web', name: 'web-1', host: 'web-1', ip, port, weight: 1 }
+  const pools = { web: { hold: { time: '100s' }, timeouts: { server: '2m' } } }
+  const site = await siteWith([{ ...server, state: 'ready', liveness: 'alive' }], { pools })
+  // A dying process closes its listening socket last. So HAProxy can connect to it once more.
+  const responses = Array.from({ length: 300 }, () => get(site.port))
+  await until(() => openCount === responses.length)
+  first.kill('SIGKILL')
+  await once(first, 'exit')
+  await startServer('response.end()')
+  expect((await Promise.all(responses)).filter(({ status }) => status !== 200)).toEqual([])
+})
+
+test.each([
+  ['GET', 'http'],
+  ['POST', 'http'],
+  ['POST', 'https'],
+])(
+  'a %s by %s reaches the only living server, although five idle ones have just died',
+  async (method, scheme) => {
+    const pem = readFileSync(certificateIn(temporaryDirectory()))
+    const open: ServerResponse[] = []
+    const onRequest: RequestListener = ({ url }, response) =>
+      void (url === '/slow' ? open.push(response) : response.end())
+    const start = async (host: number) => {
+      const { server, http } = await web(`127.0.21.${host}`, freshPort(), onRequest)
+      if (scheme === 'http') return { server, http }
+      const [https, port] = [createServer({ key: pem, cert: pem }, onRequest), freshPort()]
+      endings.push(async () => https.close().closeAllConnections())
+      await once(https.listen(port, server.ip), 'listening')
+      return { server: { ...server, port }, http: https }
+    }
+    const busy = await start(2)
+    const site = await siteWith([busy.server], {
+      pools: { web: scheme === 'http' ? {} : { server_tls: { verify: 'none' } } },
+    })
+    // With an open request, `leastconn` prefers each dead server.
+    const slow = curl(...STATUS, '--request', method, `${site.http}/slow`)
+    await until(() => open.length === 1)
+    const idle = await Promise.all([3, 4, 5, 6, 7].map(start))
+    await site.setServers([busy, ...idle].map(({ server }) => server))
+    for (const { http } of idle) http.close()
+    expect(await curl(...STATUS, '--request', method, `${site.http}/`)).toBe('200 ')
+    open[0]?.end()
+    await slow
+  },
+)

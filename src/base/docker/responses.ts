@@ -1,0 +1,93 @@
+/**
+ * Schemas for the fields that Muster uses in the engine's responses, with the engine's own names. The
+ * engine is written in Go, so an empty list or map can be `null`.
+ */
+import * as z from 'zod'
+
+/** An id from the engine. It must be hexadecimal, because Muster puts it into the paths of requests. */
+const Id = z.string().regex(/^[0-9a-f]+$/)
+const Address = z.object({ IPAddress: z.string().optional() })
+const NetworkSettings = Address.extend({ Networks: z.record(z.string(), Address).nullish() }).nullish()
+const AnyMap = z.record(z.string(), z.unknown()).nullish()
+
+export const Created = z.object({ Id })
+
+export const ListedContainer = z.object({
+  Id,
+  Names: z.array(z.string()).nullish(),
+  Image: z.string().optional(),
+  /** Seconds since 1970. */
+  Created: z.number().optional(),
+  State: z.string(),
+  /** For example `Up 2 seconds (health: starting)`. */
+  Status: z.string(),
+  Ports: z
+    .array(
+      z.object({
+        IP: z.string().optional(),
+        PrivatePort: z.int(),
+        PublicPort: z.int().optional(),
+        Type: z.string(),
+      }),
+    )
+    .nullish(),
+  NetworkSettings,
+})
+export type ListedContainer = z.output<typeof ListedContainer>
+
+const Config = z.object({
+  Labels: z.record(z.string(), z.string()).nullish(),
+  Env: z.array(z.string()).nullish(),
+  ExposedPorts: AnyMap,
+  Healthcheck: z.object({ Test: z.array(z.string()).nullish() }).nullish(),
+})
+
+export const InspectedImage = z.object({ Config: Config.nullish() })
+export type InspectedImage = z.output<typeof InspectedImage>
+
+/** One run of a health check. */
+const CheckResult = z.object({ ExitCode: z.int(), Output: z.string() })
+export type CheckResult = z.output<typeof CheckResult>
+
+export const InspectedContainer = z.object({
+  Id,
+  /** The image's id. */
+  Image: z.string(),
+  State: z.object({
+    Running: z.boolean(),
+    Pid: z.int(),
+    ExitCode: z.int(),
+    OOMKilled: z.boolean(),
+    Health: z.object({ Log: z.array(CheckResult).nullish() }).nullish(),
+  }),
+  Config,
+  HostConfig: z.object({
+    NetworkMode: z.string(),
+    PublishAllPorts: z.boolean(),
+    PortBindings: z
+      .record(z.string(), z.array(z.object({ HostIp: z.string().optional() })).nullish())
+      .nullish(),
+  }),
+  NetworkSettings,
+})
+export type InspectedContainer = z.output<typeof InspectedContainer>
+
+/** A service of Swarm. */
+export const ListedService = z.object({
+  Spec: z.object({
+    Name: z.string(),
+    Labels: Config.shape.Labels,
+    TaskTemplate: z
+      .object({ ContainerSpec: z.object({ Labels: Config.shape.Labels }).nullish() })
+      .nullish(),
+  }),
+})
+
+export const InspectedExec = z.object({ ExitCode: z.int().nullable() })
+
+export const EngineEvent = z.object({
+  Action: z.string(),
+  Actor: z.object({ ID: z.string() }),
+  /** Seconds since 1970. */
+  time: z.number(),
+})

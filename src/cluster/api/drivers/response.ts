@@ -1,0 +1,51 @@
+import type { ClientRequest, IncomingMessage } from 'node:http'
+import { LateResponseError } from '../errors.ts'
+import type { RawResponse } from '../endpoints.ts'
+
+/** Maximum size of a response. An agent with 1000 servers answers with 0.2 MB. */
+const RESPONSE_BYTES_MAX = 16 * 1024 * 1024
+
+/** A response is too large, or is no JSON. */
+export class UnreadableResponseError extends Error {}
+
+/**
+ * Sends a request, and reads the JSON in its response.
+ * @param requestBody is sent as JSON
+ * @throws the system's error, LateResponseError, or UnreadableResponseError
+ */
+export function responseOf(
+  outgoing: ClientRequest,
+  requestBody?: unknown,
+  bytesMax = RESPONSE_BYTES_MAX,
+): Promise<RawResponse> {
+  return new Promise((resolve, reject) => {
+    outgoing.on('response', (response: IncomingMessage) => {
+      const chunks: Buffer[] = []
+      let bytes = 0
+      response.on('data', (chunk: Buffer) => {
+        bytes += chunk.length
+        if (bytes <= bytesMax) return void chunks.push(chunk)
+        reject(new UnreadableResponseError(`it has more than ${bytesMax} bytes`))
+        outgoing.destroy()
+      })
+      response.on('error', reject)
+      response.on('end', () => {
+        try {
+          const body: unknown = JSON.parse(Buffer.concat(chunks).toString())
+          resolve({ status: response.statusCode ?? 0, body })
+        } catch {
+          reject(new UnreadableResponseError('it is not JSON'))
+        }
+      })
+    })
+    outgoing.on('timeout', () => outgoing.destroy(new LateResponseError('no response in time')))
+    outgoing.on('error', reject)
+    if (requestBody === undefined) return void outgoing.end()
+    const json = JSON.stringify(requestBody)
+    // Without the length, Node does not mark the body of a DELETE.
+    outgoing
+      .setHeader('content-type', 'application/json')
+      .setHeader('content-length', Buffer.byteLength(json))
+    outgoing.end(json)
+  })
+}

@@ -1,0 +1,201 @@
+import { appendFileSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import type { Range } from '../../../cluster/api/index.ts'
+import { silentLog, systemClock } from '../../../base/tools/index.ts'
+import type { RequestFailure, SlowPath } from '../../../balancer/metrics/index.ts'
+import { bucketOf } from '../../../balancer/metrics/histogram.ts'
+import { failuresOf, historyOf } from './cluster-metrics.ts'
+import { ALL } from './rollup.ts'
+import { OwnMetrics, ownMetricsJson, TrafficStore } from './traffic-store.ts'
+
+const MINUTE_MS = 60_000
+const DAY_MS = 1_440 * MINUTE_MS
+const MIDNIGHT_MS = Date.UTC(2027, 0, 4)
+
+/** A balancer whose clock moves with its samples. */
+class Counter {
+  readonly directory = mkdtempSync(join(tmpdir(), 'metrics-'))
+  wallMs: number
+  store = this.#newStore()
+
+  constructor(wallMs = MIDNIGHT_MS) {
+    this.wallMs = wallMs
+    onTestFinished(() => rmSync(this.directory, { recursive: true }))
+  }
+
+  /** Counts `rate` requests a second that take `ms`. */
+  count(
+    forMs: number,
+    {
+      rate = 10,
+      ms = 20,
+      stepMs = 1_000,
+      failures = [] as RequestFailure[],
+      slow = [] as SlowPath[],
+    } = {},
+  ): void {
+    for (let doneMs = 0; doneMs < forMs; doneMs += stepMs, this.wallMs += stepMs) {
+      const requests = (rate * stepMs) / 1_000
+      const web = {
+        requests,
+        failed: failures.length,
+        waiting: 0,
+        times: new Map([[bucketOf(ms), requests]]),
+        failures,
+        slow,
+      }
+      const pools = new Map([
+        [ALL, { ...web, failures: [] }],
+        ['web', web],
+      ])
+      this.store.add({ atMs: this.wallMs, measuredMs: stepMs, isSampled: false, pools })
+    }
+  }
+
+  /** Forgets all that is only in memory. */
+  async kill(forMs: number): Promise<void> {
+    for (const range of ['1h', '24h', '7d'] as const) await this.store.metrics({ range }) // waits for the disk
+    this.wallMs += forMs
+    this.store = this.#newStore()
+    await this.store.load()
+  }
+
+  #newStore(): TrafficStore {
+    const clock = { ...systemClock, wallMs: () => this.wallMs }
+    return new TrafficStore(this.directory, { clock, log: silentLog })
+  }
+}
+
+/** Each response goes through its form between agents. */
+async function allOf(range: Range, ...counters: Counter[]) {
+  const query = { range, pool: 'web', each: true }
+  const responses = new Map()
+  for (const [index, { store }] of counters.entries()) {
+    const json = JSON.stringify(ownMetricsJson(await store.metrics(query)))
+    responses.set(`lb-${index + 1}`, OwnMetrics.parse(JSON.parse(json)))
+  }
+  return { query, untilMs: counters[0]?.wallMs ?? 0, responses, missing: [] }
+}
+
+test('the times of two balancers are those of all their requests, also if their clocks differ', async () => {
+  const [quick, slow] = [new Counter(), new Counter(MIDNIGHT_MS - 5 * MINUTE_MS)]
+  quick.count(MINUTE_MS, { rate: 90, ms: 20 })
+  slow.count(MINUTE_MS, { rate: 10, ms: 900 })
+
+  const { series, pools, notes } = historyOf(await allOf('10m', quick, slow))
+
+  expect(series.points).toHaveLength(6)
+  expect(series.points[0]).toEqual({
+    atMs: MIDNIGHT_MS,
+    requests: 100,
+    failed: 0,
+    waiting: 0,
+    medianMs: 21,
+    p95Ms: 940,
+  })
+  expect(pools?.['web']).toMatchObject({ requests: 6_000, times: { medianMs: 21, p95Ms: 940 } })
+  expect(notes).toEqual([])
+})
+
+test('a killed agent loses at most 10 s in each range, and its absence is a gap and not 0', async () => {
+  const [killed, other] = [new Counter(), new Counter()]
+  killed.count(7 * MINUTE_MS + 5_000)
+  await killed.kill(55_000)
+  appendFileSync(join(killed.directory, '1h.jsonl'), `\n[${killed.wallMs},1000,0,[["we`)
+  killed.count(MINUTE_MS)
+  other.count(9 * MINUTE_MS)
+
+  for (const range of ['1h', '24h', '7d'] as const)
+    expect(historyOf(await allOf(range, killed))).toMatchObject({
+      series: { requests: 8 * 60 * 10 },
+      notes: [expect.stringMatching(/^For 1 m of this time, lb-1 has counted nothing/)],
+    })
+  expect(historyOf(await allOf('1h', killed)).series.points).toHaveLength(8 * 6)
+  const { points } = historyOf(await allOf('1h', killed, other)).series
+  expect(points.filter(({ isPartial }) => isPartial).map(({ requests }) => requests)).toEqual(
+    Array(6).fill(10),
+  )
+})
+
+test('a week is kept, and the files stop growing', { tags: 'long' }, async () => {
+  const counter = new Counter()
+  const bytes = () =>
+    readdirSync(counter.directory).reduce(
+      (sum, name) => sum + statSync(join(counter.directory, name)).size,
+      0,
+    )
+  counter.count(22 * DAY_MS, { stepMs: 30 * MINUTE_MS })
+  await counter.kill(0)
+
+  const { series } = historyOf(await allOf('7d', counter))
+
+  expect(series.points.length).toBeGreaterThanOrEqual(7 * 48 - 2)
+  expect(bytes()).toBeLessThan(6 * 370 * 110)
+})
+
+test('a flood of paths hides neither the frequent path, nor any status or server', async () => {
+  const counter = new Counter()
+  const failure = {
+    code: 'server-error',
+    status: 502,
+    method: 'GET',
+    server: 'web-1',
+    count: 1,
+    lastMs: 1,
+  } as const
+  for (let second = 0; second < 30; second++) {
+    const flood = Array.from({ length: 100 }, (_, index) => ({
+      ...failure,
+      status: 500,
+      path: `/${second}x${index}`,
+    }))
+    const cart = { ...failure, path: '/cart' }
+    counter.count(1_000, { failures: [...flood, cart, cart] })
+  }
+
+  const { requests, failed, others } = failuresOf(await allOf('1h', counter))
+
+  expect(requests.slice(0, 2)).toMatchObject([
+    { status: 500, path: '*', server: 'web-1' },
+    { status: 502, path: '/cart', count: 60 },
+  ])
+  expect({ failed, others }).toEqual({ failed: 30 * 102, others: 0 })
+})
+
+test('a disk that takes no metrics is named', async () => {
+  const counter = new Counter()
+  rmSync(counter.directory, { recursive: true })
+  writeFileSync(counter.directory, '')
+  counter.count(MINUTE_MS)
+  expect(historyOf(await allOf('1h', counter)).notes).toEqual([
+    expect.stringContaining('cannot be saved on lb-1'),
+  ])
+})
+
+test('metrics from a member are refused if they have a wrong form, or control characters', () => {
+  const accepts = (tally: unknown[]) =>
+    OwnMetrics.safeParse({
+      untilMs: 1,
+      steps: [],
+      shortSteps: [],
+      whole: [1, 1, false, [['web', ...tally, []]]],
+      lacks: [],
+    }).success
+  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/', null, 1, 1]]])).toBe(true)
+  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/\u001b[2J', null, 1, 1]]])).toBe(false)
+  expect(accepts([1, 1, 0, [1e9, 1], []])).toBe(false)
+  expect(accepts([-1, 1, 0, [], []])).toBe(false)
+})
+
+test('the slowest paths of all balancers are listed, the slowest first', async () => {
+  const [first, second] = [new Counter(), new Counter()]
+  const once = (path: string, ms: number) => ({ method: 'GET', path, count: 1, totalMs: ms, maxMs: ms })
+  first.count(20_000, { slow: [once('/search', 300), once('/report', 1_000)] })
+  second.count(20_000, { slow: [once('/report', 3_000)] })
+  expect(failuresOf(await allOf('10m', first, second)).slow).toMatchObject([
+    { pool: 'web', path: '/report', count: 40, meanMs: 2_000, maxMs: 3_000 },
+    { path: '/search', count: 20, meanMs: 300 },
+  ])
+})

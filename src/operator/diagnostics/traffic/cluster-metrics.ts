@@ -1,0 +1,168 @@
+/** Adds up the metrics of all balancers, and says what they lack. Pure. */
+import type {
+  FailedRequests,
+  FailureList,
+  MetricHistory,
+  MetricPoint,
+  MetricSeries,
+  MissingBalancer,
+} from '../../../cluster/api/index.ts'
+import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { countUpTo, mergeFailures, percentilesOf } from '../../../balancer/metrics/index.ts'
+import { failureText } from '../../../balancer/metrics/sentences.ts'
+import { type MetricsLack, gapText, lackText } from './sentences.ts'
+import { addTally, ALL, emptyTally, POOLS_MAX, type Rollup, startOfStep, type Tally } from './rollup.ts'
+import { type MetricQuery, type OwnMetrics, STEPS } from './traffic-store.ts'
+
+/** The responses of all balancers to one question. */
+export interface AllMetrics {
+  readonly query: MetricQuery
+  /** The time of the question, by this node's clock. */
+  readonly untilMs: number
+  /** The response of each balancer, by its name. */
+  readonly responses: ReadonlyMap<string, OwnMetrics>
+  readonly missing: readonly MissingBalancer[]
+}
+
+/**
+ * A step has a gap only if at least this much time was not measured. Even a complete step can lack one
+ * or two samples, because a sample belongs to the step in which it ends.
+ */
+const GAP_MS_MIN = 3_000
+const REQUESTS_LISTED = 20
+
+export function historyOf(all: AllMetrics): MetricHistory {
+  const { range, pool = ALL, each } = all.query
+  const { stepMs, shortStepMs } = STEPS[range]
+  const shortSeriesOf = (name: string) =>
+    [name, seriesOf(all, name, 'shortSteps', shortStepMs)] as const
+  return {
+    ...coverageOf(all),
+    series: seriesOf(all, pool, 'steps', stepMs),
+    pools: each ? Object.fromEntries(poolsIn(all).map(shortSeriesOf)) : undefined,
+  }
+}
+
+export function failuresOf(all: AllMetrics): FailureList {
+  const { pool: asked = ALL } = all.query
+  const requests = (asked === ALL ? poolsIn(all) : [asked])
+    .flatMap(pool =>
+      mergeFailures(wholeOf(all, pool).failures, REQUESTS_LISTED).map(
+        ({ code, ...failure }): FailedRequests => ({ pool, what: failureText(code), ...failure }),
+      ),
+    )
+    .sort((a, b) => b.count - a.count)
+    .slice(0, REQUESTS_LISTED)
+  const slow = (asked === ALL ? poolsIn(all) : [asked])
+    .flatMap(pool =>
+      wholeOf(all, pool).slow.map(({ totalMs, ...path }) => ({
+        pool,
+        ...path,
+        meanMs: Math.round(totalMs / Math.max(1, path.count)),
+      })),
+    )
+    .sort((a, b) => b.meanMs - a.meanMs)
+    .slice(0, REQUESTS_LISTED)
+  const { failed } = wholeOf(all, asked)
+  return {
+    ...coverageOf(all),
+    failed,
+    requests,
+    slow: slow.length === 0 ? undefined : slow,
+    others: Math.max(0, failed - sumOf(requests, 'count')),
+  }
+}
+
+function coverageOf({ query: { range }, untilMs, responses, missing }: AllMetrics) {
+  const lacks = [...responses].flatMap(([balancer, { lacks, whole }]) =>
+    (whole.isSampled ? [...lacks, 'sampled' as MetricsLack] : lacks).map(lack => ({ lack, balancer })),
+  )
+  const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
+    lackText(
+      lack,
+      group.map(({ balancer }) => balancer),
+    ),
+  )
+  for (const [balancer, metrics] of responses) {
+    const gapMs = gapIn(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
+    if (gapMs > 0) notes.push(gapText(balancer, gapMs))
+  }
+  return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
+}
+
+function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', stepMs: number) {
+  const balancers = [...all.responses.values()].map(metrics => ({
+    metrics,
+    // The clocks of two hosts may differ.
+    shiftMs: Math.round((all.untilMs - metrics.untilMs) / stepMs) * stepMs,
+    rollups: new Map(metrics[list].map(rollup => [startOfStep(rollup.atMs, stepMs), rollup])),
+  }))
+  const { rangeMs } = STEPS[all.query.range]
+  const points: MetricPoint[] = []
+  for (let atMs = startOfStep(all.untilMs - rangeMs, stepMs); atMs <= all.untilMs; atMs += stepMs) {
+    const parts = balancers.map(({ metrics, shiftMs, rollups }) => {
+      const beginMs = atMs - shiftMs
+      const rollup = rollups.get(beginMs)
+      return { rollup, gapMs: gapIn(metrics, beginMs, beginMs + stepMs, rollup) }
+    })
+    const rollups = parts.flatMap(({ rollup }) => (rollup?.measuredMs ? rollup : []))
+    const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
+    if (rollups.length > 0) points.push({ atMs, ...pointOf(rollups, pool), isPartial })
+  }
+  const { requests, failed, times } = wholeOf(all, pool)
+  const percentiles = percentilesOf(times)
+  return {
+    stepMs,
+    points,
+    requests,
+    failed,
+    times: percentiles && { ...percentiles, responses: countUpTo(times), windowMs: rangeMs },
+  } satisfies MetricSeries
+}
+
+/**
+ * Adds up the traffic of a pool in one time step, as a point of a chart.
+ * @param rollups one rollup from each balancer
+ */
+function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
+  const parts = rollups.map(({ pools, measuredMs }) => {
+    const tally = pools.get(pool) ?? emptyTally()
+    const seconds = measuredMs / 1_000
+    return { ...tally, requests: tally.requests / seconds, failed: tally.failed / seconds }
+  })
+  const { requests, failed, times } = parts.reduce(addTally, emptyTally())
+  // One failure in half an hour must not become 0.
+  const rounded = (rate: number) => Number(rate >= 100 ? rate.toFixed() : rate.toPrecision(3))
+  return {
+    requests: rounded(requests),
+    failed: rounded(failed),
+    waiting: sumOf(parts, 'waiting'),
+    ...percentilesOf(times),
+  }
+}
+
+/**
+ * Returns how much of a period a balancer has not measured. `beginMs` and `endMs` are times of that
+ * balancer's clock.
+ */
+function gapIn(
+  metrics: OwnMetrics,
+  beginMs: number,
+  endMs: number,
+  rollup: Rollup | undefined,
+): number {
+  const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
+  const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
+  const gapMs = expectedMs - (rollup?.measuredMs ?? 0)
+  return gapMs >= GAP_MS_MIN ? gapMs : 0
+}
+
+function wholeOf({ responses }: AllMetrics, pool: string): Tally {
+  const tallies = [...responses.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
+  return tallies.reduce(addTally, emptyTally())
+}
+
+function poolsIn({ responses }: AllMetrics): string[] {
+  const names = new Set([...responses.values()].flatMap(({ whole }) => [...whole.pools.keys()]))
+  return [...names].filter(name => name !== ALL).slice(0, POOLS_MAX)
+}

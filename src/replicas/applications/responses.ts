@@ -1,0 +1,55 @@
+import * as z from 'zod'
+import { boolean, type Infer, integer, text, texts } from '../../cluster/api/responses/common.ts'
+import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
+import { STAGES } from '../../cluster/api/index.ts'
+
+const name = text.regex(/^[\w-]{1,48}$/)
+
+/** All that `muster deploy` must know of a host. It gives the keys to new hosts. */
+export const ApplicationHost = z.object({
+  application: ApplicationReport,
+  node: text,
+  ip: text,
+  port: integer, // the port of gossip
+  isBalancer: boolean,
+  httpPort: integer.optional(), // the port of the frontend that gets the domains of pools
+  httpsPort: integer.optional(),
+  stateDir: text,
+  clusterKey: text.optional(), // in base64
+  balancerKey: text.optional(),
+})
+export type ApplicationHost = Infer<typeof ApplicationHost>
+
+export const OfferReport = z.object({
+  databases: texts, // the running databases that the release restarts or stops
+})
+
+export const LeaseReport = z.object({
+  /** The services of the tried release on this host. Empty after the stage `open`. */
+  services: z
+    .array(
+      z.object({
+        name,
+        pool: name.optional(),
+        stage: z.enum(STAGES), // the stage in which it switches
+        hasPreDeploy: boolean, // it has a command `pre_deploy`
+        isNew: boolean,
+        isChanged: boolean, // it is new, or differs from the complete release of this host
+      }),
+    )
+    .max(100),
+})
+export type LeaseReport = Infer<typeof LeaseReport>
+
+/** The user, folder, variables and image of a service, for `muster run`. */
+export const ServiceContext = z.object({
+  user: text.optional(),
+  cwd: text.optional(),
+  env: z.record(text, text),
+  image: text.optional(),
+  entrypoint: texts.optional(),
+  volumes: texts.optional(),
+  networks: texts.optional(),
+  dockerSocket: text,
+})
+export type ServiceContext = Infer<typeof ServiceContext>

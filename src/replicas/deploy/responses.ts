@@ -1,0 +1,98 @@
+import * as z from 'zod'
+import { type Infer, integer, isoTime, text, texts } from '../../cluster/api/responses/common.ts'
+import { RolloutReport } from '../../cluster/api/responses/deploy.ts'
+import { DEPLOY_ENDS } from './constants.ts'
+
+export const PreDeployBegun = z.object({ id: text })
+
+/** A run of a service's command `pre_deploy`, for example a migration. */
+export const PreDeployReport = z.object({
+  state: z.enum(['running', 'done', 'failed']),
+  sentence: text.optional(), // how the command has ended
+  lines: texts, // the new lines of its output. If it writes very fast, the first of them are missing
+  count: integer, // the number of all its lines so far: `after` for the next request
+})
+export type PreDeployReport = Infer<typeof PreDeployReport>
+
+export const DeployNoted = z.object({ stoppedBy: text.optional() })
+
+/** The replacement of a service, as somebody who has waited for it saw it last. */
+const RolloutOutcome = RolloutReport.extend({
+  /** `stuck`: nothing has failed, but nothing has gone on for a minute. */
+  state: z.enum(['running', 'done', 'failed', 'stuck']),
+})
+export type RolloutOutcome = Infer<typeof RolloutOutcome>
+
+/** A host whose switch a deploy has begun. */
+const HostOutcome = RolloutOutcome.extend({ node: text })
+export type HostOutcome = Infer<typeof HostOutcome>
+
+/** A host that was dead during a deploy. */
+const MissedHost = z.object({
+  node: text,
+  problem: text, // why it has missed the deploy
+})
+
+const preDeployEvents = [
+  z.object({ code: z.literal('pre-deploy-begun') }),
+  z.object({ code: z.literal('pre-deploy-output'), missing: integer, lines: texts }),
+  z.object({ code: z.literal('pre-deploy-stopping') }),
+  z.object({
+    code: z.literal('pre-deploy-ended'),
+    state: z.enum(['done', 'failed', 'unknown']),
+    sentence: text,
+  }),
+] as const
+export type PreDeployEvent = Infer<(typeof preDeployEvents)[number]>
+
+/** A step of a deploy. */
+const DeployEvent = z.discriminatedUnion('code', [
+  ...preDeployEvents,
+  z.object({ code: z.literal('host-progress'), node: text, sentence: text }),
+  z.object({ code: z.literal('host-lost'), node: text }),
+  z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
+  z.object({ code: z.literal('host-ended'), host: HostOutcome }),
+  z.object({ code: z.literal('judged'), requests: integer, errors: integer }),
+  z.object({ code: z.literal('not-tried'), service: text }),
+  z.object({ code: z.literal('going-back') }),
+])
+export type DeployEvent = Infer<typeof DeployEvent>
+
+export const DeployBegun = z.object({
+  id: text, // not the `id` of the request if a deploy of the application runs already
+  node: text, // the host whose agent runs the deploy
+})
+export type DeployBegun = Infer<typeof DeployBegun>
+
+/** How far a deploy has come. */
+export const DeployReport = z.object({
+  id: text,
+  service: text, // the name of the application
+  user: text,
+  since: isoTime,
+  preDeployHost: text.optional(), // runs the last command `pre_deploy` that has begun
+  /** The result of that command, as soon as it has begun. */
+  preDeploy: z.enum(['done', 'failed', 'unknown']).optional(),
+  hosts: z.array(HostOutcome),
+  unchanged: texts, // the hosts that have not begun
+  missed: z.array(MissedHost), // empty until the end
+  stoppedBy: text.optional(),
+  /** Why the deploy could not go on, for example because the migration has failed. */
+  error: z.object({ message: text }).optional(),
+  /** Absent while it runs. `interrupted`: by Ctrl-C. `stopped`: by `DELETE /v1/deploy`. */
+  end: z.enum(DEPLOY_ENDS).optional(),
+  events: z.array(DeployEvent), // the new events. Of very many, the first are missing
+  count: integer, // the number of all events so far: `after` for the next request
+})
+export type DeployReport = Infer<typeof DeployReport>
+export type DeployEnd = (typeof DEPLOY_ENDS)[number]
+
+const counts = { requests: integer, errors: integer }
+
+/** The counts by which a deploy judges a release. */
+export const PoolErrors = z.object({
+  /** The requests of each server since its start, and its responses with a status 5xx. */
+  servers: z.array(z.object({ node: text, address: text, ...counts })),
+  recent: z.object(counts), // the last 10 s of the pool, or its last 20 requests
+})
+export type PoolErrors = Infer<typeof PoolErrors>
