@@ -55,7 +55,7 @@ export const COMMON_SETTINGS = [
   ['services.web.domains', '[shop.example.org]', 'give it requests, with HTTPS'],
   ['services.web.env', '{ API_KEY: "${SHOP_API_KEY}" }', 'give it variables and secrets'],
   ['services.web.env_file', '.env.production', 'read them from a file'],
-  ['services.web.release', 'npm run migrate', 'run a migration, once in each deploy'],
+  ['services.web.pre_deploy', 'npm run migrate', 'run a migration, once in each deploy'],
   ['services.web.ready.http', '/up', 'name a page that shows that it is ready'],
   ['services.web.scale', '{ min: 2, max: 8 }', 'say how many replicas run'],
   ['services.web.mem_limit', '512m', 'replace a replica that leaks memory'],

@@ -8,6 +8,7 @@ import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from
 import { basename, relative } from 'node:path'
 
 const VITEST = 'node_modules/.bin/vitest'
+const ALONE = 'scripts/alone.sh'
 const LOGS = 'test-logs'
 /** The end of a log has Vitest's failures, or the last words of a script. */
 const LOG_LINES_SHOWN = 200
@@ -73,7 +74,8 @@ const givenOptions = words.slice(names.length)
 const running = new Set()
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
   process.on(signal, () => {
-    for (const child of running) child.kill(signal)
+    // `unshare` ignores the other signals. Its end is the end of all tests in its namespace.
+    for (const child of running) child.kill(child.spawnargs.includes(ALONE) ? 'SIGKILL' : signal)
     process.exit(130)
   })
 
@@ -156,7 +158,7 @@ async function runStep(step) {
 
 function commandOf({ script, files, options }, counts) {
   if (script !== undefined) return ['sh', script]
-  const alone = suite === 'unit' ? [] : ['sh', 'scripts/alone.sh']
+  const alone = suite === 'unit' ? [] : ['sh', ALONE]
   const report = [
     '--reporter=./scripts/progress-reporter.mjs',
     ...(process.stdout.isTTY && !hasManySteps ? [] : ['--no-color']),
