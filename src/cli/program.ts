@@ -333,6 +333,8 @@ function addRemoteOptions(command: Command): void {
 async function isForApplication({ file, host, socket, rpcAddr }: OptionValues): Promise<boolean> {
   if ((file ?? host) !== undefined) return true
   if ((socket ?? rpcAddr) !== undefined) return false
-  if (process.env['MUSTER_FILE'] !== undefined) return true
+  const { MUSTER_FILE, MUSTER_API_SOCKET, MUSTER_RUN_DIR, SERF_RPC_ADDR } = process.env
+  if (MUSTER_FILE !== undefined) return true
+  if (MUSTER_API_SOCKET || MUSTER_RUN_DIR || SERF_RPC_ADDR) return false
   return existsSync('muster.yaml') && (await import('./application/files.ts')).hasApplicationFile()
 }

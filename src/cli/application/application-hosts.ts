@@ -85,7 +85,7 @@ export class ApplicationHosts {
         return await survey(host, connection, work)
       const hasOthers = [...connections.values()].some(other => !(other instanceof Error))
       throw new Error(
-        `${connection?.message}${hasOthers ? shell`\nTo go on without it: muster deploy --skip ${host.label}` + fileOptionOf(work.application) : ''}`,
+        `${connection?.message}${hasOthers ? shell`\nTo go on without it, add --skip ${host.label}` : ''}`,
       )
     })
     const hosts = new ApplicationHosts(found, skipped, work)

@@ -1,5 +1,5 @@
 /** Finds and reads the application's files in the current folder. */
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { parseDocument } from 'yaml'
 import { shell } from '../../base/tools/index.ts'
@@ -32,9 +32,18 @@ export function filesOf(options: FileOptions): string[] {
   return [APPLICATION_FILE, file]
 }
 
-/** True if the current folder has the file of an application, and not that of a host. */
+/**
+ * True if the current folder has the file of an application, and not that of a host.
+ * @throws UsageError if root would follow the file of another user. On a host, an application could write
+ * one, and so send root's commands and their input to a stranger. Git's `safe.directory` has the same reason
+ */
 export function hasApplicationFile(): boolean {
-  return keysIn(APPLICATION_FILE).length > 0
+  if (keysIn(APPLICATION_FILE).length === 0) return false
+  const trusted = [0, Number(process.env['SUDO_UID'])]
+  if (process.getuid?.() !== 0 || trusted.includes(lstatSync(APPLICATION_FILE).uid)) return true
+  throw new UsageError(
+    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, leave this folder. To act on the hosts in that file, add --file ${APPLICATION_FILE}`,
+  )
 }
 
 /** Lists the second files that may lead to another cluster, such as that of staging. */

@@ -1,6 +1,6 @@
 /** Runs the real program in an application's folder. Its `ssh` only prints what a host would run; test/e2e has the real one. */
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -21,11 +21,12 @@ case "$1 $last" in
   *muster*) echo "$(cat connected): \${last#*muster }" ;;
 esac`
 
-function musterIn(files: Record<string, string>, line: string, variables = {}) {
+function musterIn(files: Record<string, string>, line: string, variables = {}, owner = -1) {
   const cwd = mkdtempSync(join(tmpdir(), 'remote-'))
   onTestFinished(() => rmSync(cwd, { recursive: true }))
   for (const [name, text] of Object.entries({ 'muster.yaml': PRODUCTION, ssh: SSH, ...files }))
     writeFileSync(join(cwd, name), text, { mode: 0o755 })
+  chownSync(join(cwd, 'muster.yaml'), owner, -1)
   const env = { PATH: `${cwd}:${process.env['PATH']}`, ...variables }
   return spawnSync(process.execPath, [MUSTER, ...line.split(' ')], { cwd, env, encoding: 'utf8' })
 }
@@ -77,9 +78,17 @@ test('an empty MUSTER_FILE does not mean production', () => {
   expect(musterIn({}, 'restart web', { MUSTER_FILE: '' })).toMatchObject({ status: 2, stdout: '' })
 })
 
-test("a command beside a host's own file asks the local agent", () => {
-  const ended = musterIn({ 'muster.yaml': 'node: { name: a }' }, 'status', {
-    MUSTER_API_SOCKET: 'none',
-  })
+test("a command beside a host's own file goes to no other host", () => {
+  const { stderr } = musterIn({ 'muster.yaml': 'node: { name: a }' }, 'why nobody')
+  expect(stderr).not.toMatch(/application|unknown key/)
+})
+
+test('a command asks the agent that a variable names', () => {
+  const ended = musterIn({}, 'restart web', { MUSTER_API_SOCKET: 'none' })
   expect(ended).toMatchObject({ status: 3, stdout: '' })
+})
+
+test.runIf(process.getuid?.() === 0)("root follows another user's file only if he names it", () => {
+  expect(musterIn({}, 'status', {}, 65_534)).toMatchObject({ status: 2, stdout: '' })
+  expect(musterIn({}, 'status -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status\n')
 })

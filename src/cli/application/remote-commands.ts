@@ -14,6 +14,9 @@ import { filesWithOwnHosts, loadApplication, secondFileOf, APPLICATION_FILE } fr
 import { Session } from './session.ts'
 import type { Connection } from './ssh.ts'
 
+/** With only these words, `muster dashboard` prints a link for a person. */
+const LINK_WORDS = ['dashboard', '--view', '--output=text']
+
 /**
  * Runs a command as root on one host of the application, and passes its input, output and exit status on.
  * @throws UsageError or ConfigError before anything is changed; an error if no host answers
@@ -27,7 +30,7 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
   )
   // The root folder has no application's file, so the command stays on that host.
   const whole = ['env', '-C', '/', 'muster', ...words]
-  const printsLink = ['dashboard', 'dashboard --view'].includes(words.join(' '))
+  const printsLink = command.name() === 'dashboard' && words.every(word => LINK_WORDS.includes(word))
   if (printsLink) await openDashboard(connection, whole)
   else process.exitCode = await connection.interact(whole)
 }

@@ -16,7 +16,7 @@ interface ServiceHosts {
 interface LeftOut {
   readonly node: string
   readonly problem: string
-  /** True if the member's tags show that it runs the service, and its pool allows it. */
+  /** True if the member is known to run the service, and its own pool allows it. */
   readonly isMissed: boolean
 }
 
@@ -46,7 +46,8 @@ export async function findHosts(socket: string, service: string): Promise<Servic
       leftOut.push({
         node,
         problem: `balancer.pools.${refusing}.allow_servers lacks its address`,
-        isMissed: false,
+        // Another member has named that pool, and may have lied.
+        isMissed: own.length > 0 && !own.some(pool => refuses(pool, node)),
       })
   }
   return { nodes, pools, leftOut }

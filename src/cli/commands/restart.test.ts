@@ -117,6 +117,17 @@ test('a host that the pool does not allow is left out, also if it names no pool'
   expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-3'], exit: 0 })
 })
 
+test("a host that only another member's pool refuses counts as not restarted", async () => {
+  const refused = [['web-2'], ['web-3']] // of the pools web and blog
+  const { stderr, restarted, exit } = await restart({
+    'GET /internal/refused-members': () => ({ members: refused.shift() }),
+    'GET /v1/status': node =>
+      node === 'web-2' ? { services: [{ name: 'web', state: 'ready', pool: 'blog' }] } : WEB,
+  })
+  expect(stderr).toContain('not restarted: web-2, web-3')
+  expect({ restarted, exit }).toEqual({ restarted: ['web-1'], exit: 1 })
+})
+
 test('a worker without a pool restarts on the hosts that have it', async () => {
   const { restarted } = await restart({
     'GET /v1/status': node => ({ services: node === 'web-2' ? [] : [{ name: 'web', state: 'ready' }] }),

@@ -25,7 +25,7 @@ export const command: CommandSpec = {
     'anyway, run the command again.\n\n' +
     'With --all-hosts, the first replica that does not get ready ends the restart, and the others keep ' +
     'running. After Ctrl-C, the current host finishes, and no other begins.\n\n' +
-    'Exit status 0: all are ready. 1: one is not, or a host of the service was left out.',
+    'Exit status 0: all are ready. 1: one is not, or a host that is known to run the service was left out.',
   examples: [
     'muster restart web',
     'muster restart web --on web-2',
@@ -103,7 +103,10 @@ export async function waitAndReport(
 
 /** Restarts the hosts one after the other, and stops at the first that does not get ready. */
 async function restartAllHosts(options: RestartOptions, service: string): Promise<void> {
-  if (!options.wait) throw new UsageError('--all-hosts waits for each host; leave out --no-wait')
+  if (!options.wait)
+    throw new UsageError(
+      'a restart of all hosts waits for each; leave out --no-wait, or name one host with --on',
+    )
   const socket = socketOf(options)
   const { nodes, pools, leftOut } = await findHosts(socket, service)
   for (const { node, problem } of leftOut) printMessage(printable(`${node} is left out: ${problem}`))
@@ -169,6 +172,6 @@ function hasNoReplica({ why }: RolloutOutcome): boolean {
   return why.code === 'rollout-no-replica'
 }
 
-export function areReady(outcomes: readonly RolloutOutcome[]): boolean {
+function areReady(outcomes: readonly RolloutOutcome[]): boolean {
   return outcomes.every(({ state }) => state === 'done')
 }
