@@ -1,15 +1,16 @@
-// A reporter for Vitest that prints one line for each file that was slow or has failed, also without a terminal. At the
-// end it prints the failures and the counts. Vitest's own reporters print either a line for each slow test, or nothing.
+// A reporter for Vitest that shows the progress in plain lines, also without a terminal: one for each file that was slow or has
+// failed. Vitest's own reporters print either a line for each slow test, or nothing until the end.
 import { relative } from 'node:path'
 import { MinimalReporter } from 'vitest/node'
 
-/** A quicker file gets a line only if nothing else was printed for `SILENCE_MS_MAX`. */
 const SLOW_FILE_MS = 5_000
+/** After this time without a line, the next test that ends prints the count. */
 const SILENCE_MS_MAX = 15_000
 
 export default class ProgressReporter extends MinimalReporter {
   #total = 0
   #done = 0
+  #tests = 0
   #startedAtMs = performance.now()
   #printedAtMs = performance.now()
 
@@ -19,14 +20,25 @@ export default class ProgressReporter extends MinimalReporter {
     return super.onTestRunStart(files)
   }
 
+  onTestCaseResult(test) {
+    super.onTestCaseResult(test)
+    this.#tests++
+    if (performance.now() - this.#printedAtMs > SILENCE_MS_MAX)
+      this.#print(`${this.#tests} tests so far`)
+  }
+
   onTestModuleEnd(file) {
     super.onTestModuleEnd(file)
     this.#done++
-    const [nowMs, tookMs] = [performance.now(), file.diagnostic().duration]
-    if (file.ok() && tookMs < SLOW_FILE_MS && nowMs - this.#printedAtMs < SILENCE_MS_MAX) return
-    this.#printedAtMs = nowMs
-    const clock = new Date(nowMs - this.#startedAtMs).toISOString().slice(11, 19)
+    const tookMs = file.diagnostic().duration
+    if (file.ok() && tookMs < SLOW_FILE_MS) return
     const result = `${file.ok() ? 'passed' : 'FAILED'} in ${Math.round(tookMs / 1_000)} s`
-    this.log(`${clock} [${this.#done}/${this.#total}] ${relative('.', file.moduleId)} ${result}`)
+    this.#print(`${relative('.', file.moduleId)} ${result}`)
+  }
+
+  #print(text) {
+    this.#printedAtMs = performance.now()
+    const clock = new Date(this.#printedAtMs - this.#startedAtMs).toISOString().slice(11, 19)
+    this.log(`${clock} [${this.#done}/${this.#total} files] ${text}`)
   }
 }

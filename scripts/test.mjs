@@ -16,7 +16,7 @@ const LOG_LINES_SHOWN = 200
 const LONG = ['--tagsFilter', 'long']
 const ONE_BY_ONE = '--no-file-parallelism'
 /** These tests start whole agents on loopback addresses, and need only HAProxy. */
-const ROUNDS = ['rolling', 'deploy', 'scale-by-hand', 'follow-request'].map(
+const ROUNDS = ['restart', 'deploy', 'scale-by-hand', 'follow-request'].map(
   name => `test/e2e/${name}.test.ts`,
 )
 

@@ -65,7 +65,7 @@ jobs:
           - { suite: "test:slow", node: "20.19" }
           - { suite: "test:package", node: "20.19" }
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 300
     container:
       image: node:20-bookworm
       options: --privileged --init

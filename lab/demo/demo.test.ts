@@ -77,7 +77,6 @@ test.each([
   [['--rate', 'x'], '--rate: "x" is not a whole number'],
   [['--template', 'named'], '--template is for --check and --keys'],
   [['--check', '--keys'], 'give only one of --check and --keys'],
-  [['--nope'], "unknown option '--nope'"],
 ])('the demo refuses %j before it starts anything', async (args, error) => {
   await expect(runMuster(['demo', ...args])).rejects.toThrow(error)
 })

@@ -1,4 +1,5 @@
 /** An agent that comes back to a running HAProxy and finds other files than it left: nothing of that costs a request. */
+// @module-tag long
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -1,4 +1,5 @@
 /** Sends each request of the API to real agents, and compares the responses with their schemas. */
+// @module-tag long
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

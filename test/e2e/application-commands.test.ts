@@ -21,7 +21,12 @@ test.runIf(process.getuid?.() === 0)(
       return ended.output
     }
     const pids = () =>
-      Promise.all([1, 2].map(async host => (await fleet.agent(host).status()).services[0]?.pid))
+      Promise.all(
+        [1, 2].map(
+          async host =>
+            (await fleet.agent(host).status()).services.find(({ name }) => name === 'shop_web')?.pid,
+        ),
+      )
     fleet.commit('shop', 'v1')
     await muster('deploy --watch-for 0')
 

@@ -1,4 +1,5 @@
 /** The agent's files as a crash, a full disk or a wrong path leaves them. */
+// @module-tag long
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -33,7 +33,9 @@ async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]
   return [...pools]
 }
 
-test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', async () => {
+test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', {
+  tags: 'long',
+}, async () => {
   const hosts = await Hosts.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
   await using tier = await Tier.open(hosts)
   const names = ['plain-3', 'web-2']

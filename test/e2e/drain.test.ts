@@ -127,7 +127,9 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(1)
 })
 
-test.concurrent('the undo of a drain says so if the server still cannot take traffic', async () => {
+test.concurrent('the undo of a drain says so if the server still cannot take traffic', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1, { min_servers: 0 })
   await tier.serf('web-11', 11, ['-tag', 'role=backend', ...tier.joinQuickly()]) // without a web server
@@ -208,7 +210,9 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
 
-test.concurrent('a waiting muster drain says that the drain stays active while its agent restarts, and then waits on', async () => {
+test.concurrent('a waiting muster drain says that the drain stays active while its agent restarts, and then waits on', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)
   await eventually(

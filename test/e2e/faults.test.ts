@@ -62,7 +62,9 @@ test('a balancer that restarts without state and without a join list has its who
   expect(names).toContain(await ask(tier.site))
 })
 
-test('a server that has left returns to all balancers, also if it joins one that has forgotten it', async () => {
+test('a server that has left returns to all balancers, also if it joins one that has forgotten it', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const cluster = { join: [tier.gossip(1)] }
   const first = tier.balancer()
@@ -157,7 +159,9 @@ test('a GET that crashes the application is retried at most four times, and not 
   )
 })
 
-test('the pool keeps its servers when all members fail at once while the servers live', async () => {
+test('the pool keeps its servers when all members fail at once while the servers live', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const names = ['web-2', 'web-3', 'web-4']
   const balancer = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)

@@ -1,4 +1,5 @@
 /** A balancer's disk fills up, and a server's host loses power: visitors get a response. */
+// @module-tag long
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -15,7 +15,9 @@ async function reaches(hosts: Hosts, port: number): Promise<boolean> {
   return (await hosts.exec(1, process.execPath, '-e', script)) === 'yes'
 }
 
-test('a host has one cable for port 7946 and one for all other traffic, and each is cut and healed alone', async () => {
+test('a host has one cable for port 7946 and one for all other traffic, and each is cut and healed alone', {
+  tags: 'long',
+}, async () => {
   const hosts = await Hosts.open([1, 2])
   await using tier = await Tier.open(hosts)
   const env = { HOST: '0.0.0.0', SERVER_IP: hosts.ip(2), SERVER_NAME: 'web-2' }

@@ -330,8 +330,11 @@ test('only an agent with the balancer key gets a private key, and the history na
   expect(balancer.process.output).not.toContain('PRIVATE KEY')
 })
 
-test('each certificate is renewed in time, without a reload and without a failed handshake', () =>
-  checkRenewals(false))
+test(
+  'each certificate is renewed in time, without a reload and without a failed handshake',
+  { tags: 'long' },
+  () => checkRenewals(false),
+)
 
 test(
   'for ten minutes under load, each certificate is renewed in time, with one order each',
@@ -388,7 +391,9 @@ async function checkRenewals(isLong: boolean): Promise<void> {
   console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
 }
 
-test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', async () => {
+test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
@@ -460,7 +465,9 @@ describe('if the ordering balancer is killed', { tags: 'long' }, () => {
   })
 })
 
-test('a name that points elsewhere is explained and not ordered at once, and the own certificate stays in use', async () => {
+test('a name that points elsewhere is explained and not ordered at once, and the own certificate stays in use', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   const own = join(tier.directory, 'own.pem')

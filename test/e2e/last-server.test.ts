@@ -1,4 +1,5 @@
 /** `muster restart` of the only server of a pool, while one of its requests does not end soon. */
+// @module-tag long
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, test } from 'vitest'

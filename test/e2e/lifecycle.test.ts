@@ -40,7 +40,9 @@ async function startsFor(tier: Tier, services: object, pids: string): Promise<Ti
   return agent
 }
 
-test.concurrent('a signal ends an agent that is still starting, a second one hurries it, and no service is left running', async () => {
+test.concurrent('a signal ends an agent that is still starting, a second one hurries it, and no service is left running', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const pids = join(tier.directory, 'pids')
   const services = { slow: { command: stubborn(pids), stop: { timeout: '30s' } } }
@@ -87,7 +89,9 @@ test.concurrent('a command after -- prints its output untouched, and the agent e
   expect(status).toBe(7)
 })
 
-test.concurrent('after SIGUSR2 during the start of an agent its services run on, and the next agent adopts them', async () => {
+test.concurrent('after SIGUSR2 during the start of an agent its services run on, and the next agent adopts them', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const pids = join(tier.directory, 'pids')
   const services = { slow: { command: stubborn(pids), stop: { timeout: '100ms' } } }
@@ -105,7 +109,9 @@ test.concurrent('after SIGUSR2 during the start of an agent its services run on,
   expect(status.services[0]?.pid).toBe(Number(pid))
 })
 
-test.concurrent('a second agent with the same run directory touches neither HAProxy nor the services of the first', async () => {
+test.concurrent('a second agent with the same run directory touches neither HAProxy nor the services of the first', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
@@ -159,7 +165,9 @@ const webOn = (tier: Tier, host: number, port: number, tag: string) => {
   return { command: [process.execPath, WEBAPP], env, pool: 'web', port, ready: { http: '/' } }
 }
 
-test.concurrent("a service whose port has changed is drained and restarted at the agent's next start, and no request is lost", async () => {
+test.concurrent("a service whose port has changed is drained and restarted at the agent's next start, and no request is lost", {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.muster('web-3', 3, {
@@ -189,7 +197,9 @@ test.concurrent("a service whose port has changed is drained and restarted at th
   expect(next.process.output).toContain('replacing a service')
 })
 
-test.concurrent('a service that is renamed in the configuration is drained and replaced, and one that is removed is stopped', async () => {
+test.concurrent('a service that is renamed in the configuration is drained and replaced, and one that is removed is stopped', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.muster('web-3', 3, {
@@ -220,7 +230,9 @@ test.concurrent('a service that is renamed in the configuration is drained and r
   expect(load.stats()).toMatchObject({ lost: 0, inFlight: 0 })
 })
 
-test.concurrent('HAProxy stops when the configuration has no balancer any more, and runs on when only its command has changed', async () => {
+test.concurrent('HAProxy stops when the configuration has no balancer any more, and runs on when only its command has changed', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   tier.backend('web-2', 2)
@@ -291,7 +303,9 @@ test.concurrent('an agent with an impossible configuration exits with 2 before i
   expect(existsSync(mark)).toBe(false)
 })
 
-test.concurrent('a balancer with a broken template starts with the last good file, and says so', async () => {
+test.concurrent('a balancer with a broken template starts with the last good file, and says so', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, siteTemplate(tier))

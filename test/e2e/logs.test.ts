@@ -1,4 +1,5 @@
 /** `muster logs -f --all-hosts` over three hosts, while a service, an agent and a cable break. */
+// @module-tag long
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'

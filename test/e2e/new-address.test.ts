@@ -78,7 +78,9 @@ test('a balancer that boots with another address finds its servers', { tags: 'lo
   await untilServing(again, hosts.ip(2))
 })
 
-test('with a fixed address, doctor and the next start name the setting and the present address', async () => {
+test('with a fixed address, doctor and the next start name the setting and the present address', {
+  tags: 'long',
+}, async () => {
   const hosts = await open([1])
   await using tier = await Tier.open(hosts)
   const agent = tier.muster('fixed', 1, {})

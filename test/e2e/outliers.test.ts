@@ -76,7 +76,9 @@ test.concurrent.each([
   expect(services.map(({ why }) => why?.['cause']?.code)).toContain(cause)
 })
 
-test.concurrent('the only server of a site stays in traffic while it hangs, and is replaced after timeouts.server', async () => {
+test.concurrent('the only server of a site stays in traffic while it hangs, and is replaced after timeouts.server', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier, { timeouts: { server: '3s' } })
   startHost(tier, 2)
@@ -87,7 +89,9 @@ test.concurrent('the only server of a site stays in traffic while it hangs, and 
   expect(lb.process.output).not.toContain('it gets no new requests')
 })
 
-test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic', async () => {
+test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier, { check: { http: '/' } })
   for (const host of [2, 3]) startHost(tier, host, {}, 100)

@@ -68,7 +68,9 @@ test('HAProxy stays in the foreground and ends with its agent, although the temp
   await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
 })
 
-test('a server without a check is out soon after its host dies, and stays while only its agent is dead', async () => {
+test('a server without a check is out soon after its host dies, and stays while only its agent is dead', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const lb = balancerWith(tier, templateOf(tier, 'maxconn 1000', 'maxconn 100'))
   const names = ['web-2', 'web-3', 'web-4']

@@ -50,7 +50,7 @@ test.concurrent('a deploy runs the migration once before any start, and starts n
   expect(await tier.ask(first, 'logs', 'shop_jobs')).toContain('adding a column')
 })
 
-test.concurrent('Ctrl-C stops a migration, and a killed agent does not', async () => {
+test.concurrent('Ctrl-C stops a migration, and a killed agent does not', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const [first, second] = [await start(tier, 1), await start(tier, 2)]
   const endless = withMigration(tier, ENDLESS)

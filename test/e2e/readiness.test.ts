@@ -42,7 +42,9 @@ test.concurrent('a broken version behind a redirect to HTTPS is refused, and a g
   )
 })
 
-test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and says so', async () => {
+test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and says so', {
+  tags: 'long',
+}, async () => {
   expect(await restartWith(serving("302, { location: '/login' }"))).toContain(
     'web: ready; its check sees only a redirect to /login',
   )
@@ -51,7 +53,9 @@ test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and s
   )
 })
 
-test.concurrent('a refused Host header is named with its setting, before the time for the start is over', async () => {
+test.concurrent('a refused Host header is named with its setting, before the time for the start is over', {
+  tags: 'long',
+}, async () => {
   const app = serving("q.headers.host === 'club.example' ? 200 : 400")
   expect(await restartWith(app)).toContain(
     'web failed: the readiness check fails: GET / answered 400; the request had `Host: IP:3000`. Set `ready.host`',
@@ -79,7 +83,9 @@ test.concurrent('an application that listens on another address, such as localho
   )
 })
 
-test.concurrent('an application that ignores PORT is told about the port, and not about more time', async () => {
+test.concurrent('an application that ignores PORT is told about the port, and not about more time', {
+  tags: 'long',
+}, async () => {
   const output = await restartWith(serving('200'), { timeout: '10s' }, { port: '0' })
   expect(output).toMatch(/not on port 3000; let it listen on the port in its variable PORT/)
   expect(output).not.toContain('raise `ready.timeout`')

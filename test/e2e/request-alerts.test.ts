@@ -71,7 +71,9 @@ test.concurrent('requests that hang are an outage, although the health check pas
   )
 })
 
-test.concurrent('a new agent knows of a request that has failed just before its start', async () => {
+test.concurrent('a new agent knows of a request that has failed just before its start', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   let lb = await siteOf(tier, 1)
   // On a busy machine, a start can take longer than the status looks back. Then this is repeated.
@@ -94,7 +96,9 @@ test.concurrent('a new agent knows of a request that has failed just before its 
   )
 })
 
-test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', async () => {
+test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '2s' } } }
   const extra = { defaults: 'timeout http-request 10m' }

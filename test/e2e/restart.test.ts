@@ -129,7 +129,9 @@ test('a rolling restart of three hosts loses no request, and a version that does
   expect(verdict.posts).toBeGreaterThan(0)
 })
 
-test('with all replicas on one host, a version that does not start replaces none, also in a second restart', async () => {
+test('with all replicas on one host, a version that does not start replaces none, also in a second restart', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const variables = join(tier.directory, 'env')
   writeFileSync(variables, 'VERSION=v1')

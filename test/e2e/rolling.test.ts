@@ -2,6 +2,7 @@
  * Rolling replacement of applications that die at once on SIGTERM, in the middle of whatever they are doing, behind three balancers
  * with sticky users. One round replaces each server once.
  */
+// @module-tag long
 import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { join } from 'node:path'

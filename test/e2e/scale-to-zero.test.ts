@@ -83,7 +83,9 @@ test('status warns if requests cannot wait for the first replica', { tags: 'long
   expect(await tier.ask(balancer, 'why', 'web').catch(String)).toContain('its requests cannot wait')
 })
 
-test('the first requests wait while their replica starts, also beyond hold.time and timeouts.server', async () => {
+test('the first requests wait while their replica starts, also beyond hold.time and timeouts.server', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const { responses, gate } = await wakeSlowly(tier)
   writeFileSync(gate, 'true')

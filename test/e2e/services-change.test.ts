@@ -1,4 +1,5 @@
 /** A service is being replaced, by its drain, when the agent itself is to end: nobody's request is lost, and no process is. */
+// @module-tag long
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

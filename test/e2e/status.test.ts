@@ -160,7 +160,7 @@ test('a balancer names a variable that differs, a cookie that is too large, and 
   expect(report.failures?.[0]?.slow).toContainEqual(expect.objectContaining({ path: '/report' }))
 })
 
-test('an empty pool names the server that was stopped last', async () => {
+test('an empty pool names the server that was stopped last', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const names = ['web-1', 'web-2', 'web-3']

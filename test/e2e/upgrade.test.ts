@@ -107,7 +107,9 @@ test('replacing the agents of balancer and servers by handover or kill -9 loses 
   await expectNothingLost(tier, load)
 })
 
-test("HAProxy's program is replaced under load by the same master process, and a broken file changes nothing", async () => {
+test("HAProxy's program is replaced under load by the same master process, and a broken file changes nothing", {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const program = join(tier.directory, 'haproxy')
   copyFileSync(programPath('haproxy'), program)

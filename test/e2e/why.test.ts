@@ -468,7 +468,9 @@ function soundTemplate(tier: Tier, line: string): string {
   return siteTemplate(tier, line).replace('defaults\n', `defaults\n  ${settings.join('\n  ')}\n`)
 }
 
-test.concurrent('muster why explains trouble with the template, configuration, HAProxy or disk of a balancer that still serves', async () => {
+test.concurrent('muster why explains trouble with the template, configuration, HAProxy or disk of a balancer that still serves', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, soundTemplate(tier, 'balance roundrobin'))
@@ -546,7 +548,9 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   expect(thawed.text).not.toContain('was not applied') // the silence said nothing about the configuration
 })
 
-test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', async () => {
+test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
   expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered$/)).toBe(
@@ -598,7 +602,9 @@ test.concurrent('muster why notes an untrusted peer that does not have the prese
   ).toBe(0)
 })
 
-test.concurrent('muster why tells a balancer that is cut off from members that failed, and explains a loopback address', async () => {
+test.concurrent('muster why tells a balancer that is cut off from members that failed, and explains a loopback address', {
+  tags: 'long',
+}, async () => {
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const lb = tier.balancer(LOCAL, {})

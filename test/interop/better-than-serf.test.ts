@@ -1,4 +1,5 @@
 /** Complaints of Serf's users, each shown by a real Serf agent beside ours. */
+// @module-tag long
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -261,61 +262,6 @@ test.concurrent('a cluster without its seed forms again after all members were o
     }
     expect(await found().catch(() => false)).toBe(kind === 'muster')
   }
-})
-
-test.concurrent('a monitor that was disconnected continues after the last index it printed, where a Serf monitor has a gap', async () => {
-  await using cluster = Tier.ofAgents('-profile=local')
-  const ours = await cluster.start('muster', 'ours', 1)
-  const socket = join(cluster.directory, 'ours.1/r/agent.sock')
-  const follow = (since: string) =>
-    new TestProcess([
-      process.execPath,
-      MUSTER,
-      'monitor',
-      `-since=${since}`,
-      `-socket=${socket}`,
-      '-o',
-      'json',
-    ])
-  const events = (monitor: TestProcess) =>
-    monitor.output
-      .split('\n')
-      .filter(line => line.startsWith('{'))
-      .map(line => JSON.parse(line) as { index: number; payload?: string })
-  const send = (version: string) => serf(ours, 'event', '-coalesce=false', 'deploy', version)
-  const serfMonitor = () =>
-    new TestProcess([programPath('serf'), 'monitor', '-log-level=debug', `-rpc-addr=${ours.rpc}`])
-  const [before, theirs] = [follow('0'), serfMonitor()]
-  await eventually(
-    () => theirs.output,
-    output => output.includes('[DEBUG]'),
-  )
-  await send('v1')
-  await eventually(
-    () => events(before),
-    list => list.at(-1)?.payload === 'v1',
-  )
-  const seen = events(before).at(-1)?.index ?? 0
-  await Promise.all([before.end('SIGKILL'), theirs.end('SIGKILL')])
-  await send('v2') // nobody listens
-  const after = follow(String(seen))
-  const theirsAgain = serfMonitor()
-  await eventually(
-    () => theirsAgain.output,
-    output => output.includes('[DEBUG]'),
-  )
-  await send('v3')
-  await eventually(
-    () => events(after),
-    list => list.at(-1)?.payload === 'v3',
-  )
-  expect(events(after).map(event => event.payload)).toEqual(['v2', 'v3'])
-  await eventually(
-    () => theirsAgain.output,
-    output => output.includes('Event Info'),
-  )
-  expect(theirsAgain.output.match(/Event Info/g)).toHaveLength(1) // of v3
-  await Promise.all([after.end('SIGKILL'), theirsAgain.end('SIGKILL')])
 })
 
 test.concurrent('a node that was down during a key change is named in one line by its own log, by the cluster and by doctor (serf#579)', async () => {

@@ -21,7 +21,9 @@ import { eventually } from '../../lab/harness/wait.ts'
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
 
-test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", async () => {
+test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const first = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
   const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host, { cluster: LOCAL }))

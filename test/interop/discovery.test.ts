@@ -64,7 +64,9 @@ test.concurrent('a Muster agent and a Serf agent find each other by mDNS', async
   await untilSees(hosts, 3, ['ours', 'real', 'third'])
 })
 
-test.concurrent('an agent finds its cluster by mDNS after all others have come back with new addresses (serf#333)', async () => {
+test.concurrent('an agent finds its cluster by mDNS after all others have come back with new addresses (serf#333)', {
+  tags: 'long',
+}, async () => {
   const hosts = await openHosts([1, 2, 3], { multicast: false })
   await using tier = await Tier.open(hosts)
   const stays = tier.launch('muster', 'stays', 1, FLAGS)

@@ -1,3 +1,4 @@
+// @module-tag long
 import { describe } from 'vitest'
 import { replayRuns } from './replayed-runs.ts'
 

@@ -8,7 +8,9 @@ function problemsOf(from: number, length: number, forcesMoves = false): string[]
   )
 }
 
-test('after overlapping faults one healthy balancer is active, and planned events break no connection', () => {
+test('after overlapping faults one healthy balancer is active, and planned events break no connection', {
+  tags: 'long',
+}, () => {
   expect(problemsOf(112, 1)).toEqual([])
 })
 

@@ -5,7 +5,9 @@ import { ProcessPool } from './process-pool.ts'
 const swarmJob = (members: number, seed: number) =>
   ({ kind: 'swarm', cluster: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
 
-test('a seed gives the same steps in any process, however many there are', async () => {
+test('a seed gives the same steps in any process, however many there are', {
+  tags: 'long',
+}, async () => {
   const outcomes = new Map<number, Outcome | undefined>()
   const jobs = [1, 2, 3].map(seed => swarmJob(5, seed))
   await new ProcessPool(jobs, ({ cluster }, outcome) => void outcomes.set(cluster.seed, outcome)).run(2)

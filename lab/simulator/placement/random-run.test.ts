@@ -13,7 +13,9 @@ test('after overlapping faults there are exactly N replicas, and no planned even
   expect(problemsOf([4, 5, 8, 9, 12, 224])).toEqual([])
 })
 
-test('without the asks before a drain, the same check finds a replica too few', () => {
+test('without the asks before a drain, the same check finds a replica too few', {
+  tags: 'long',
+}, () => {
   expect(problemsOf([2], true)).toContainEqual(expect.stringContaining('a drain on'))
 })
 

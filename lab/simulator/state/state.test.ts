@@ -27,7 +27,9 @@ test('the same holds in 500 more runs', { tags: 'long' }, async () => {
   expect(await problemsOf(21, 500)).toEqual([])
 })
 
-test('a write reaches 200 members within 2 s, and few of them change their tags', async () => {
+test('a write reaches 200 members within 2 s, and few of them change their tags', {
+  tags: 'long',
+}, async () => {
   const cluster = await StateCluster.start(200, seededRandom(1))
   for (const [value, writer] of cluster.nodes.slice(100, 103).entries()) {
     cluster.tagChanges = cluster.requests = 0

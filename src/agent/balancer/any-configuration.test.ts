@@ -36,19 +36,18 @@ beforeAll(() => {
 })
 afterAll(() => rmSync(directory, { recursive: true }))
 
-test(
-  `HAProxy accepts ${COUNT} random combinations of settings without a warning`,
-  async () => {
-    for (let nth = 0; nth < COUNT; nth++) {
-      const random = seededRandom(SEED * 1_000_000 + nth)
-      const drawn = { balancer: balancerFrom(random) }
-      writeFileSync(file, JSON.stringify(drawn)) // JSON is YAML
-      const outcome = await complaintsOfHaproxy(pools => serversFor(pools, random))
-      expect(outcome, `seed ${SEED}, configuration ${nth}: ${JSON.stringify(drawn)}`).toEqual([0, []])
-    }
-  },
-  COUNT * 5_000,
-)
+test(`HAProxy accepts ${COUNT} random combinations of settings without a warning`, {
+  tags: 'long',
+  timeout: COUNT * 5_000,
+}, async () => {
+  for (let nth = 0; nth < COUNT; nth++) {
+    const random = seededRandom(SEED * 1_000_000 + nth)
+    const drawn = { balancer: balancerFrom(random) }
+    writeFileSync(file, JSON.stringify(drawn)) // JSON is YAML
+    const outcome = await complaintsOfHaproxy(pools => serversFor(pools, random))
+    expect(outcome, `seed ${SEED}, configuration ${nth}: ${JSON.stringify(drawn)}`).toEqual([0, []])
+  }
+})
 
 /**
  * Free slots have one address, and so one cookie, which nobody is given: they are in

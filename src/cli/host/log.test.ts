@@ -42,7 +42,9 @@ test('a listener gets each line once, until it is removed', () => {
   expect(heard).toEqual([expect.stringMatching(/\[DEBUG\] agent: one$/)])
 })
 
-test('a flood of warnings is cut, and errors and the output of services are still printed', () => {
+test('a flood of warnings is cut, and errors and the output of services are still printed', {
+  tags: 'long',
+}, () => {
   const { log, printed } = logged('json')
   let bytes = 0
   for (let i = 0; i < 2_000; i++) {

@@ -26,7 +26,9 @@ async function listen(socket: string, garbage: () => Garbage): Promise<void> {
   onTestFinished(() => proxy.close().closeAllConnections())
 }
 
-test('an engine that answers garbage gives a sentence, and the agent goes on', async () => {
+test('an engine that answers garbage gives a sentence, and the agent goes on', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const socket = join(tier.directory, 'engine')
   let garbage: Garbage = { path: /./, body: '<html>' }

@@ -170,7 +170,9 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
   })
 })
 
-test('a container that somebody restarts counts as ended, because it can have another address', async () => {
+test('a container that somebody restarts counts as ended, because it can have another address', {
+  tags: 'long',
+}, async () => {
   const spec = KINDS.container('echo up; sleep 60')
   const { runtime, lines, reasons } = agentFor(spec)
   const { id } = await runtime.start(spec, NEVER)
@@ -252,7 +254,9 @@ test('a container can be killed while the engine does not answer, so that the ag
   await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
 })
 
-test('the next agent goes on, whichever request to the engine was the last one of a killed agent', async () => {
+test('the next agent goes on, whichever request to the engine was the last one of a killed agent', {
+  tags: 'long',
+}, async () => {
   const spec = KINDS.container('echo up; sleep 60')
   const test = async (lastRequest: number): Promise<boolean> => {
     const own = join(directory, String(lastRequest))

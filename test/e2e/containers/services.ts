@@ -52,8 +52,11 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
 }
 
 // On a busy machine, the engine can need more than the default 10 s to replace a container.
-test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', () =>
-  replaceOnlyContainer({ time: '29s' }))
+test(
+  'the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts',
+  { tags: 'long' },
+  () => replaceOnlyContainer({ time: '29s' }),
+)
 
 test(
   'the only container of a site is replaced within the time that requests wait by default',
@@ -119,7 +122,9 @@ async function replaceContainers(times: number): Promise<void> {
   expect(containers()).toContain(after.find(id => containers().includes(id)))
 }
 
-test('a service without an image, memory or a free port says so, and starts when that is repaired', async () => {
+test('a service without an image, memory or a free port says so, and starts when that is repaired', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   docker.docker(`run -d --init --name holder -p 127.0.0.1:3999:80 ${IMAGE} sleep 600`)
   const service = { image: IMAGE, command: ['sleep', '600'] }
@@ -165,7 +170,9 @@ test('a service without an image, memory or a free port says so, and starts when
   expect(containers()).toEqual([])
 })
 
-test('muster plan says whether the old container stops before the new one starts', async () => {
+test('muster plan says whether the old container stops before the new one starts', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const service = { image: IMAGE, command: ['sleep', '60'], pool: 'web', port: 80 }
   const services = {
@@ -189,7 +196,9 @@ test('muster plan says whether the old container stops before the new one starts
   await agent.process.exited
 })
 
-test('with pull_policy always, a registry that is down stops a new version, but not the start of the host', async () => {
+test('with pull_policy always, a registry that is down stops a new version, but not the start of the host', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const image = 'localhost:1/worker'
   docker.docker(`tag ${IMAGE} ${image}`)
@@ -211,7 +220,9 @@ test('with pull_policy always, a registry that is down stops a new version, but 
   await agent.process.exited
 })
 
-test('the migration of a container service runs in a container of its own, beside the instance and without its port', async () => {
+test('the migration of a container service runs in a container of its own, beside the instance and without its port', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const web = {
     image: IMAGE,

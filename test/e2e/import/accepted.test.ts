@@ -54,7 +54,7 @@ test('the table of server options has all that HAProxy knows, each with or witho
   ).toEqual([])
 })
 
-test('an import names all that HAProxy refuses at once, then prints a command for each pool', async () => {
+test('an import names all that HAProxy refuses at once, then names each pool', async () => {
   await using tier = await Tier.open()
   const [path, directory] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'new')]
   const importWith = (lines: string) => {
@@ -71,7 +71,7 @@ test('an import names all that HAProxy refuses at once, then prints a command fo
   expect(refused.output).toMatch(/cfg:7: reqidel[^]*cfg:8: balanse[^]*cfg:10: retries/)
   expect([refused.status, existsSync(directory)]).toEqual([1, false])
   const { status, output } = await importWith('')
-  expect(output).toMatch(/--port 7000 --pool blog.*\n.*--port 5432 --pool pg/)
+  expect(output).toMatch(/"pool: blog" or "pool: pg".*\n.*muster init --join/)
   expect(status).toBe(0)
 })
 

@@ -55,7 +55,9 @@ test('a pool and a frontend can have the name of a method', async () => {
   expect(new Layout(strange, render, 4_096).renderFile([]).text).toContain('backend constructor')
 })
 
-test('the same servers in the same slots always give the same file, whatever files were made before', async () => {
+test('the same servers in the same slots always give the same file, whatever files were made before', {
+  tags: 'long',
+}, async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config)
   fc.assert(
     fc.property(fc.array(change, { minLength: 2, maxLength: 12 }), changes => {

@@ -93,7 +93,9 @@ test('a member still works within its limits after 10,000 broken messages, lists
   expect(() => core.queries.send({ name: 'q', payload: new Uint8Array(0) }, 100_000)).not.toThrow()
 })
 
-test('the RPC server answers or closes 5,000 broken connections, whether bytes arrive one by one or all at once', async () => {
+test('the RPC server answers or closes 5,000 broken connections, whether bytes arrive one by one or all at once', {
+  tags: 'long',
+}, async () => {
   const random = seededRandom(9041)
   const { sessions } = recorded<{ sessions: { lines: { dir: string; hex?: string }[] }[] }>('serf-rpc')
   const corpus = sessions.map(({ lines }) =>
