@@ -1,6 +1,6 @@
 /**
  * Makes pictures of the dashboard beside real agents and HAProxy: with one pool and with 30, well and in trouble,
- * wide and on a phone, light and dark. Renews those in docs/. Needs root.
+ * wide and on a phone, light and dark. Renews those in docs/guides/. Needs root.
  *
  * `npm run picture -- [--into DIRECTORY] [--scene single|many] [--step]`. `--step` waits for Enter before the fault, and
  * before the end.
@@ -78,7 +78,7 @@ async function save(page: Page, name: string): Promise<void> {
     console.log(path)
     const inDocs = IN_DOCS[`${name}-${colorScheme}` as keyof typeof IN_DOCS] as string | undefined
     if (inDocs === undefined) continue
-    const output = join(import.meta.dirname, '../../docs', inDocs)
+    const output = join(import.meta.dirname, '../../docs/guides', inDocs)
     execFileSync(shrinker, ['--force', '--nofs', '--output', output, path])
   }
 }
