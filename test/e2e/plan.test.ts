@@ -117,7 +117,9 @@ test('a failed apply returns to the text that the template had before', async ()
   )
 })
 
-test('watched files are applied when they change, and a broken one is reported once and not used', async () => {
+test('watched files are applied when they change, and a broken one is reported once and not used', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))

@@ -39,7 +39,9 @@ test('SIGHUP applies the tags of the files and keeps the tags that were set at r
   })
 })
 
-test("SIGHUP reads the user's template again, and a wrong template or configuration changes nothing", async () => {
+test("SIGHUP reads the user's template again, and a wrong template or configuration changes nothing", {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))

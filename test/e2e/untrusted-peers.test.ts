@@ -25,7 +25,9 @@ const untilAlert = (agent: TierAgent, text: string) =>
     status => sentencesIn(status).some(warning => warning.includes(text)),
   )
 
-test.concurrent('a server of a failed member stays out after a break, until an operator or its agent brings it back', async () => {
+test.concurrent('a server of a failed member stays out after a break, until an operator or its agent brings it back', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer(QUICK)
   const app = tier.web('web-2', 2)

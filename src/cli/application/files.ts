@@ -42,7 +42,7 @@ export function hasApplicationFile(): boolean {
   const trusted = [0, Number(process.env['SUDO_UID'])]
   if (process.getuid?.() !== 0 || trusted.includes(lstatSync(APPLICATION_FILE).uid)) return true
   throw new UsageError(
-    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, leave this folder. To act on the hosts in that file, add --file ${APPLICATION_FILE}`,
+    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, leave this folder. To act on the hosts in that file, add ${shell`--file ${APPLICATION_FILE}`}`,
   )
 }
 

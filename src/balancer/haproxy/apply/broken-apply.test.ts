@@ -170,13 +170,16 @@ async function untilWhole(world: World, ready: number): Promise<void> {
   })
 }
 
-test.each([
+const CASES = [
   ['a server comes and goes', 'slots', SERVERS],
   ['a server comes and goes', 'named', SERVERS],
   ['another configuration is applied', 'slots', CONFIGURATION], // in the same steps as with `named`
-] as const)(
-  '%s: a fault at any step is repaired, and HAProxy always has a valid file (%s)',
-  async (_, template, changes) => {
+] as const
+
+for (const [title, template, changes] of CASES)
+  test(`${title}: a fault at any step is repaired, and HAProxy always has a valid file (${template})`, {
+    tags: template === 'named' ? ['long'] : [],
+  }, async () => {
     const here = await world(template)
     const { control, balancer, made } = here
     balancer.setServers(here.servers.slice(0, 2))
@@ -197,8 +200,7 @@ test.each([
         await checkFile(made.config.configPath)
       }
     }
-  },
-)
+  })
 
 interface Fault {
   readonly step: string

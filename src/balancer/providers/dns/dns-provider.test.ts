@@ -8,13 +8,15 @@ import { startDnsProvider } from './dns-provider.ts'
 
 const SRV = 33
 const QUESTION_NAME = [0xc0, 12]
+/** RFC 2782 forbids a compressed name here, and the resolver of Node 24 refuses one. */
+const TARGET = [...Buffer.from('\x03web\x04test\0')]
 
 /** Answers with `count` ports of one target, or with `count` addresses. */
 function responseTo(query: Buffer, count: number): Buffer {
   const question = query.subarray(12, query.indexOf(0, 12) + 5)
   const type = question.readUInt16BE(question.length - 4)
   const records = Array.from({ length: count }, (_, i) => {
-    const data = type === SRV ? [0, 0, 0, 1, 1, i, ...QUESTION_NAME] : [10, 0, 1, i]
+    const data = type === SRV ? [0, 0, 0, 1, 1, i, ...TARGET] : [10, 0, 1, i]
     return [...QUESTION_NAME, 0, type, 0, 1, 0, 0, 0, 0, 0, data.length, ...data]
   })
   const header = [...query.subarray(0, 2), 0x81, 0x80, 0, 1, 0, count, 0, 0, 0, 0]

@@ -17,9 +17,7 @@ export function portHolder(address: Address): string | undefined {
   const sockets = new Set(conflicting.map(({ name }) => name))
   if (sockets.size === 0) return undefined
   const pid = processIds().find(candidate => openFiles(candidate).some(file => sockets.has(file)))
-  return pid === undefined
-    ? undefined
-    : `${readText(`/proc/${pid}/comm`).trim() || 'a process'} (pid ${pid})`
+  return pid === undefined ? undefined : `${nameOf(pid) || 'a process'} (pid ${pid})`
 }
 
 /** Says why a program cannot listen on a TCP address, for example `nginx (pid 812) uses it`. */
@@ -40,7 +38,7 @@ export function portHolders(
   const owners = new Map(processIds().flatMap(pid => openFiles(pid).map(file => [file, pid] as const)))
   const holderOf = (socket: string) => {
     const pid = owners.get(socket)
-    return pid === undefined ? undefined : { name: readText(`/proc/${pid}/comm`).trim(), pid }
+    return pid === undefined ? undefined : { name: nameOf(pid), pid }
   }
   return new Map(listeningSockets(directory).map(({ port, name }) => [port, holderOf(name)]))
 }
@@ -175,6 +173,12 @@ function isConflicting(hexIp: string, ip: string): boolean {
   if (!isIPv4(ip)) return hexIp.length > 8 // any two IPv6 addresses are taken as equal
   const reversed = ip.split('.').map(Number).reverse()
   return hexIp === Buffer.from(reversed).toString('hex').toUpperCase()
+}
+
+/** Returns the name of a process. Node 24 gives it the name of its first thread, which tells nobody anything. */
+function nameOf(pid: number): string {
+  const name = readText(`/proc/${pid}/comm`).trim()
+  return name === 'MainThread' ? 'node' : name
 }
 
 function readText(path: string): string {
