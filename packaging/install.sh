@@ -9,9 +9,8 @@ folder=$PWD
 version=$1
 shift
 
-# One installation runs at a time. A folder that nobody has locked is from a power loss.
+# One installation runs at a time.
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
-find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' ! -samefile . -exec flock -n {} rm -rf {} \;
 
 if [ "$version" != - ]; then
   lib=root/usr/lib/muster

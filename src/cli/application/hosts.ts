@@ -45,6 +45,7 @@ const PROGRAMS = {
 }
 /** Balancers need HAProxy 2.6. */
 const VERSIONS_MIN: Readonly<Record<string, number>> = { debian: 12, ubuntu: 24 }
+/** The free space that an installation needs. Leftovers count as free, because it deletes them first. */
 const FREE_KIB_MIN = 400 * 1024
 
 const ip = z.union([z.ipv4(), z.ipv6()])
@@ -64,7 +65,7 @@ PATH=$PATH:/usr/sbin
 echo "system $ID $VERSION_ID"
 echo "hostname $(uname -n)"
 echo "cpu $(dpkg --print-architecture)"
-echo "free $(df -Pk /var/lib | awk 'END { print $4 }')"
+echo "free $({ df -Pk /var/lib | awk 'END { print $4 }'; ${forEachLeftover('du -sk')}; } | awk '{ sum += $1 } END { printf "%.0f", sum }')"
 echo "node $(/usr/lib/muster/node --version)"
 [ ! -d /run/systemd/system ] || echo systemd
 case $(dpkg-query -W -f '\${db:Status-Status}' muster) in half-* | unpacked) echo interrupted && echo package:muster ;; esac
@@ -159,9 +160,15 @@ export function missingPackages(
   ]
 }
 
+/** Returns a shell command that runs `command` for each folder of an installation that a power loss has ended. Nobody locks such a folder. */
+function forEachLeftover(command: string): string {
+  return `find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' -exec flock -n {} ${command} {} ';'`
+}
+
 /** This script locks its folder, and deletes it at the end. It ignores a lost connection, so dpkg can finish. */
 const UNPACK_AND_INSTALL = [
   "trap '' HUP PIPE",
+  forEachLeftover('rm -rf'),
   'folder=$(mktemp -d /var/tmp/muster.XXXXXX)',
   `trap 'rm -rf "$folder"' EXIT`,
   'exec 8<"$folder"',
