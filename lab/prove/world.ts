@@ -64,7 +64,17 @@ export async function flawsOf(world: World): Promise<string[]> {
   const workers = workersOf(now).length
   if (workers !== 1) flaws.push(`${workers} HAProxy workers are left; one is wanted`)
   const reloads = await reloadsOf(world)
-  if (reloads > counts.templateChanges)
-    flaws.push(`HAProxy was reloaded ${reloads} times; ${counts.templateChanges} can be explained`)
+  const explained = counts.templateChanges + collisionsOf(world)
+  if (reloads > explained)
+    flaws.push(`HAProxy was reloaded ${reloads} times; ${explained} can be explained`)
   return flaws
+}
+
+/**
+ * Counts the changes that have met a reload by somebody else. The stopping worker refuses their commands, so
+ * the agent applies them by a reload of its own.
+ */
+function collisionsOf({ tier }: World): number {
+  const log = tier.lastLinesOf('balancer', 10_000)
+  return log.match(/haproxy reloaded .*Proxy is disabled/g)?.length ?? 0
 }
