@@ -24,7 +24,8 @@ import { apiRequest } from '../../../src/cluster/api/index.ts'
 function hostOf(tier: Tier, more: object): TierAgent {
   const { web } = tier.services('web-2', 2) as { web: { env: Record<string, string> } }
   const { PORT: _, ...env } = web.env
-  const folders = ['/usr', '/lib', '/lib64', process.execPath, resolve(dirname(WEBAPP), '..')].map(
+  const node = process.execPath.startsWith('/usr/') ? [] : [process.execPath]
+  const folders = ['/usr', '/lib', '/lib64', ...node, resolve(dirname(WEBAPP), '..')].map(
     path => `${path}:${path}:ro`,
   )
   const volumes = [...folders, `${tier.directory}:${tier.directory}`] // for the ledger of POSTs
