@@ -11,10 +11,13 @@ import { TestProcess } from './test-process.ts'
 import { linesOf, Tier, type TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
 
+/** All hosts have the same path for their state, or each would need a build of its own. */
+const STATE_DIR = '/run/state'
 /** Each host has its own users, and keeps them over a boot. */
 const MOUNTS = `mkdir -p "$0/etc" "$0/work"
 mount -t overlay -o "lowerdir=/etc,upperdir=$0/etc,workdir=$0/work" overlay /etc
-mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /var/log && mkdir /run/sshd`
+mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /var/log && mkdir /run/sshd
+mkdir -p "$1" ${STATE_DIR} && mount --bind "$1" ${STATE_DIR}`
 
 /** A command on the laptop that has ended. */
 export interface Ended {
@@ -167,10 +170,15 @@ export class DeployTier implements AsyncDisposable {
 
   async #start(host: number): Promise<void> {
     const { tier } = this
-    await this.machines.processes(host).exec('sh', '-ec', MOUNTS, this.#path(`system-${host}`))
+    const folders = [this.#path(`system-${host}`), this.#path(`host-${host}`, 's')]
+    await this.machines.processes(host).exec('sh', '-ec', MOUNTS, ...folders)
     const balancer = { stats: false, frontends: { http: { bind: `:${tier.ports.site}` } }, pools: {} }
     const cluster = { join: host === 1 ? [] : [tier.gossip(1)] }
-    const agent = tier.muster(`host-${host}`, host, { cluster, ...(host === 1 && { balancer }) })
+    const agent = tier.muster(`host-${host}`, host, {
+      cluster,
+      state_dir: STATE_DIR,
+      ...(host === 1 && { balancer }),
+    })
     this.#agents.set(host, agent)
     const path = `${this.#path('bin')}:${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`
     const settings = [

@@ -261,7 +261,7 @@ export class Tier implements AsyncDisposable {
         encrypt: hasKey ? undefined : this.defaultKey,
         ...config.cluster,
       },
-      state_dir: join(directory, 's'),
+      state_dir: config.state_dir ?? join(directory, 's'),
       run_dir: join(directory, 'r'),
       api: { socket: join(directory, 'a.sock'), ...config.api },
     }
@@ -368,6 +368,7 @@ export interface MusterConfig {
   readonly balancer?: object
   readonly services?: object
   readonly services_dir?: string
+  readonly state_dir?: string
   readonly firewall?: object
   readonly docker?: object
   readonly log?: object

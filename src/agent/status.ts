@@ -46,7 +46,9 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const sinks = sources.sinks()
   const applications = deps.applications
     .reports()
-    .filter(({ complete: [active], lease }) => lease ?? (active && active.release !== EMPTY_RELEASE))
+    .filter(
+      ({ complete: [active], lease }) => lease ?? (active && !active.release.startsWith(EMPTY_RELEASE)),
+    )
   return {
     node,
     pid,

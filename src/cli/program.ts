@@ -251,10 +251,7 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
   }
   // Only `muster deploy` uses it, so the help and the completion leave it out.
   if (isNeeded('stage') && !isNeeded('status'))
-    define(
-      muster.command('stage <application> <operation>'),
-      (await import('./commands/stage.ts')).command,
-    )
+    define(muster.command('stage <application>'), (await import('./commands/stage.ts')).command)
   return muster.helpCommand('help [command]', 'print the help of a command; --all lists all commands')
 }
 

@@ -66,7 +66,7 @@ export const APPLICATION_KEYS = {
   build: z
     .union([line.min(1), dockerBuild], 'takes a command, or { dockerfile: Dockerfile }')
     .optional()
-    .describe("A command that runs on each host, with the service's variables. Or a Dockerfile."),
+    .describe("A command that runs on one host, with the service's variables. Or a Dockerfile."),
   domains: listOf('takes a name', line)
     .optional()
     .describe('Its host names. They give it a pool, a port, routes and certificates.'),

@@ -1,14 +1,16 @@
 /** Makes each host's part of a release from the application's file. Pure. */
+import { createHash } from 'node:crypto'
+import { posix } from 'node:path'
 import { messageOf, parseEnvFile } from '../base/tools/index.ts'
 import { fullNameOf } from '../cluster/tags/tags.ts'
 import { pairs } from '../host/supervisor/schema.ts'
 import { isWritable } from '../host/supervisor/index.ts'
-import { OWN_IMAGES } from '../replicas/applications/index.ts'
+import { OWN_IMAGES, splitWritableLayers } from '../replicas/applications/index.ts'
 import { pathsOf, type Release, userOf } from '../replicas/applications/schema.ts'
 import { checkAgainst } from './check.ts'
 import { assertNoProblems, type ConfigProblem } from './problems.ts'
 import { FileSchema } from './schema.ts'
-import { resolvePath, resolvePaths } from './schema-walk.ts'
+import { resolvePaths } from './schema-walk.ts'
 import { isRecord } from './settings.ts'
 import { labelOf, type ApplicationSpec, type ApplicationService } from './application-file.ts'
 import { EMPTY_SOURCE, type Path } from './text-file.ts'
@@ -23,15 +25,29 @@ export interface PlacedHost {
   readonly isBalancer: boolean
 }
 
-/** The work that makes a build from the files that were sent. */
-export interface BuildPlan {
-  /** Equal commands in one folder are listed once. */
-  readonly commands: readonly { command: string; cwd: string; env: Record<string, string> }[]
-  /** The names of the images, by the folder in `sent/images` that has each. */
-  readonly images: Readonly<Record<string, string>>
-  /** `from`: where the build makes them, on the host or in `image`. `served`: where the service reads them. */
-  readonly assets: Readonly<Record<string, { from: string; served: string; image?: string }>>
+export interface BuildCommand {
+  readonly command: string
+  readonly cwd: string
+  readonly env: Record<string, string>
 }
+
+/** A folder of assets on one host. */
+export interface AssetsPlan {
+  /** Its path in the tree `app`, or in an image. */
+  readonly folder: string
+  readonly tree: string
+  /** The tree of the release before, whose assets it also serves. */
+  readonly earlier: string | undefined
+}
+
+/**
+ * Returns the name of the tree for a part of a release. The parts are `app`, in which the processes run;
+ * `code`, which is the repository's files for root and for containers; and `image-SERVICE`.
+ */
+type TreeOf = (part: string) => string
+
+/** The sections that only balancers get. */
+export const BALANCER_SECTIONS = ['balancer', 'notify', 'acme']
 
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
@@ -104,90 +120,131 @@ export function withSecrets(
   assertNoProblems(problems)
   const complete = { ...application, sections, services }
   const hosts = application.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
-  for (const host of hosts) assertValid(application, releaseFor(complete, host, hosts, '0'.repeat(12)))
+  for (const host of hosts)
+    assertValid(
+      application,
+      releaseFor(complete, host, hosts, part => part),
+    )
   return { application: complete, secrets }
 }
 
 /**
  * Returns one host's part of a release.
  * @param hosts all hosts of the application
- * @param build the id of the folder with the code and the images
  */
 export function releaseFor(
   application: ApplicationSpec,
   host: PlacedHost,
   hosts: readonly PlacedHost[],
-  build: string,
+  treeOf: TreeOf,
 ): Release {
-  const folder = pathsOf(host.stateDir, application.name).build(build)
+  const paths = pathsOf(host.stateDir, application.name)
+  const code = `${paths.tree(treeOf('code'))}/files`
   const ipsOf = (destinations: readonly string[]) =>
     hosts
       .flatMap(({ destination, ip }) => (destinations.includes(destination) ? (ip ?? []) : []))
       .sort()
   const own = application.services.filter(service => service.hosts.includes(host.destination))
   const allIps = ipsOf(hosts.map(({ destination }) => destination))
-  const services = own.map(service => [
-    fullNameOf(application.name, service.name),
-    settingsOf(application, service, host, build, allIps),
-  ])
+  const all = own.map(service => ({
+    service,
+    settings: settingsOf(application, service, host.stateDir, treeOf, allIps),
+  }))
+  const processes = all.filter(({ service }) => !isContainer(service))
+  const writableLayer = processes.length === 0 ? undefined : layerIdOf(treeOf('app'), processes)
+  for (const { settings } of processes) settings['writable_layer'] = paths.layer(writableLayer ?? '')
   const { balancer, notify, acme, ...sections } = resolvePaths(
     application.sections,
     [FileSchema],
-    `${folder}/${CODE}`,
+    code,
   ) as Settings
   const ofBalancer = { balancer: balancerOf(application, balancer, ipsOf), notify, acme }
   // JSON leaves out what is undefined, as the file on the host does.
   const settings = {
     ...sections,
     ...(host.isBalancer && ofBalancer),
-    services: Object.fromEntries(services),
+    services: Object.fromEntries(
+      all.map(each => [fullNameOf(application.name, each.service.name), each.settings]),
+    ),
   }
+  const parts = [
+    ...own.flatMap(service => partOf(application, service) ?? []),
+    ...(JSON.stringify(settings).includes(code) ? ['code'] : []),
+  ]
+  const trees = [...new Set(parts)].map(treeOf)
   const databases = own.filter(isDatabase).map(({ name }) => fullNameOf(application.name, name))
   const ips = Object.fromEntries(hosts.map(({ destination, ip }) => [labelOf(destination), ip]))
-  return JSON.parse(JSON.stringify({ build, hosts: ips, databases, settings })) as Release
+  return JSON.parse(
+    JSON.stringify({ trees, writableLayer, hosts: ips, databases, settings }),
+  ) as Release
 }
 
-/** The folder in a build that has the code as it has arrived. Only root can change it. */
-export const CODE = 'sent/code'
+/** The processes of a host share one writable layer. So if one of them changes, all start in a new one. */
+function layerIdOf(tree: string, processes: readonly { readonly settings: Settings }[]): string {
+  const relevant = processes.map(({ settings }) => ({
+    ...settings,
+    scale: undefined,
+    allow_from: undefined,
+  }))
+  return createHash('sha256')
+    .update(JSON.stringify([tree, relevant]))
+    .digest('hex')
+    .slice(0, 12)
+}
 
-export function buildPlanFor(application: ApplicationSpec, host: PlacedHost, build: string): BuildPlan {
-  const folder = pathsOf(host.stateDir, application.name).build(build)
-  const commands = new Map<string, BuildPlan['commands'][number]>()
-  const images: Record<string, string> = {}
-  const assets: Record<string, BuildPlan['assets'][string]> = {}
-  for (const service of application.services.filter(({ hosts }) => hosts.includes(host.destination))) {
-    const { cwd, env } = settingsOf(application, service, host, build, []) as {
-      cwd: string
-      env: Record<string, string>
-    }
-    const { name, build: command, assets: path } = service
-    const image = imageOf(application, service, build)
-    if (image !== undefined) images[image.builtAs] = image.name
-    if (typeof command === 'string' && !commands.has(`${cwd} ${command}`))
-      commands.set(`${cwd} ${command}`, { command, cwd, env })
-    if (path === undefined) continue
-    const from = image === undefined ? resolvePath(cwd, path) : path
-    assets[name] =
-      image === undefined
-        ? { from, served: from }
-        : { from, served: `${folder}/served/${name}`, image: image.name }
+/** Returns the build commands of all services. Equal commands in one folder are listed once. */
+export function buildCommandsOf(application: ApplicationSpec, stateDir: string): BuildCommand[] {
+  const commands = new Map<string, BuildCommand>()
+  for (const service of application.services) {
+    const { build: command } = service
+    if (typeof command !== 'string') continue
+    const { cwd, env } = settingsOf(application, service, stateDir, part => part, []) as Omit<
+      BuildCommand,
+      'command'
+    >
+    if (!commands.has(`${cwd} ${command}`)) commands.set(`${cwd} ${command}`, { command, cwd, env })
   }
-  return { commands: [...commands.values()], images, assets }
+  return [...commands.values()]
 }
 
-/**
- * Returns the image that a service's Dockerfile gives. Services with the same `build` share one.
- * @returns `builtAs`: the first such service
- */
-export function imageOf(
-  application: ApplicationSpec,
-  { build: how }: ApplicationService,
-  build: string,
-) {
-  const first = application.services.find(other => JSON.stringify(other.build) === JSON.stringify(how))
-  if (typeof how !== 'object' || first === undefined) return undefined
-  const name = `${OWN_IMAGES}/${application.name}/${first.name.toLowerCase().replace(/[_-]+/g, '-')}:${build}`
-  return { name, builtAs: first.name, ...how }
+/** Returns the folders of assets of one host's services, and the part that has each. */
+export function assetsOf(application: ApplicationSpec, destination: string) {
+  return application.services.flatMap(service => {
+    const { assets, hosts, settings } = service
+    const part = partOf(application, service)
+    if (assets === undefined || part === undefined || !hosts.includes(destination)) return []
+    const folder = part === 'app' ? posix.join(String(settings['cwd'] ?? '.'), assets) : assets
+    return { part, folder: folder.replace(/(.)\/$/, '$1') }
+  })
+}
+
+/** Returns the folder in an image's tree that has the assets from one of its paths. */
+export function assetsFolderOf(tree: string, path: string): string {
+  return `${tree}/assets${path.replace(/\/$/, '').replace(/\W/g, '_')}`
+}
+
+/** Returns how Docker builds a part. Undefined if it is no image. @returns `builtAs`: the first service with it */
+export function dockerBuildOf(application: ApplicationSpec, part: string) {
+  const service = application.services.find(({ name }) => part === `image-${name}`)
+  return typeof service?.build === 'object' ? { ...service.build, builtAs: service.name } : undefined
+}
+
+/** Returns the name of the image in a tree. Undefined if the tree is no image. */
+export function imageNameOf(application: string, tree: string): string | undefined {
+  const [, service, tag = 'latest'] = /^image-([^.]+)(?:\.(\w+))?/.exec(tree) ?? []
+  return (
+    service && `${OWN_IMAGES}/${application}/${service.toLowerCase().replace(/[_-]+/g, '-')}:${tag}`
+  )
+}
+
+/** Returns the part from which a service runs. Services with the same Dockerfile share one. A pulled image has none. */
+function partOf(application: ApplicationSpec, service: ApplicationService): string | undefined {
+  if (!isContainer(service)) return 'app'
+  const how = JSON.stringify(service.build)
+  return (
+    service.build &&
+    `image-${application.services.find(({ build }) => JSON.stringify(build) === how)?.name}`
+  )
 }
 
 export function isContainer({ build, settings }: ApplicationService): boolean {
@@ -206,12 +263,11 @@ export function poolOf({ name, domains, settings }: ApplicationService): string 
 function settingsOf(
   application: ApplicationSpec,
   service: ApplicationService,
-  host: PlacedHost,
-  build: string,
+  stateDir: string,
+  treeOf: TreeOf,
   allIps: readonly string[],
 ): Settings {
-  const paths = pathsOf(host.stateDir, application.name)
-  const folder = paths.build(build)
+  const paths = pathsOf(stateDir, application.name)
   const { settings: written, domains = [], assets } = service
   const pool = poolOf(service)
   const name = domains
@@ -243,23 +299,27 @@ function settingsOf(
       user: userOf(application.name),
       ...(pool !== undefined && { port: 'auto' }),
     }
-    return resolved({ ...defaults, ...common, env }, `${folder}/app`)
+    return resolved({ ...defaults, ...common, env }, `${paths.current}/app`)
   }
   // Named volumes and networks get the application's name, so two applications share none by chance.
   const own = (key: string) =>
     ((written[key] ?? []) as string[]).map(item =>
       /^\w/.test(item) ? fullNameOf(application.name, item) : item,
     )
+  const part = partOf(application, service)
+  const tree = part === undefined ? '' : treeOf(part)
   const volumes = [
     ...own('volumes'),
-    ...(assets === undefined ? [] : [`${folder}/served/${service.name}:${assets}:ro`]),
+    ...(assets === undefined
+      ? []
+      : [`${assetsFolderOf(paths.tree(tree), assets)}/served:${assets}:ro`]),
   ]
-  const image = imageOf(application, service, build)?.name ?? written['image']
+  const image = imageNameOf(application.name, tree) ?? written['image']
   const lists = {
     volumes: volumes.length > 0 ? volumes : undefined,
     networks: written['networks'] && own('networks'),
   }
-  return resolved({ ...common, image, ...lists }, `${folder}/${CODE}`)
+  return resolved({ ...common, image, ...lists }, `${paths.tree(treeOf('code'))}/files`)
 }
 
 /** Adds a pool for each service with domains, and gives the application's name to each pool. */
@@ -320,7 +380,8 @@ function checkService(
 }
 
 /** Checks one host's settings, and points to the lines that the user has written. */
-function assertValid(application: ApplicationSpec, { settings }: Release): void {
+function assertValid(application: ApplicationSpec, release: Release): void {
+  const { settings } = splitWritableLayers(release.settings)
   const prefix = fullNameOf(application.name, '')
   const place = (path: Path, wrongKey?: string) => {
     const own = path.map(key =>

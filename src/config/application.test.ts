@@ -22,7 +22,7 @@ function specOf(text: string, variables: Record<string, string> = {}) {
 
 function releasesOf(services: string, variables: Record<string, string> = {}) {
   const { application } = specOf(`${HEAD}services:\n${services}`, variables)
-  return HOSTS.map(host => releaseFor(application, host, HOSTS, 'b1'))
+  return HOSTS.map(host => releaseFor(application, host, HOSTS, part => `${part}.b1`))
 }
 
 test('a service with domains gets a pool that only its hosts may serve', () => {
@@ -32,7 +32,7 @@ test('a service with domains gets a pool that only its hosts may serve', () => {
     balancer: { pools: { shop_web: { domains: ['shop.example.org'], allow_servers: ['10.0.0.2'] } } },
   })
   expect(other?.settings.services['shop_web']).toMatchObject({
-    cwd: '/s/apps/shop/builds/b1/app',
+    cwd: '/s/apps/shop/current/app',
     user: 'muster-shop',
     port: 'auto',
     pool: 'shop_web',

@@ -7,13 +7,17 @@ export {
   type HostSpec,
 } from './application-file.ts'
 export {
-  type BuildPlan,
-  buildPlanFor,
-  CODE,
-  imageOf,
+  assetsFolderOf,
+  assetsOf,
+  type AssetsPlan,
+  type BuildCommand,
+  buildCommandsOf,
+  dockerBuildOf,
+  imageNameOf,
   isContainer,
   type PlacedHost,
   poolOf,
   releaseFor,
   withSecrets,
 } from './application-release.ts'
+export { applicationFrom, originFor, originOf, saltedHash } from './application-origin.ts'

@@ -1,12 +1,14 @@
 /** Adds the settings of applications to those of the operator. The operator's settings win. */
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../base/tools/index.ts'
+import type { ServiceSpec } from '../host/supervisor/index.ts'
 import {
   applicationsIn,
   type Layer,
   readRelease,
   savedLayerOf,
   settingsOf,
+  splitWritableLayers,
 } from '../replicas/applications/index.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
@@ -18,8 +20,8 @@ export type Layers = Readonly<Record<string, Layer>>
 interface ReadLayers {
   readonly layers: Layers
   readonly sources: readonly SettingsSource[]
-  /** Maps the name of each service to its application. */
-  readonly applications: ReadonlyMap<string, string>
+  /** Maps the name of each service to its application, and to its writable layer if it is a process. */
+  readonly applications: ReadonlyMap<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>
 }
 
 /**
@@ -34,14 +36,16 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data ?? ''
   const layers: Record<string, Layer> = {}
   const sources: SettingsSource[] = []
-  const applications = new Map<string, string>()
+  const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>()
   // Another order would be another file for HAProxy, and cost a reload.
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
     try {
       const layer = wanted?.[name] ?? savedLayerOf(stateDir, runDir, name)
       if (layer === undefined) continue
-      const { balancer: pools, ...others } = settingsOf(layer, id => readRelease(stateDir, name, id))
+      const whole = settingsOf(layer, id => readRelease(stateDir, name, id))
+      const { settings, writableLayers } = splitWritableLayers(whole)
+      const { balancer: pools, ...others } = settings
       const value = { ...others, ...(balancer !== undefined && pools && { balancer: pools }) }
       const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
       const problems = sources
@@ -52,7 +56,8 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
         })
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       layers[name] = layer
-      for (const service of Object.keys(value.services)) applications.set(service, name)
+      for (const [service, writableLayer] of writableLayers)
+        applications.set(service, { application: name, ...(writableLayer && { writableLayer }) })
     } catch (failure) {
       const message = messageOf(failure)
       const warnings = [`${name} does not run until its next deploy, because ${message}`]

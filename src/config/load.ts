@@ -126,10 +126,10 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const mainService = command.length === 0 ? undefined : COMMAND_SERVICE
   return freezeDeep({
     ...config,
-    services: config.services.map(spec => {
-      const application = applications.get(spec.replicaOf ?? spec.name)
-      return application === undefined ? spec : { ...spec, application }
-    }),
+    services: config.services.map(spec => ({
+      ...spec,
+      ...applications.get(spec.replicaOf ?? spec.name),
+    })),
     layers,
     mainService,
     warnings,

@@ -9,7 +9,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:package
-downloads="openssh-server sudo rsync docker.io nodejs gunicorn python3-django python3-psycopg2 postgresql ${DOWNLOADS:-}"
+downloads="openssh-server sudo docker.io nodejs gunicorn python3-django python3-psycopg2 postgresql ${DOWNLOADS:-}"
 export BOOT_CONTAINERS=yes
 . test/package/machines.sh
 

@@ -295,7 +295,7 @@ export function keyOf({ number, release }: DeployId): string {
   return `${number} ${release}`
 }
 
-function releaseOf(id: string): Release {
+export function releaseOf(id: string): Release {
   const services = { web: { command: id, pool: 'web', pre_deploy: 'migrate' }, worker: { command: id } }
   return { databases: [], settings: { services } }
 }

@@ -1,7 +1,9 @@
 /** Runs the real `rollOut` of `muster deploy`. SSH and `muster stage` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
+import type { Member } from '../../../src/cli/application/application-hosts.ts'
+import type { Target } from '../../../src/cli/application/targets.ts'
 import { rollOut } from '../../../src/cli/application/rollout.ts'
-import { APP, type Host, type Job, keyOf, type Fleet } from './host.ts'
+import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
 
 export class Laptop {
   readonly ctrlC = new AbortController()
@@ -29,7 +31,7 @@ export class Laptop {
         await applicationHosts.refresh()
         const outcome = await rollOut(
           applicationHosts as never,
-          { id } as never,
+          await this.#targetOf(id, hosts),
           options,
           work as never,
         )
@@ -39,6 +41,18 @@ export class Laptop {
     } catch (failure) {
       return messageOf(failure)
     }
+  }
+
+  /** One host builds, and the others get the files from it. So each needs that host until it has them. */
+  async #targetOf(id: string, hosts: readonly Host[]): Promise<Target> {
+    const builder = hosts[this.#fleet.random.below(hosts.length)] as Host
+    await this.#stage(builder, 'build', {} as never)
+    const bring = async ({ connection }: Member) => {
+      await this.#stage(builder, 'readTree', {} as never)
+      await connection.stage(APP, 'endTree', { tree: id })
+      return []
+    }
+    return { id, commit: undefined, releaseOf: () => releaseOf(id), bring }
   }
 
   async #memberOf(host: Host) {

@@ -90,8 +90,9 @@ function errorsOf({ clock }: NewNode, balancing: Balancing, pool: string): PoolE
 function contextOf({ node, config, supervisor }: NewNode, service: string): ServiceContext {
   const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
   if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
-  const { user, cwd, image, volumes, networks } = spec
+  const { user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : wordsOf(spec.entrypoint)
   const dockerSocket = config.docker.socket
-  return { user, cwd, env: variablesOf(spec), image, entrypoint, volumes, networks, dockerSocket }
+  const env = variablesOf(spec)
+  return { user, cwd, writableLayer, env, image, entrypoint, volumes, networks, dockerSocket }
 }

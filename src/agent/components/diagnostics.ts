@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
 import {
   answerFacts,
@@ -136,7 +137,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     releases: () => {
       const all = parts.applications.reports()
       const releases = all.flatMap(({ name, complete: [own] }) =>
-        own ? { ...own, application: name } : [],
+        own ? { ...own, release: releaseNameOf(own.release), application: name } : [],
       )
       return releases.length === 0 ? undefined : releases
     },

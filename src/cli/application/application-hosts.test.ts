@@ -5,7 +5,7 @@ import { readApplication } from '../../config/application.ts'
 import { ownDigest } from './own-files.ts'
 import { ApplicationHosts } from './application-hosts.ts'
 
-const FACTS = 'program:rsync\nprogram:haproxy\nprogram:nft\n'
+const FACTS = 'program:haproxy\nprogram:nft\n'
 const AGENT = {
   application: { complete: [], offers: [] },
   ip: '10.0.0.1',
@@ -14,7 +14,7 @@ const AGENT = {
   stateDir: '/var/lib/muster',
   clusterKey: 'cluster',
   wallMs: 0,
-  builds: [],
+  releases: [],
   members: [],
 }
 
@@ -45,7 +45,8 @@ async function find(agents: Record<string, object | undefined>, balancers: reado
 
 test.for([
   { ip: '0.0.0.0/0' },
-  { release: { hosts: { skipped: '0.0.0.0/0' } } },
+  { releases: [{ hosts: { skipped: '0.0.0.0/0' }, databases: [], settings: { services: {} } }] },
+  { releases: [{ trees: ['../../etc'], databases: [], settings: { services: {} } }] },
   { httpsPort: '1@localhost:8443/admin' },
   { httpPort: '1@169.254.169.254/' },
 ])('a host cannot choose who reaches the others, or what the laptop requests: %j', async lie => {

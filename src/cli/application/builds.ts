@@ -1,193 +1,228 @@
-/** Makes, shares and deletes the builds of an application on this host. It runs as root. */
+/** Builds each part of a release once, and brings the result to the hosts, through this computer. */
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { formatBytes, JobQueue, messageOf } from '../../base/tools/index.ts'
 import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  utimesSync,
-} from 'node:fs'
-import { dirname } from 'node:path'
-import { findAccount, systemClock, waitForLock, writeFileAtomic } from '../../base/tools/index.ts'
-import { type BuildPlan, CODE } from '../../config/application.ts'
-import { commandFor, makeServiceSpec, type ServiceSpec } from '../../host/supervisor/index.ts'
-import { readRelease, readSaved } from '../../replicas/applications/index.ts'
-import { Id, pathsOf, userOf } from '../../replicas/applications/schema.ts'
-import { run, type RunOptions } from './programs.ts'
+  type ApplicationSpec,
+  buildCommandsOf,
+  dockerBuildOf,
+  imageNameOf,
+  saltedHash,
+} from '../../config/application.ts'
+import type { Member } from './application-hosts.ts'
+import { type HostWork, onEach } from './hosts.ts'
+import { buildImage, type Source } from './source.ts'
+import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from './tree.ts'
 
-/** The file that marks a build as complete. It has the parts of the plan that later deploys need. */
-const DONE = 'build.json'
-type Done = Pick<BuildPlan, 'images' | 'assets'>
+/** One part of a release, for one kind of host. */
+export interface Need {
+  /** `code`, `app`, or an image. */
+  readonly part: string
+  /** Empty if the part fits all hosts. */
+  readonly kind: string
+  readonly hosts: readonly Member[]
+}
 
-const LOCK_WAIT_MS = 3_600_000
-/** Another deploy may still need files that no release names yet. So the newest of them stay for this long. */
-const UNUSED = { keptMs: 3_600_000, max: 3 }
+export interface Recipe {
+  readonly application: ApplicationSpec
+  readonly source: Source
+  readonly salt: string
+  /** The trees of the complete releases. */
+  readonly released: readonly string[]
+}
+
+const UPLOADS_AT_ONCE = 4
+
+/** Says which hosts can share a part. A build can depend on the CPU, on the system's libraries, and on its own path. */
+export function kindOf(application: ApplicationSpec, part: string, { facts, agent }: Member): string {
+  if (dockerBuildOf(application, part) !== undefined) return facts['cpu'] ?? ''
+  const isBuilt = part === 'app' && buildCommandsOf(application, agent.stateDir).length > 0
+  return isBuilt ? `${facts['system']} on ${facts['cpu']} in ${agent.stateDir}` : ''
+}
 
 export class Builds {
-  readonly paths: ReturnType<typeof pathsOf>
-  readonly #stateDir: string
-  readonly #application: string
-  readonly #user: string
-  readonly #options: Pick<RunOptions, 'onLine' | 'signal'>
+  readonly #work: HostWork
+  readonly #members: () => readonly Member[]
+  /** The trees on this computer. */
+  readonly #local = new Map<string, TreeSender>()
+  /** The trees that this deploy has built, by the beginning of their names. */
+  readonly #built = new Map<string, string>()
+  /** The trees that a host has got since it was asked. The key is the host and the tree. */
+  readonly #brought = new Set<string>()
+  readonly #uploads = new JobQueue(UPLOADS_AT_ONCE)
+  readonly #images = new JobQueue()
 
-  constructor(stateDir: string, application: string, options: Pick<RunOptions, 'onLine' | 'signal'>) {
-    this.paths = pathsOf(stateDir, application)
-    this.#stateDir = stateDir
-    this.#application = application
-    this.#user = userOf(application)
-    this.#options = options
+  constructor(members: () => readonly Member[], work: HostWork) {
+    this.#members = members
+    this.#work = work
   }
 
-  /** Returns the ids of the complete builds. */
-  complete(): string[] {
-    return newestFirst(this.paths.builds).filter(id => existsSync(`${this.paths.build(id)}/${DONE}`))
+  /** Returns the tree for a need, if it exists. Otherwise its name ends with zeros. Changes nothing. */
+  find(need: Need, recipe: Recipe): { readonly tree: string; readonly exists: boolean } {
+    const prefix = prefixOf(need, recipe)
+    if (prefix === undefined) return { tree: this.#offer(need.part, recipe.source.code), exists: true }
+    const tree =
+      recipe.released.find(name => name.startsWith(prefix) && this.has(name)) ?? this.#built.get(prefix)
+    return { tree: tree ?? `${prefix}.${'0'.repeat(32)}`, exists: tree !== undefined }
   }
 
-  /**
-   * Makes the application's user and folders. Only root and that user can enter them.
-   * @returns the folder for the files, and that of an earlier build, whose files need not be sent again
-   */
-  async prepare(id: string, salt: string): Promise<{ sent: string; previous: string | undefined }> {
-    const { folder, data, home, releases, builds } = this.paths
-    const user = this.#user
-    const account = ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin']
-    if (findAccount(user) === undefined) await run(['useradd', ...account, '--home-dir', home, user])
-    const sent = `${this.paths.build(id)}/sent`
-    await run(['install', '-d', '-m', '711', dirname(folder)])
-    chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
-    await run(['install', '-d', '-m', '750', '-g', user, folder])
-    await run(['install', '-d', '-m', '700', '-o', user, '-g', user, data, home])
-    await run(['install', '-d', '-m', '755', builds, dirname(sent)])
-    await run(['install', '-d', '-m', '700', releases, sent, `${sent}/images`])
-    utimesSync(dirname(sent), new Date(), new Date())
-    if (!existsSync(this.paths.salt)) await writeFileAtomic(this.paths.salt, salt)
-    const others = [...this.complete(), ...newestFirst(builds)].filter(other => other !== id)
-    return { sent, previous: others[0] && `${this.paths.build(others[0])}/sent` }
+  /** Returns the tree for a need, and builds it if it does not exist. */
+  async make(need: Need, recipe: Recipe): Promise<string> {
+    const [found, prefix = ''] = [this.find(need, recipe), prefixOf(need, recipe)]
+    if (found.exists) return found.tree
+    const tree =
+      need.part === 'app'
+        ? await this.#buildOnHost(need, prefix, recipe)
+        : await this.#images.run(() => this.#buildImage(need, prefix, recipe))
+    this.#built.set(prefix, tree)
+    return tree
   }
 
-  /** Makes a build from the files that were sent, unless it is complete. @throws ProgramError */
-  async make(id: string, { commands, images, assets }: BuildPlan): Promise<void> {
-    const folder = this.paths.build(id)
-    using _lock = await waitForLock(`${folder}/lock`, LOCK_WAIT_MS, systemClock, this.#options.signal)
-    if (existsSync(`${folder}/${DONE}`)) return
-    const owner = `${this.#user}:`
-    await run(['rm', '-rf', `${folder}/app`, `${folder}/assets`, `${folder}/served`])
-    if (existsSync(`${folder}/${CODE}`)) {
-      // The files in `sent` are shared with other builds, so the application gets a copy.
-      await run(['cp', '-a', '--reflink=auto', `${folder}/${CODE}`, `${folder}/app`])
-      await run(['chown', '-hR', owner, `${folder}/app`])
+  /** True if this computer or a host has a tree. */
+  has(tree: string): boolean {
+    return this.#local.has(tree) || this.#members().some(host => this.#isOn(host, tree))
+  }
+
+  /** Copies the trees that a host lacks, and says how much has travelled. */
+  async bring(host: Member, trees: readonly string[]): Promise<void> {
+    const lacking = trees.filter(tree => !this.#isOn(host, tree))
+    let bytes = 0
+    for (const tree of lacking) bytes += await this.#uploads.run(() => this.#copy(tree, host))
+    if (lacking.length > 0) this.#work.terminal.say(`sent ${formatBytes(bytes)}`, host.label)
+  }
+
+  /** Tries one host after the other, because each may be lost, or have a damaged file. */
+  async #copy(tree: string, host: Member): Promise<number> {
+    const { terminal, signal } = this.#work
+    const holders = this.#members().filter(other => this.#isOn(other, tree))
+    const local = this.#local.get(tree)
+    const senders = local === undefined ? holders.map(other => this.#senderOn(other, tree)) : [local]
+    let problem: unknown = new Error(`no host has the files ${tree}`)
+    for (const sender of senders)
+      try {
+        const onProgress = (share: number) =>
+          terminal.progress(`sending, ${Math.round(share * 100)} %`, host.label)
+        const bytes = await copyTree(sender, this.#receiverOn(host, tree), onProgress)
+        this.#brought.add(`${host.label} ${tree}`)
+        return bytes
+      } catch (failure) {
+        signal.throwIfAborted()
+        problem = failure
+      }
+    throw problem
+  }
+
+  async #buildOnHost(need: Need, prefix: string, { application, source }: Recipe): Promise<string> {
+    const { terminal, signal } = this.#work
+    const build = async (host: Member) => {
+      const code = this.#offer('code', source.code)
+      await this.bring(host, [code])
+      terminal.say('building', host.label)
+      const startMs = performance.now()
+      const { tree } = await host.connection.stage(
+        application.name,
+        'build',
+        { code, commands: buildCommandsOf(application, host.agent.stateDir), prefix },
+        { signal, onLine: line => terminal.progress(line, host.label) },
+      )
+      if (!tree.startsWith(`${prefix}.`)) throw new Error('its build has another name than it should')
+      terminal.say(`built in ${((performance.now() - startMs) / 1_000).toFixed(1)} s`, host.label)
+      this.#brought.add(`${host.label} ${tree}`)
+      return tree
     }
-    for (const command of commands) await this.#asUser(command, `${command.command} has failed:`)
-    await this.#loadImages(id, images)
-    for (const [service, { from, served, image }] of Object.entries(assets)) {
-      const own = `${folder}/assets/${service}`
-      for (const path of image === undefined ? [own] : [own, served])
-        mkdirSync(path, { recursive: true, mode: 0o755 })
-      if (image !== undefined) await this.#copyOut(image, from, `${folder}/sent/assets`, served)
-      await run(['chown', '-hR', owner, own, ...(image === undefined ? [] : [served])])
-      await this.#addFiles(served, own)
+    const [tree = ''] = await onEach([builderFor(need, application)], build)
+    return tree
+  }
+
+  async #buildImage(
+    { part, kind }: Need,
+    prefix: string,
+    { application, source }: Recipe,
+  ): Promise<string> {
+    const { terminal, signal } = this.#work
+    // Two builds of the same sources differ, so each has a tag of its own.
+    const start = prefix + randomBytes(6).toString('hex')
+    const image = {
+      ...dockerBuildOf(application, part),
+      name: imageNameOf(application.name, `${start}.`),
     }
-    await run(['sync', '-f', folder])
-    await writeFileAtomic(`${folder}/${DONE}`, JSON.stringify({ images, assets }))
+    const place = { source, platform: `linux/${kind}`, folder: join(this.#work.folder, start) }
+    terminal.say(`building the image of ${image.builtAs} for ${place.platform}`)
+    await buildImage(image as Parameters<typeof buildImage>[0], place, {
+      signal,
+      onLine: line => terminal.progress(line),
+    })
+    return this.#offer(start, new LocalTree(place.folder))
   }
 
-  /**
-   * Makes a complete build ready to run beside the running one. Each gets the assets of the other, because
-   * a page of one release can ask the other for its scripts.
-   */
-  async activate(id: string): Promise<void> {
-    const done = this.#doneOf(id)
-    if (done === undefined) throw new Error(`the build ${id} is no longer on this host`)
-    await this.#loadImages(id, done.images) // `docker image prune` may have removed them
-    const [running] = readSaved(this.#stateDir, this.#application).complete
-    const other = running && readRelease(this.#stateDir, this.#application, running.release).build
-    if (other === undefined || other === id) return
-    for (const [service, { served }] of Object.entries(done.assets)) {
-      const theirs = this.#doneOf(other)?.assets[service]
-      if (theirs === undefined) continue
-      await this.#addFiles(`${this.paths.build(other)}/assets/${service}`, served)
-      await this.#addFiles(`${this.paths.build(id)}/assets/${service}`, theirs.served)
+  /** Lets the hosts get a tree from this computer. @returns its name */
+  #offer(prefix: string, tree: LocalTree): string {
+    const name = `${prefix}.${tree.digest}`
+    this.#local.set(name, tree)
+    return name
+  }
+
+  #isOn({ label, agent }: Member, tree: string): boolean {
+    return agent.trees.includes(tree) || this.#brought.has(`${label} ${tree}`)
+  }
+
+  #senderOn({ connection, label }: Member, tree: string): TreeSender {
+    const { application, signal } = this.#work
+    const named = (cause: unknown) => {
+      throw new Error(`cannot get the release from ${label}: ${messageOf(cause)}`, { cause })
     }
-  }
-
-  /** Deletes the releases, builds and images that the agent no longer names. */
-  async prune(): Promise<void> {
-    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
-    const named = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])
-    const { releases, builds } = this.paths
-    for (const file of unused(
-      releases,
-      named.map(id => `${id}.json`),
-    ))
-      await run(['rm', '-f', `${releases}/${file}`])
-    const used = named.flatMap(id => readRelease(this.#stateDir, this.#application, id).build ?? [])
-    for (const id of unused(builds, used).filter(name => Id.safeParse(name).success)) {
-      for (const image of Object.values(this.#doneOf(id)?.images ?? {}))
-        await run(['docker', 'rmi', image]).catch(() => undefined) // it is gone, or a container has it
-      await run(['rm', '-rf', `${builds}/${id}/${DONE}`, `${builds}/${id}`])
-    }
-  }
-
-  #doneOf(id: string): Done | undefined {
-    const path = `${this.paths.build(id)}/${DONE}`
-    return existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as Done) : undefined
-  }
-
-  async #loadImages(id: string, images: Done['images']): Promise<void> {
-    const script = 'docker image inspect "$1" >/dev/null 2>&1 || tar -C "$2" -c . | docker load'
-    for (const [name, image] of Object.entries(images))
-      await run(['sh', '-c', script, 'sh', image, `${this.paths.build(id)}/sent/images/${name}`], {
-        ...this.#options,
-        failure: `cannot load the image of ${name}:`,
-      })
-  }
-
-  /**
-   * `docker cp` also makes an image's devices and setuid programs, which would make the application root.
-   * So it writes to `hidden`, which only root can reach, and `rsync` takes only files and links from there.
-   */
-  async #copyOut(image: string, from: string, hidden: string, to: string): Promise<void> {
-    const container = (await run(['docker', 'create', image, 'true'])).trim()
-    try {
-      await run(['docker', 'cp', '--follow-link', `${container}:${from}/.`, hidden], {
-        failure: 'assets:',
-      })
-      await run(['rsync', '-rlt', `${hidden}/`, `${to}/`])
-    } finally {
-      await run(['rm', '-rf', hidden])
-      await run(['docker', 'rm', '--volumes', container])
+    const payloadOf = ({ payload }: { payload: Buffer }) =>
+      Buffer.isBuffer(payload) ? payload : named('it has sent nothing')
+    return {
+      list: () =>
+        connection.stage(application.name, 'listTree', { tree }, { signal }).then(payloadOf, named),
+      read: ranges =>
+        connection
+          .stage(application.name, 'readTree', { tree, ranges }, { signal })
+          .then(payloadOf, named),
     }
   }
 
-  /** The application can put links into these folders, so root must not copy there. */
-  #addFiles(from: string, to: string): Promise<void> {
-    const command = ['rsync', '-rlt', '--ignore-existing', `${from}/`, `${to}/`]
-    return this.#asUser({ command, cwd: '/', env: {} }, 'cannot copy the assets:')
+  #receiverOn({ connection }: Member, tree: string): TreeReceiver {
+    const { application, signal } = this.#work
+    const { name } = application
+    return {
+      begin: async payload =>
+        (await connection.stage(name, 'beginTree', { tree, payload }, { signal })).batches,
+      write: (ranges, payload) =>
+        connection.stage(name, 'writeTree', { tree, ranges, payload }, { signal }),
+      end: () => connection.stage(name, 'endTree', { tree }, { signal }),
+    }
   }
+}
 
-  async #asUser(step: Pick<ServiceSpec, 'command' | 'cwd' | 'env'>, failure: string): Promise<void> {
-    const { file, args, options } = commandFor(
-      makeServiceSpec('build', [], { ...step, user: this.#user }),
+/** Chooses the host that builds. A build can starve a database, and its host should have its secrets anyway. */
+export function builderFor({ hosts }: Need, { services }: ApplicationSpec): Member {
+  const built = services.filter(({ build }) => typeof build === 'string')
+  const databases = services.filter(({ settings }) => settings['image'] && settings['volumes'])
+  const costOf = ({ destination, agent }: Member) => {
+    const runs = ({ hosts: own }: (typeof services)[number]) => own.includes(destination)
+    const hasDatabase = agent.hasDatabase || databases.some(runs)
+    const foreign = built.filter(service => !runs(service)).length
+    return (
+      (foreign === built.length ? 1_000 : foreign * 2) +
+      (hasDatabase ? 500 : 0) +
+      Number(agent.isBalancer)
     )
-    await run([file, ...args], { ...this.#options, env: options.env, failure })
   }
+  return hosts.toSorted((a, b) => costOf(a) - costOf(b))[0] as Member
 }
 
-function newestFirst(folder: string): string[] {
-  const names = existsSync(folder) ? readdirSync(folder) : []
-  return names.sort((a, b) => changedAtMs(`${folder}/${b}`) - changedAtMs(`${folder}/${a}`))
-}
-
-function unused(folder: string, used: readonly string[]): string[] {
-  return newestFirst(folder)
-    .filter(name => !used.includes(name))
-    .filter(
-      (name, index) =>
-        index >= UNUSED.max || Date.now() > changedAtMs(`${folder}/${name}`) + UNUSED.keptMs,
-    )
-}
-
-function changedAtMs(path: string): number {
-  return statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
+/** Returns the beginning of the name of a built tree. It stands for all that goes into the build. */
+function prefixOf(
+  { part, kind, hosts }: Need,
+  { application, source, salt }: Recipe,
+): string | undefined {
+  if (kind === '') return undefined
+  // A command can put its variables into what it builds. A Dockerfile gets none.
+  const how = dockerBuildOf(application, part) ?? [
+    application.packages,
+    buildCommandsOf(application, hosts[0]?.agent.stateDir ?? ''),
+  ]
+  return `${part}.${saltedHash(salt, [source.code.digest, how, kind]).slice(0, 12)}`
 }

@@ -6,7 +6,6 @@ import { isDeepStrictEqual } from 'node:util'
 import {
   formatAddress,
   ifKnown,
-  joinNames,
   messageOf,
   parseDuration,
   shell,
@@ -14,6 +13,7 @@ import {
 } from '../../base/tools/index.ts'
 import { WATCH_MS_MAX } from '../../replicas/deploy/client.ts'
 import { findHost, labelOf, type ApplicationSpec, withSecrets } from '../../config/application.ts'
+import { EMPTY_RELEASE, type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
@@ -27,13 +27,22 @@ import {
 } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { fileOptionOf, filesOf, loadApplication, APPLICATION_FILE } from './files.ts'
+import { releaseText } from './history.ts'
 import { type HostWork, missingPackages, needsMuster, onEach } from './hosts.ts'
 import { changedVariables, changesOf } from './plan-text.ts'
 import { run } from './programs.ts'
-import { activeDeployOn, type Outcome, rollOut } from './rollout.ts'
+import {
+  activeDeployOn,
+  type Outcome,
+  rollOut,
+  type RolloutOptions,
+  withShortNames,
+} from './rollout.ts'
 import { Session } from './session.ts'
-import { type Member, ApplicationHosts, type Target } from './application-hosts.ts'
-import { collectSource } from './source.ts'
+import { type Member, ApplicationHosts } from './application-hosts.ts'
+import { collectSource, type Source } from './source.ts'
+import { ConnectionError } from './ssh.ts'
+import { type Target, Targets } from './targets.ts'
 import { starterFile } from './starter-file.ts'
 import { Terminal } from './terminal.ts'
 
@@ -58,6 +67,8 @@ interface DeployOptions extends OutputOptions {
   readonly skip?: readonly string[]
   readonly remove?: boolean
   readonly dirty?: boolean
+  readonly clean?: boolean
+  readonly force?: boolean
   readonly restart?: readonly string[]
   readonly watchFor?: string
   readonly atOnce?: string
@@ -79,6 +90,10 @@ export async function deploy(options: DeployOptions): Promise<void> {
     : { application: written, secrets: [] }
   const pace = paceOf(options)
   const skipped = skippedOf(application, options)
+  if (options.clean && (skipped.length > 0 || options.remove))
+    throw new UsageError(
+      '--clean takes neither --remove nor --skip. A host that is down would keep the intruder: take it out of "hosts"',
+    )
   process.umask(0o022) // the modes of the code must not depend on this computer
   using session = new Session()
   const terminal = new Terminal(
@@ -88,6 +103,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
   )
   terminal.hide(secrets)
   const work = { application, terminal, signal: interruptSignal(), folder: session.folder }
+  let isStopped = false
   try {
     const files = {
       folder: join(session.folder, 'code'),
@@ -98,28 +114,25 @@ export async function deploy(options: DeployOptions): Promise<void> {
     for (const note of source?.notes ?? []) terminal.say(note)
     terminal.progress('asking the hosts')
     const hosts = await ApplicationHosts.find(session, skipped, work)
-    const targetOf = () => {
-      if (source !== undefined) return hosts.targetOf(source)
-      return options.remove
-        ? hosts.emptyTarget()
-        : hosts.earlierTarget(options.rollbackTo === true ? undefined : options.rollbackTo)
-    }
-    if (options.rollbackTo !== undefined) await warnOfOldVariables(hosts, targetOf(), work)
-    if (options.dryRun) return printPlan(hosts, targetOf(), work)
+    const targets = new Targets(hosts, options.clean === true, work)
+    const plan = planOf(hosts, targets, source, options, work)
+    if (options.dryRun) return printPlan(hosts, plan, work)
     if (sendsCode) await hosts.setUp()
     else if (activeDeployOn(hosts.members) === undefined)
       throw new UsageError(`${application.name} is not on these hosts`)
-    for (const note of hosts.notes()) terminal.say(`note: ${note}`)
+    await plan.install?.()
+    announce(hosts, plan, work)
     const mayRestart = (name: string) =>
       options.remove === true || options.restart?.includes(name) === true
+    const how = { ...pace, isBack: options.rollbackTo !== undefined, mayRestart }
     for (let tries = 0; tries < OVERTAKEN_MAX; tries++) {
-      const [target, before] = [targetOf(), hosts.members]
-      const outcome = await rollOut(
-        hosts,
-        target,
-        { ...pace, isBack: options.rollbackTo !== undefined, mayRestart },
-        work,
-      )
+      const target = await plan.make()
+      if (options.clean && !isStopped) {
+        await stopAndClean(hosts, targets, target, { ...how, onStop: () => (isStopped = true) }, work)
+        await hosts.refresh()
+      }
+      const before = hosts.members
+      const outcome = await rollOut(hosts, target, how, work)
       if (outcome !== 'overtaken') return await finish({ outcome, target, before }, options, work)
       terminal.say('another deploy has come first; planning again')
       await hosts.refresh()
@@ -127,8 +140,12 @@ export async function deploy(options: DeployOptions): Promise<void> {
     throw new Error('other deploys keep coming first')
   } catch (failure) {
     terminal.say(work.signal.aborted ? 'interrupted' : `muster: ${errorText(failure)}`)
-    const advice = failure instanceof UsageError ? '' : ' A repeat of this command goes on from here.'
-    terminal.say(`No release was switched, so all runs as before.${advice}`)
+    const advice = isLostConnection(failure) ? ' A repeat of this command goes on from here.' : ''
+    terminal.say(
+      isStopped
+        ? `${application.name} may be stopped, and is not clean yet. Run muster deploy --clean${fileOptionOf(application)} again`
+        : `No release was switched, so all runs as before.${advice}`,
+    )
     if (terminal.logPath !== undefined && !(failure instanceof UsageError))
       terminal.say(`The whole output: ${terminal.logPath}`)
     process.exitCode = exitCodeOf((failure as Error).cause ?? failure)
@@ -154,27 +171,109 @@ function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): 
   })
 }
 
-/** A rollback can restore a secret that has leaked. A rollback is urgent, so a failure here is only a warning. */
-async function warnOfOldVariables(
+/** One of the three tasks: a new release, an earlier one, or none. */
+interface Plan {
+  /** Returns the release, and what the operator should know. Changes nothing. */
+  readonly preview: () => { readonly target: Target; readonly notes: readonly string[] }
+  /** Returns the release, and builds it first if need be. */
+  readonly make: () => Promise<Target>
+  readonly install?: () => Promise<void>
+  /** The command that brings this release to a host that is skipped now. */
+  readonly command: string
+}
+
+/** @throws UsageError if the release is refused */
+function planOf(
   hosts: ApplicationHosts,
-  { id }: Target,
+  targets: Targets,
+  source: Source | undefined,
+  { remove, rollbackTo, force }: DeployOptions,
+  { application, terminal }: HostWork,
+): Plan {
+  const file = fileOptionOf(application)
+  if (source !== undefined) {
+    const note = force
+      ? undefined
+      : targets.history.checkCode({ ...source, digest: source.code.digest })
+    if (note !== undefined) terminal.say(`note: ${note}`)
+    const command = `muster deploy${file}`
+    return { preview: () => targets.preview(source), make: () => targets.build(source), command }
+  }
+  const planFor = (target: () => Target, command: string): Plan => ({
+    preview: () => ({ target: target(), notes: [] }),
+    make: async () => target(),
+    command: command + file,
+  })
+  if (remove) return planFor(() => targets.empty(), 'muster deploy --remove')
+  hosts.keepDeployed()
+  const first = targets.earlier(rollbackTo === true ? undefined : rollbackTo)
+  // If another rollback comes first, this one must not go further back than it has said.
+  const name = releaseNameOf(first.id)
+  terminal.say(`going back to ${releaseText(name, first.commit)}`)
+  // A rollback can restore a secret that has leaked.
+  const changed = hosts.members.flatMap(host => {
+    const [running] = host.agent.releases
+    return running ? changedVariables(running, first.releaseOf(host)) : []
+  })
+  const names = [...new Set(changed)].join(', ')
+  if (names !== '') terminal.say(`warning: these variables go back to their earlier values: ${names}`)
+  const install = () => hosts.installFor(first.application, name)
+  return { ...planFor(() => targets.earlier(name), shell`muster rollback ${name}`), install }
+}
+
+/** Prints the notes, and names the services that the release removes. */
+function announce(hosts: ApplicationHosts, plan: Plan, work: HostWork): void {
+  const { target, notes } = plan.preview()
+  for (const note of [...hosts.notes(plan.command), ...notes]) work.terminal.say(`note: ${note}`)
+  const namesIn = (release: Release | null | undefined) => Object.keys(release?.settings.services ?? {})
+  for (const host of hosts.members) {
+    const [running] = host.agent.releases
+    const kept = namesIn(target.releaseOf(host))
+    const removed = namesIn(running).filter(
+      name => !kept.includes(name) && !running?.databases.includes(name),
+    )
+    if (removed.length > 0)
+      work.terminal.say(withShortNames(`this deploy removes ${removed.join(', ')}`, work), host.label)
+  }
+}
+
+/**
+ * Stops the application on all hosts, and ends and deletes all that it has left there. An intruder could
+ * otherwise reach the new release before the old one has stopped. The databases run on.
+ */
+async function stopAndClean(
+  hosts: ApplicationHosts,
+  targets: Targets,
+  next: Target,
+  { onStop, ...how }: RolloutOptions & { readonly onStop: () => void },
   work: HostWork,
 ): Promise<void> {
   const { application, terminal, signal } = work
-  const changed = await onEach(hosts.members, async ({ connection, agent, label }) => {
-    const earlier = await connection
-      .stage(application.name, 'read', { id }, { signal })
-      .catch(failure => {
-        terminal.say(`warning: cannot tell which variables go back: ${messageOf(failure)}`, label)
-        return undefined
-      })
-    return earlier && agent.release ? changedVariables(agent.release, earlier) : []
+  await onEach(hosts.members, next.bring) // the pause is shorter then
+  terminal.say(
+    `stopping ${application.name} on all hosts; it does not answer until the new release is ready`,
+  )
+  onStop()
+  const outcome = await rollOut(hosts, targets.stopped(), { ...how, isBack: true }, work)
+  if (outcome !== 'complete') throw new Error(`${application.name} has not stopped on all hosts`)
+  await onEach(hosts.members, async ({ connection, label }) => {
+    await connection.stage(application.name, 'clean', {}, { signal })
+    terminal.say('no process of it runs any more', label)
   })
-  const names = [...new Set(changed.flat())].join(', ')
-  if (names !== '') terminal.say(`warning: these variables go back to their earlier values: ${names}`)
+  terminal.say(
+    'note: DATA_DIR, volumes and databases stay as they are. Look there for what an intruder has left',
+  )
 }
 
-function printPlan(hosts: ApplicationHosts, target: Target, { application, terminal }: HostWork): void {
+function isLostConnection(failure: unknown): boolean {
+  return (
+    failure instanceof ConnectionError || (failure instanceof Error && isLostConnection(failure.cause))
+  )
+}
+
+function printPlan(hosts: ApplicationHosts, plan: Plan, work: HostWork): void {
+  const { application, terminal } = work
+  const { target, notes } = plan.preview()
   for (const host of hosts.found) {
     const isBalancer = hosts.isBalancer(host)
     const member = hosts.members.find(({ destination }) => destination === host.destination)
@@ -185,21 +284,15 @@ function printPlan(hosts: ApplicationHosts, target: Target, { application, termi
     const services = application.services
       .filter(service => service.hosts.includes(host.destination))
       .map(({ name }) => name)
-    const release = member && target.releaseOf?.(member)
-    const isSame = member?.agent.application.complete[0]?.release === target.id
     const lines = [
-      ...(packages.length > 0 ? [`install ${joinNames(packages)}`] : []),
+      ...(packages.length > 0 ? [`install ${packages.join(', ')}`] : []),
       ...(member === undefined
         ? [`set it up${isBalancer ? ' as a balancer' : ''}`, ...services.map(name => `${name}: new`)]
-        : []),
-      ...(member && release ? changesOf(member.agent.release, release) : []),
-      ...(member && !release && !isSame
-        ? [`switch to release ${target.id}, commit ${target.commit}`]
-        : []),
+        : changesOf(member.agent.releases[0] ?? undefined, target.releaseOf(member))),
     ]
-    terminal.say(lines.join('\n') || 'no change', host.label)
+    terminal.say(withShortNames(lines.join('\n'), work) || 'no change', host.label)
   }
-  for (const note of hosts.notes()) terminal.say(`note: ${note}`)
+  for (const note of [...hosts.notes(plan.command), ...notes]) terminal.say(`note: ${note}`)
   terminal.say(`this was a dry run${ifKnown` with commit ${target.commit}`}; nothing has changed`)
 }
 
@@ -218,18 +311,17 @@ async function finish(
 ): Promise<void> {
   const { application, terminal } = work
   const former = activeDeployOn(before)
-  const nameOf = (id: string, commit?: string) =>
-    shell`release ${id}` + (commit === undefined ? '' : ` (commit ${commit})`)
-  const release = nameOf(target.id, target.commit)
+  const hasRun = former !== undefined && !former.running.startsWith(EMPTY_RELEASE)
+  const release = releaseText(target.id, target.commit)
   const sentences: Record<Ending['outcome'], string> = {
     unchanged: options.remove
       ? `${application.name} is removed already`
-      : `nothing to do: ${application.name} runs ${nameOf(target.id, former?.commit)}`,
+      : `nothing to do: ${application.name} runs ${releaseText(target.id, former?.commit)}`,
     complete: options.remove
       ? `${application.name} is removed. Its data and its volumes are still on the hosts`
       : `${application.name} runs ${release}`,
     incomplete: `${application.name} runs ${release}, but not on all hosts. To see them: muster status${fileOptionOf(application)}`,
-    failed: `${application.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}`,
+    failed: `${application.name} ${!hasRun ? 'does not run' : `runs ${releaseText(former.running, former.commit)}, as before`}`,
     unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOptionOf(application)}`,
   }
   if (outcome !== 'unchanged' && outcome !== 'unknown')
@@ -244,7 +336,7 @@ async function finish(
     printJson({
       application: application.name,
       outcome,
-      release: target.id,
+      release: releaseNameOf(target.id),
       commit: target.commit,
       addresses,
     })
@@ -264,8 +356,8 @@ async function checkAddresses(
   const { application, terminal, signal } = work
   const balancer = before.find(({ agent }) => agent.isBalancer)
   if (balancer === undefined) return []
-  const { release, httpPort = 80, httpsPort = 443 } = balancer.agent
-  const domains = domainsIn(target.releaseOf?.(balancer) ?? release)
+  const { releases, httpPort = 80, httpsPort = 443 } = balancer.agent
+  const domains = domainsIn(target.releaseOf(balancer))
   const config = await run(['ssh', '-G', '--', balancer.destination]).catch(() => '')
   const host = /^hostname (.*)/m.exec(config)?.[1] ?? balancer.agent.ip
   const addresses = domains.map(domain => {
@@ -280,7 +372,7 @@ async function checkAddresses(
         .stage(application.name, 'certificates', {}, { signal, onLine })
         .catch(failure => onLine(messageOf(failure)))
     : undefined
-  if (!isRepeat && isDeepStrictEqual(domains, domainsIn(release))) return addresses
+  if (!isRepeat && isDeepStrictEqual(domains, domainsIn(releases[0]))) return addresses
   const advice =
     certificates?.areValid === false
       ? 'The reason for a missing certificate is above'
@@ -306,7 +398,7 @@ async function checkAddresses(
 }
 
 /** Returns the domains that can be requested: all but wildcards below a name. */
-function domainsIn(release: Member['agent']['release']): string[] {
+function domainsIn(release: Release | null | undefined): string[] {
   const pools = Object.values(release?.settings.balancer?.pools ?? {})
   return pools.flatMap(pool => (pool['domains'] ?? []) as string[]).filter(name => !name.includes('*.'))
 }

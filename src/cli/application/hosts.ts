@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import { formatAddress, groupBy, joinNames, messageOf, VERSION } from '../../base/tools/index.ts'
 import { isContainer, type ApplicationSpec, type HostSpec } from '../../config/application.ts'
+import { Release } from '../../replicas/applications/schema.ts'
 import { ownDigest, ownFolder } from './own-files.ts'
 import { ProgramError, run } from './programs.ts'
 import type { Connection } from './ssh.ts'
@@ -37,7 +38,6 @@ export interface HostWork {
 const CPUS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 /** The programs that a deploy needs on a host, and their packages. */
 const PROGRAMS = {
-  rsync: 'rsync',
   haproxy: 'haproxy',
   keepalived: 'keepalived',
   docker: 'docker.io',
@@ -56,7 +56,7 @@ const Addresses = z.object({
   port,
   httpPort: port.optional(),
   httpsPort: port.optional(),
-  release: z.object({ hosts: z.record(z.string(), ip).optional() }).optional(),
+  releases: z.array(Release.extend({ hosts: z.record(z.string(), ip).optional() }).nullable()),
 })
 
 /** Runs on a host that may have nothing but a shell. Its arguments are the packages to look for. */
@@ -79,22 +79,29 @@ dpkg-query -W -f '\${db:Status-Status} \${Package} \${Provides}\\n' | grep ^inst
 export async function survey(
   host: HostSpec,
   connection: Connection,
-  { application, signal }: HostWork,
+  work: HostWork,
 ): Promise<FoundHost> {
-  const ask = connection.stage(application.name, 'survey', {}, { signal }).catch((failure: unknown) => {
-    if (failure instanceof ProgramError) return undefined
-    throw failure
-  })
   const [output, muster] = await Promise.all([
-    connection.run(['sh', '-s', ...application.packages], { input: SURVEY, signal }),
-    ask,
+    connection.run(['sh', '-s', ...work.application.packages], { input: SURVEY, signal: work.signal }),
+    surveyMuster(connection, work),
   ])
-  if (muster?.agent && !Addresses.safeParse(muster.agent).success)
-    throw new Error('its agent has answered with an invalid address or port')
   const lines = output
     .split('\n')
     .map(line => [line.split(' ', 1)[0] ?? '', line.replace(/^\S* ?/, '')])
   return { ...host, connection, label: connection.label, facts: Object.fromEntries(lines), muster }
+}
+
+/** Returns undefined if the host has no Muster that can answer. Changes nothing. @throws ConnectionError */
+export async function surveyMuster(connection: Connection, { application, signal }: HostWork) {
+  const muster = await connection
+    .stage(application.name, 'survey', {}, { signal })
+    .catch((failure: unknown) => {
+      if (failure instanceof ProgramError) return undefined
+      throw failure
+    })
+  if (muster?.agent && !Addresses.safeParse(muster.agent).success)
+    throw new Error('its agent has answered with an invalid address, port or release')
+  return muster
 }
 
 /** Returns the reasons why nothing can be deployed to a host. */
@@ -142,7 +149,6 @@ export function missingPackages(
   application: ApplicationSpec,
 ): string[] {
   const needs = {
-    rsync: true,
     nft: muster?.agent === undefined,
     haproxy: isBalancer,
     keepalived:
@@ -197,6 +203,7 @@ export async function install(
     input: Readable.from(archives).flatMap((path: string) => createReadStream(path)),
     failure: 'the installation has failed:',
   })
+  if (needsMuster(host)) connection.endStage()
   terminal.say(
     `installed ${joinNames([...(needsMuster(host) ? [`Muster ${VERSION}`] : []), ...packages])}`,
     label,

@@ -1,23 +1,28 @@
 /** Says what a deploy would change. It names variables, and never shows a value. */
 import { isDeepStrictEqual } from 'node:util'
+import { OWN_IMAGES } from '../../replicas/applications/index.ts'
 import type { Release } from '../../replicas/applications/schema.ts'
+
+type Services = Release['settings']['services']
 
 /** Returns one line for each service or section that differs. */
 export function changesOf(before: Release | undefined, after: Release): string[] {
   const { services: old, ...oldSections } =
-    before === undefined ? ({ services: {} } as Release['settings']) : neutral(before)
+    before === undefined ? { services: {} as Services } : neutral(before)
   const { services: next, ...sections } = neutral(after)
   const lines = [...new Set([...Object.keys(next), ...Object.keys(old)])].flatMap(name => {
     const [was, is] = [old[name], next[name]]
-    if (was === undefined || is === undefined)
-      return `${name}: ${was === undefined ? 'new' : 'removed'}`
-    const hasCode = !isDeepStrictEqual(is, after.settings.services[name])
+    if (before === undefined || was === undefined) return `${name}: new`
+    if (is === undefined) return `${name}: removed`
     const changes = [
-      ...(hasCode && before?.build !== after.build ? ['the build'] : []),
-      ...differingKeys(was, is).filter(key => key !== 'env'),
+      ...(isDeepStrictEqual(filesOf(before, name), filesOf(after, name)) ? [] : ['the build']),
+      ...differingKeys(was, is).filter(key => key !== 'env' && key !== 'writable_layer'),
       ...differingKeys(was['env'], is['env']).map(variable => `the variable ${variable}`),
     ]
-    return changes.length === 0 ? [] : `${name}: changed (${changes.join(', ')})`
+    if (changes.length > 0) return `${name}: changed (${changes.join(', ')})`
+    return was['writable_layer'] === is['writable_layer']
+      ? []
+      : `${name}: restarts with the other processes`
   })
   return [
     ...lines,
@@ -29,15 +34,27 @@ export function changesOf(before: Release | undefined, after: Release): string[]
 
 /** Returns the variables that differ in the services that both releases have. */
 export function changedVariables(before: Release, after: Release): string[] {
-  const old = neutral(before).services
-  return Object.entries(neutral(after).services).flatMap(([name, service]) =>
+  const old = before.settings.services
+  return Object.entries(after.settings.services).flatMap(([name, service]) =>
     name in old ? differingKeys(old[name]?.['env'], service['env']) : [],
   )
 }
 
-/** Removes the folder of the build, which is in many settings. It counts once, as "the build". */
-function neutral({ build = '', settings }: Release): Release['settings'] {
-  return JSON.parse(JSON.stringify(settings).replaceAll(build, '')) as Release['settings']
+/** Returns the trees and the image from which a service runs. */
+function filesOf({ trees = [], settings }: Release, name: string): unknown[] {
+  const service = settings.services[name] ?? {}
+  const text = JSON.stringify(service)
+  const isUsed = (tree: string) =>
+    text.includes(tree) || (tree.startsWith('app.') && 'writable_layer' in service)
+  return [String(service['image']).startsWith(OWN_IMAGES) && service['image'], ...trees.filter(isUsed)]
+}
+
+/** Removes the names of trees and the tags of built images. They count once, as "the build". */
+function neutral({ trees = [], settings }: Release): Release['settings'] {
+  const text = trees.reduce((rest, tree) => rest.replaceAll(tree, ''), JSON.stringify(settings))
+  return JSON.parse(text, (key, value) =>
+    key === 'image' && String(value).startsWith(OWN_IMAGES) ? OWN_IMAGES : value,
+  ) as Release['settings']
 }
 
 function differingKeys(a: unknown, b: unknown): string[] {

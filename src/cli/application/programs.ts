@@ -23,8 +23,8 @@ export interface RunOptions extends Pick<SpawnOptions, 'cwd' | 'env'> {
   /** Its standard input. A text is written, and the input stays open if `keepsInput` is true. */
   readonly input?: string | Readable
   readonly keepsInput?: boolean
-  /** Gets each line of both outputs. It returns false for a line that is not for people. */
-  readonly onLine?: ((line: string) => void | boolean) | undefined
+  /** Gets each line of both outputs. */
+  readonly onLine?: ((line: string) => unknown) | undefined
   /** Ends the program, with all that it has started. */
   readonly signal?: AbortSignal | undefined
   /** The beginning of the error's message. Default: `PROGRAM has failed`. */
@@ -54,8 +54,8 @@ export async function run(
   if (onLine === undefined) child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
   for (const stream of onLine === undefined ? [child.stderr] : [child.stdout, child.stderr])
     createInterface({ input: stream }).on('line', line => {
-      if (onLine?.(line) !== false && line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX)
-        lastLines.shift()
+      onLine?.(line)
+      if (line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX) lastLines.shift()
     })
   try {
     const [status] = (await once(child, 'close')) as [number | null]
@@ -78,6 +78,3 @@ function killGroup(pid: number): void {
     // it has just ended
   }
 }
-
-/** Begins each line of JSON that `muster stage` writes (RFC 7464). Other lines are output for people. */
-export const RECORD = '\x1e'

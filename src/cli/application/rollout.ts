@@ -9,7 +9,8 @@ import { preDeployLines } from '../output/deploy-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
-import type { Member, ApplicationHosts, Target } from './application-hosts.ts'
+import type { Member, ApplicationHosts } from './application-hosts.ts'
+import type { Target } from './targets.ts'
 
 export interface RolloutOptions {
   readonly atOnce: number | undefined
@@ -47,15 +48,17 @@ export async function rollOut(
   if (lacking.length === 0) return 'unchanged'
   const keepsDatabases = options.isBack
   const stored = await onEach(lacking, async host => {
-    await target.bring?.(host)
-    const request = { id: target.id, release: target.releaseOf?.(host), keepsDatabases }
-    return await host.connection.stage(application.name, 'store', request, {
+    const assets = await target.bring(host)
+    const request = { id: target.id, release: target.releaseOf(host), assets, keepsDatabases }
+    const { databases, data } = await host.connection.stage(application.name, 'store', request, {
       signal,
-      onLine: line => terminal.progress(line, host.label),
+      onLine: line => terminal.say(line, host.label),
     })
+    if (data !== undefined && data.count > 0) terminal.say(dataWarning(data), host.label)
+    return { databases }
   })
   const touched = stored.flatMap(({ databases }) =>
-    keepsDatabases ? [] : databases.map(name => shortNameOf(name, work)),
+    keepsDatabases ? [] : databases.map(name => withShortNames(name, work)),
   )
   const refused = touched.filter(name => !options.mayRestart(name))
   if (refused.length > 0)
@@ -77,6 +80,20 @@ export async function rollOut(
     throw failure
   }
   return isActive ? await catchUp(lacking, target, work) : await runJob(hosts, number, options, work)
+}
+
+function dataWarning({
+  folder,
+  paths,
+  count,
+}: {
+  folder: string
+  paths: string[]
+  count: number
+}): string {
+  const names =
+    count > paths.length ? `${paths.join(', ')} and ${count - paths.length} more` : joinNames(paths)
+  return `warning: the running release has written ${names} beside its code. The next release starts without that. It stays in ${folder} for the next 4 releases. Keep databases and uploads in DATA_DIR`
 }
 
 /** Returns the newest complete deploy that a host has. The shared state could be forged. */
@@ -112,9 +129,7 @@ function deployer(): string {
 async function catchUp(hosts: readonly Member[], target: Target, work: HostWork): Promise<Outcome> {
   const { application, signal, terminal } = work
   const outcomes = await onEach(hosts, async host => {
-    const names = application.services.filter(service => service.hosts.includes(host.destination))
-    const services =
-      target.bring === undefined ? [] : names.map(({ name }) => fullNameOf(application.name, name))
+    const services = Object.keys(target.releaseOf(host).settings.services)
     const own = await host.connection.stage(application.name, 'settle', { services }, { signal })
     for (const outcome of own) terminal.say(outcomeText(outcome, work), host.label)
     return own
@@ -196,7 +211,7 @@ async function runJob(
       : `stopped by ${report.stoppedBy ?? 'you'}`
   const hint =
     failedService &&
-    shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m` +
+    shell`. To see more: muster logs ${withShortNames(failedService, work)} --since 10m` +
       fileOptionOf(application)
   terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
   if (report.preDeploy !== undefined)
@@ -215,7 +230,7 @@ function printEvent(
   const { terminal } = work
   switch (event.code) {
     case 'host-progress':
-      return terminal.progress(shortNameOf(event.sentence, work), labelOf(event.node))
+      return terminal.progress(withShortNames(event.sentence, work), labelOf(event.node))
     case 'host-ended':
       return terminal.say(outcomeText(event.host, work), labelOf(event.host.node))
     case 'host-watched':
@@ -235,7 +250,7 @@ function printEvent(
     }
     case 'not-tried':
       return terminal.say(
-        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.application)}`,
+        `warning: no replica of ${withShortNames(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.application)}`,
       )
     case 'going-back':
       return terminal.say('going back')
@@ -250,11 +265,12 @@ function printEvent(
 }
 
 function outcomeText({ service, state, sentence, output }: RolloutOutcome, work: HostWork): string {
-  const head = `${shortNameOf(service, work)}${state === 'done' ? '' : ' has failed'}: ${sentence}`
+  const head = `${withShortNames(service, work)}${state === 'done' ? '' : ' has failed'}: ${sentence}`
   return [head, ...(state === 'done' ? [] : output.map(line => `  ${line}`))].join('\n')
 }
 
-function shortNameOf(text: string, { application }: HostWork): string {
-  const prefix = fullNameOf(application.name, '')
-  return text.startsWith(prefix) ? text.slice(prefix.length) : text
+/** Calls the services as the application's file does. A command in a hint keeps the whole name, which also says where it acts. */
+export function withShortNames(text: string, { application }: HostWork): string {
+  const pattern = new RegExp(`muster .*|(?<![\\w/.-])${fullNameOf(application.name, '')}`, 'g')
+  return text.replace(pattern, found => (found.startsWith('muster ') ? found : ''))
 }

@@ -1,25 +1,16 @@
 /** Collects the files that a deploy sends: the code from git, and the images. */
-import { createHash } from 'node:crypto'
-import {
-  cpSync,
-  existsSync,
-  lstatSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  readlinkSync,
-  rmSync,
-} from 'node:fs'
+import { cpSync, existsSync, lstatSync, mkdirSync, rmSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { joinNames } from '../../base/tools/index.ts'
-import type { imageOf, ApplicationSpec } from '../../config/application.ts'
+import type { dockerBuildOf, ApplicationSpec } from '../../config/application.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { run, type RunOptions } from './programs.ts'
+import { LocalTree } from './tree.ts'
 
 export interface Source {
   /** A temporary folder with the code. */
   readonly folder: string
-  readonly digest: string
+  readonly code: LocalTree
   /** Such as `3f9c2a7`, or `3f9c2a7-dirty` with uncommitted changes. */
   readonly commit: string
   /** Sentences about what is not sent. */
@@ -85,7 +76,7 @@ export async function collectSource(
   const isLeftOut = changed.length > 0 && !isDirty
   return {
     folder,
-    digest: digestOf(folder),
+    code: new LocalTree(folder),
     commit: isDirty && changed.length > 0 ? `${commit}-dirty` : commit,
     notes: isLeftOut
       ? [`not committed, so not sent: ${joinNames(names)}. To send them, too: --dirty`]
@@ -94,13 +85,20 @@ export async function collectSource(
 }
 
 /**
- * Builds an image, and unpacks it into a folder. Its layers keep their file names there, so `rsync` sends
- * only new ones. The local engine keeps only the last image of each platform under a name, for its cache.
+ * Builds an image, and unpacks it into a folder. Its layers keep their file names there, so only new
+ * ones travel. The local engine keeps only the last image of each platform under a name, for its cache.
  * @param platform such as `linux/arm64`
  * @throws ProgramError
  */
 export async function buildImage(
-  { name, builtAs, dockerfile, context, target, args }: NonNullable<ReturnType<typeof imageOf>>,
+  {
+    name,
+    builtAs,
+    dockerfile,
+    context,
+    target,
+    args,
+  }: NonNullable<ReturnType<typeof dockerBuildOf>> & { name: string },
   { source, platform, folder }: { source: Source; platform: string; folder: string },
   options: Pick<RunOptions, 'onLine' | 'signal'>,
 ): Promise<void> {
@@ -130,18 +128,4 @@ export async function buildImage(
   await run(['docker', 'rmi', name], options)
   await run(['tar', '-xf', `${folder}.tar`, '-C', folder], options)
   rmSync(`${folder}.tar`)
-}
-
-function digestOf(folder: string): string {
-  const hash = createHash('sha256')
-  const add = (name: string) => {
-    const path = join(folder, name)
-    const stats = lstatSync(path)
-    const link = stats.isSymbolicLink() && readlinkSync(path)
-    hash.update(JSON.stringify([name, link, stats.isFile() && [stats.size, stats.mode & 0o100]]))
-    if (stats.isFile()) hash.update(readFileSync(path))
-    if (stats.isDirectory()) for (const child of readdirSync(path).sort()) add(join(name, child))
-  }
-  add('.')
-  return hash.digest('hex')
 }

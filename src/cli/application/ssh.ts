@@ -4,13 +4,10 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { shell, shellQuote } from '../../base/tools/index.ts'
-import { RefusedError } from '../../cluster/api/index.ts'
-import type { DeployReport } from '../../replicas/deploy/responses.ts'
 import { labelOf } from '../../config/application.ts'
-import { EXIT } from '../output/exit.ts'
-import { UsageError } from '../output/usage-error.ts'
-import { ProgramError, RECORD, run, type RunOptions } from './programs.ts'
+import { ProgramError, run, type RunOptions } from './programs.ts'
 import type { Operations } from './stage.ts'
+import { type StageOptions, StageSession } from './stage-session.ts'
 
 /** With these, `ssh` ends about 17 s after a silent cut. The master ends soon after this process, however that ends. */
 const MASTER_OPTIONS = [
@@ -23,17 +20,10 @@ const MASTER_OPTIONS = [
   'ForwardAgent=no',
   'ForwardX11=no',
 ]
-const MIRROR = ['-rlpz', '--checksum', '--delete', '--stats', '--partial-dir=.muster-part']
 const SSH_FAILED = 255
 
 /** The connection to a host has failed or ended. */
 export class ConnectionError extends Error {}
-
-interface StageOptions extends Pick<RunOptions, 'onLine' | 'signal'> {
-  readonly onReport?: (report: DeployReport) => void
-}
-
-type Message = { result?: unknown; report?: DeployReport; error?: string; status?: number }
 
 /** One master connection. All commands run as root. */
 export class Connection implements Disposable {
@@ -43,6 +33,7 @@ export class Connection implements Disposable {
   readonly #ssh: readonly string[]
   readonly #ended = new AbortController()
   #sudo: readonly string[] = []
+  #session: StageSession | undefined
 
   private constructor(destination: string, socket: string) {
     this.destination = destination
@@ -89,77 +80,29 @@ export class Connection implements Disposable {
   /** @returns the standard output, unless `onLine` is given. @throws ProgramError, ConnectionError */
   async run(command: readonly string[], options: RunOptions = {}): Promise<string> {
     const failure = options.failure ?? `${command[0]} has failed:`
-    return await run([...this.#ssh, 'host', this.#lineOf(command)], { ...options, failure }).catch(
-      thrown => {
-        const isLost = thrown instanceof ProgramError && thrown.status === SSH_FAILED
-        throw isLost ? new ConnectionError('the SSH connection is lost', { cause: thrown }) : thrown
-      },
-    )
+    const whole = [...this.#ssh, 'host', this.#lineOf(command)]
+    return await run(whole, { ...options, failure }).catch(rethrow)
   }
 
-  /** Runs one operation of `muster stage`. @throws its error, RefusedError, ConnectionError */
+  /** Runs one operation of `muster stage`. @throws the errors of `StageSession.ask`, ConnectionError */
   async stage<Name extends keyof Operations>(
     application: string,
     name: Name,
     request: Parameters<Operations[Name]>[0],
-    { onReport, onLine, signal }: StageOptions = {},
+    options: StageOptions = {},
   ): Promise<Awaited<ReturnType<Operations[Name]>>> {
-    let last: Message = {}
-    await this.run(['muster', 'stage', application, name], {
-      input: `${JSON.stringify(request)}\n`,
-      keepsInput: true,
-      signal,
-      onLine: line => {
-        if (!line.startsWith(RECORD)) return onLine?.(line)
-        last = parsed(line.slice(1))
-        if (last.report !== undefined) onReport?.(last.report)
-        return false
-      },
-    })
-    if (last.result !== undefined) return last.result as never
-    const message = String(last.error ?? 'muster gave no response')
-    if (last.status === EXIT.refused) throw new RefusedError(message)
-    throw last.status === EXIT.usage ? new UsageError(message) : new Error(message)
+    if (this.#session?.hasEnded !== false)
+      this.#session = new StageSession([
+        ...this.#ssh,
+        'host',
+        this.#lineOf(['muster', 'stage', application]),
+      ])
+    return (await this.#session.ask(name, request, options).catch(rethrow)) as never
   }
 
-  /**
-   * Makes a folder of the host equal to a local one. It compares contents, because a fresh checkout has
-   * new times, and an edit can keep size and time.
-   * @param previous a folder of the host. Files that it has are linked, and not sent
-   * @returns the bytes that were sent
-   */
-  async send(
-    from: string,
-    to: string,
-    previous: string | undefined,
-    signal: AbortSignal,
-  ): Promise<number> {
-    const link = previous === undefined ? [] : [`--link-dest=${plainPath(previous)}`]
-    const output = await this.#rsync(
-      [],
-      [...MIRROR, ...link, `${from}/`, `host:${plainPath(to)}/`],
-      signal,
-    )
-    return Number(/sent ([\d,]+) bytes/.exec(output)?.[1]?.replaceAll(',', '') ?? 0)
-  }
-
-  /**
-   * Adds the files of a folder to a folder of another host, unless it has them. Links are left out.
-   * @param user who reads and writes. He owns both folders, so root must not work there
-   * @param through a folder of this computer
-   */
-  async addFiles(
-    from: string,
-    [other, to]: readonly [Connection, string],
-    { user, through, signal }: { user: string; through: string; signal: AbortSignal },
-  ): Promise<void> {
-    const asUser = ['runuser', '-u', user, '--']
-    await this.#rsync(asUser, ['-rtz', `host:${plainPath(from)}/`, `${through}/`], signal)
-    await other.#rsync(
-      asUser,
-      ['-rtz', '--ignore-existing', `${through}/`, `host:${plainPath(to)}/`],
-      signal,
-    )
+  /** Ends `muster stage`. The next operation starts it again, as it must after an upgrade. */
+  endStage(): void {
+    this.#session?.end()
   }
 
   /**
@@ -180,11 +123,7 @@ export class Connection implements Disposable {
 
   [Symbol.dispose](): void {
     this.#ended.abort()
-  }
-
-  #rsync(asUser: readonly string[], args: readonly string[], signal: AbortSignal): Promise<string> {
-    const remote = ['-e', this.#ssh.join(' '), `--rsync-path=${this.#lineOf([...asUser, 'rsync'])}`]
-    return run(['rsync', ...remote, ...args], { signal, env: { ...process.env, LC_ALL: 'C' } })
+    this.endStage()
   }
 
   async #becomeRoot(): Promise<void> {
@@ -198,18 +137,9 @@ export class Connection implements Disposable {
   }
 }
 
-/** Old versions of rsync give a path to the host's shell without quotes. */
-function plainPath(path: string): string {
-  if (/^\/[\w./-]+$/.test(path)) return path
-  throw new Error('the paths of state_dir and assets may have only letters, digits and _ . / -')
-}
-
-function parsed(json: string): Message {
-  try {
-    return { ...(JSON.parse(json) as Message) }
-  } catch {
-    return { error: 'muster gave a response that is not JSON' }
-  }
+function rethrow(thrown: unknown): never {
+  const isLost = thrown instanceof ProgramError && thrown.status === SSH_FAILED
+  throw isLost ? new ConnectionError('the SSH connection is lost', { cause: thrown }) : thrown
 }
 
 function explained(destination: string, words: string): string {

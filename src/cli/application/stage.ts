@@ -1,15 +1,14 @@
 /**
- * The work that `muster deploy` has done on a host, as root. `muster stage` reads one request, and writes
- * its messages as lines of JSON. The laptop imports only the types of this file.
+ * The work that `muster deploy` has done on a host, as root. The laptop imports only the types of this file.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import { hostname, setPriority } from 'node:os'
-import { makeDirectory, poll, systemClock, VERSION, writeFileAtomic } from '../../base/tools/index.ts'
+import { hostname } from 'node:os'
+import { poll, systemClock, VERSION, writeFileAtomic } from '../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
 import type { DeployReport } from '../../replicas/deploy/responses.ts'
-import { isBalancer } from '../../cluster/tags/tags.ts'
-import type { BuildPlan } from '../../config/application.ts'
-import { readRelease } from '../../replicas/applications/index.ts'
+import { applicationOf, isBalancer } from '../../cluster/tags/tags.ts'
+import type { AssetsPlan, BuildCommand } from '../../config/application.ts'
+import { applicationsIn, readSaved } from '../../replicas/applications/index.ts'
 import { Id, type Release } from '../../replicas/applications/schema.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
@@ -19,17 +18,42 @@ import { assertIsNewHost, configureHost, InitRefusedError } from '../init/config
 import { DEFAULTS, type InitOptions } from '../init/options.ts'
 import { observeCluster } from '../init/cluster.ts'
 import { waitForStart } from '../init/start.ts'
-import { Builds } from './builds.ts'
+import { HostFiles, readReleaseIfAny } from './host-files.ts'
 import { ownDigest } from './own-files.ts'
+import type { Range } from './tree.ts'
 import { sentenceFor } from '../init/sentences.ts'
 
 export interface StageContext {
   readonly application: string
   readonly socket: string
+  readonly host: StageHost
   /** Aborted when the laptop is gone. */
   readonly signal: AbortSignal
   readonly onLine: (line: string) => void
   readonly onReport: (report: DeployReport) => void
+}
+
+/** The state of one `muster stage`. */
+export class StageHost {
+  readonly #application: string
+  readonly #socket: string
+  #files: HostFiles | undefined
+
+  constructor(application: string, socket: string) {
+    this.#application = application
+    this.#socket = socket
+  }
+
+  async files(): Promise<HostFiles> {
+    const [application, socket] = [this.#application, this.#socket]
+    const known =
+      this.#files ?? new HostFiles((await hostOf({ application, socket })).stateDir, application)
+    return (this.#files ??= known)
+  }
+
+  async close(): Promise<void> {
+    await this.#files?.trees.removeUnfinished()
+  }
 }
 
 const FOLLOW_WAIT_MS = 5_000
@@ -44,15 +68,20 @@ export const OPERATIONS = {
       throw failure
     })
     if (host === undefined) return { ...own, agent: undefined }
-    const builds = new Builds(host.stateDir, context.application, context)
+    const { paths, trees } = await context.host.files()
     const { members } = await apiRequest(context.socket, 'GET /v1/members')
-    const [active] = host.application.complete
+    const { stateDir } = host
+    const releases = host.application.complete.map(({ release }) =>
+      readReleaseIfAny(stateDir, context.application, release),
+    )
     const agent = {
       ...host,
       wallMs: Date.now(),
-      salt: existsSync(builds.paths.salt) ? readFileSync(builds.paths.salt, 'utf8') : undefined,
-      builds: builds.complete(),
-      release: active && readRelease(host.stateDir, context.application, active.release),
+      salt: existsSync(paths.salt) ? readFileSync(paths.salt, 'utf8') : undefined,
+      trees: trees.names(),
+      hasDatabase: applicationsIn(stateDir).some(name => hasDatabase(stateDir, name)),
+      /** This host's part of each release in `application.complete`. Null if its file is damaged. */
+      releases: releases.map(release => release ?? null),
       members: members.map(({ name, status, tags }) => ({
         name,
         status,
@@ -88,42 +117,84 @@ export const OPERATIONS = {
     return {}
   },
 
-  async prepare({ build, salt }: { build: string; salt: string }, context: StageContext) {
-    return await (await buildsOf(context)).prepare(Id.parse(build), salt)
-  },
-
-  async build({ build, plan }: { build: string; plan: BuildPlan }, context: StageContext) {
-    setPriority(10) // the running release comes first
-    await (await buildsOf(context)).make(Id.parse(build), plan)
+  /** @param isClean true also deletes the caches of the builds */
+  async prepare(
+    { salt, isClean }: { salt: string | undefined; isClean: boolean },
+    context: StageContext,
+  ) {
+    const files = await context.host.files()
+    await files.prepare(salt)
+    if (isClean) await files.forgetBuilds(context)
     return {}
   },
 
-  async read({ id }: { id: string }, context: StageContext) {
-    return readRelease((await hostOf(context)).stateDir, context.application, Id.parse(id))
+  async listTree({ tree }: { tree: string }, { host }: StageContext) {
+    return { payload: await (await host.files()).trees.open(tree).list() }
   },
 
-  /** Writes a release, unless the host has it, and lets the agent check it. */
+  async readTree({ tree, ranges }: { tree: string; ranges: readonly Range[] }, { host }: StageContext) {
+    return { payload: await (await host.files()).trees.open(tree).read(ranges) }
+  },
+
+  async beginTree({ tree, payload }: { tree: string; payload: Buffer }, { host }: StageContext) {
+    return { batches: await (await host.files()).receiverOf(tree, true).begin(payload) }
+  },
+
+  async writeTree(
+    { tree, ranges, payload }: { tree: string; ranges: readonly Range[]; payload: Buffer },
+    { host }: StageContext,
+  ) {
+    await (await host.files()).receiverOf(tree).write(ranges, payload)
+    return {}
+  },
+
+  async endTree({ tree }: { tree: string }, { host }: StageContext) {
+    await (await host.files()).receiverOf(tree).end()
+    return {}
+  },
+
+  async build(
+    { code, commands, prefix }: { code: string; commands: readonly BuildCommand[]; prefix: string },
+    context: StageContext,
+  ) {
+    return { tree: await (await context.host.files()).build(code, commands, prefix, context) }
+  },
+
+  /** Writes a release, lets the agent check it, and makes it ready to start. */
   async store(
-    request: { id: string; release?: Release | undefined; keepsDatabases: boolean },
+    request: { id: string; release: Release; assets: readonly AssetsPlan[]; keepsDatabases: boolean },
     context: StageContext,
   ) {
     const { application, socket } = context
-    const { stateDir } = await hostOf(context)
-    const builds = new Builds(stateDir, application, context)
+    const { release, assets, keepsDatabases } = request
+    const files = await context.host.files()
     const id = Id.parse(request.id)
-    const path = builds.paths.release(id)
-    await makeDirectory(builds.paths.releases)
-    if (request.release !== undefined && !existsSync(path))
-      await writeFileAtomic(path, JSON.stringify(request.release))
-    const { keepsDatabases } = request
+    const host = await hostOf(context)
+    if (readReleaseIfAny(host.stateDir, application, id) === undefined)
+      await writeFileAtomic(files.paths.release(id), JSON.stringify(release))
     const report = await apiRequest(socket, 'POST /internal/offer', {
       application,
       release: id,
       keepsDatabases,
     })
-    const { build } = readRelease(stateDir, application, id)
-    if (build !== undefined) await builds.activate(build)
-    return report
+    return { ...report, data: await files.activate(release, assets, host.application, context) }
+  },
+
+  /** Waits until only the databases run. Then ends and deletes all else that the application has here. */
+  async clean(_: object, context: StageContext) {
+    const { application, socket, signal } = context
+    const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
+    const databases = databasesOf(stateDir, application)
+    const hasStopped = async () => {
+      const { services } = await apiRequest(socket, 'GET /v1/status')
+      return services.every(
+        ({ name }) => applicationOf(name) !== application || databases.includes(name),
+      )
+    }
+    await poll(hasStopped, { pauseMs: 200, signal })
+    signal.throwIfAborted()
+    await files.clean()
+    return {}
   },
 
   offer(
@@ -180,17 +251,26 @@ export const OPERATIONS = {
   },
 
   async prune(_: object, context: StageContext) {
-    await (await buildsOf(context)).prune()
+    await (await context.host.files()).prune()
     return {}
   },
 }
 
 export type Operations = typeof OPERATIONS
 
-function hostOf({ socket, application }: StageContext) {
+function hostOf({ socket, application }: Pick<StageContext, 'socket' | 'application'>) {
   return apiRequest(socket, 'GET /internal/application', { application })
 }
 
-async function buildsOf(context: StageContext): Promise<Builds> {
-  return new Builds((await hostOf(context)).stateDir, context.application, context)
+function databasesOf(stateDir: string, application: string): readonly string[] {
+  const { databases } = readSaved(stateDir, application)
+  return (databases && readReleaseIfAny(stateDir, application, databases)?.databases) || []
+}
+
+function hasDatabase(stateDir: string, application: string): boolean {
+  try {
+    return databasesOf(stateDir, application).length > 0
+  } catch {
+    return false // the damaged file of a neighbour must not stop this deploy
+  }
 }

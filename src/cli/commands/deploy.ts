@@ -6,9 +6,14 @@ export const command: CommandSpec = {
     ...DEPLOY_OPTIONS,
     option('--remove', 'stop the application on all hosts; its data stays'),
     option('--dirty', 'also send changes that are not committed'),
+    option('--force', 'also deploy code that a rollback has left'),
+    option(
+      '--clean',
+      'after a break-in: build anew, stop all processes, then start. The application is down meanwhile',
+    ),
     listOption('--restart <SERVICE>', 'allow this deploy to restart or stop a database'),
   ],
-  notes: `It reads ./muster.yaml, and offers to write one if there is none. It needs ssh, rsync and git here, and on the hosts root or sudo.
+  notes: `It reads ./muster.yaml, and offers to write one if there is none. It needs ssh and git here, and on the hosts root or sudo.
 The agents do the switch, so a lost connection stops nothing. Ctrl-C goes back.
 
 Exit status 0: each host that was not skipped runs this release. See docs/guides/deploying.md`,

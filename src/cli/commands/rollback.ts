@@ -4,7 +4,7 @@ import { DEPLOY_OPTIONS, deploy } from '../application/deploy.ts'
 
 export const command: CommandSpec = {
   options: DEPLOY_OPTIONS,
-  notes: `RELEASE is the beginning of a release's id, or of its commit. Default: the release before the active one.
+  notes: `RELEASE is the beginning of a release's id, or of its commit. Default: the release before the active one; the next rollback goes further back.
 The code, the settings and the secrets go back together. It builds nothing, runs no pre_deploy, and leaves databases as they are.
 
 Exit status 0: each host that was not skipped runs that release. See docs/guides/deploying.md#go-back`,

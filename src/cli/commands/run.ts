@@ -61,12 +61,14 @@ async function runHere(
 }
 
 function asProcess(
-  { user, cwd, env }: ServiceContext,
+  { user, cwd, writableLayer, env }: ServiceContext,
   program: readonly string[],
   hasTerminal: boolean,
 ) {
   const inFolder = user === undefined && cwd !== undefined ? [systemProgram('env'), '-C', cwd] : []
-  const { file, args, options } = commandFor(makeServiceSpec('run', program, { user, cwd, env }))
+  const { file, args, options } = commandFor(
+    makeServiceSpec('run', program, { user, cwd, writableLayer, env }),
+  )
   const argv = [...inFolder, file, ...args]
   // `script` gives it a terminal of its own.
   const inTerminal = [

@@ -10,6 +10,7 @@ import {
 } from '../../cluster/api/index.ts'
 import { count, formatAge, isAtLeast, messageOf, shell, withoutQuoted } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
@@ -109,7 +110,7 @@ function applicationTable(applications: readonly ApplicationReport[]): string {
       if (deploy === undefined) return []
       const state = deploy === lease ? 'deploying' : isOutdated ? 'outdated' : 'complete'
       const age = `${formatAge(Math.max(0, Date.now() - deploy.atMs))} ago`
-      return [[name, deploy.release, state, deploy.commit ?? '-', deploy.user, age]]
+      return [[name, releaseNameOf(deploy.release), state, deploy.commit ?? '-', deploy.user, age]]
     }),
   )
   return formatTable([['APPLICATION', 'RELEASE', 'STATE', 'COMMIT', 'BY', 'WHEN'], ...rows])

@@ -33,5 +33,6 @@ export {
 export type { Drainer, ServiceStatus } from './status.ts'
 export { readEnvFile, readEnvFiles } from './drivers/env-file.ts'
 export { commandFor } from './drivers/process/command.ts'
+export { mountLayer } from './drivers/process/writable-layer.ts'
 export { isWritable } from './volumes.ts'
 export { wordsOf } from './words.ts'

@@ -22,6 +22,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
   readonly name: string
   /** The application whose release has this service. Undefined for a service of the operator. */
   readonly application?: string | undefined
+  /** The folder of the writable layer in which a process of an application runs. It needs a `user`. */
+  readonly writableLayer?: string | undefined
   /** The address for the readiness probe. */
   readonly ip: string
   /**
@@ -313,6 +315,7 @@ export function hashOf(spec: ServiceSpec): string {
     user ?? null,
     ...(spec.no_new_privileges === false ? ['new privileges'] : []),
     ...(spec.ignore_sigpipe === true ? ['no SIGPIPE'] : []),
+    ...(spec.writableLayer === undefined ? [] : [spec.writableLayer]),
     ...(image === undefined ? [] : [image, ...ofContainer, mem_limit, cpus]),
   ])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)

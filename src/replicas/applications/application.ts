@@ -7,7 +7,7 @@ import {
   type Stage,
 } from '../../cluster/api/index.ts'
 import { hasReached, type Layer } from './layer.ts'
-import type { Deploy, SavedApplication } from './schema.ts'
+import { type Deploy, EMPTY_RELEASE, releaseNameOf, type SavedApplication } from './schema.ts'
 
 export type LeaseRequest = RequestOf<'POST /internal/lease'>
 /** A deploy as the cluster knows it. */
@@ -191,9 +191,8 @@ export class Application {
   }
 
   async #complete(deploy: Deploy): Promise<void> {
-    const earlier = this.#saved.complete.filter(({ release }) => release !== deploy.release)
     await this.#save({
-      complete: [deploy, ...earlier].slice(0, COMPLETE_MAX),
+      complete: [deploy, ...historyBefore(deploy, this.#saved.complete)].slice(0, COMPLETE_MAX),
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
       ...this.#databasesAfter(deploy),
     })
@@ -261,4 +260,20 @@ export class Application {
     if (!isDeepStrictEqual(next, this.#saved)) await this.#deps.save(next)
     this.#saved = next
   }
+}
+
+/**
+ * Returns the other complete deploys. A rollback leaves all that came after its target, so the next one goes
+ * further back. A return to a release that was left undoes a rollback, and leaves nothing.
+ */
+function historyBefore(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
+  const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)
+  const target = complete.find(isTarget)
+  const isRollback =
+    deploy.keepsDatabases && !deploy.release.startsWith(EMPTY_RELEASE) && !target?.isLeft
+  return complete
+    .filter(other => !isTarget(other))
+    .map(other =>
+      isRollback && other.number > (target?.number ?? 0) ? { ...other, isLeft: true } : other,
+    )
 }

@@ -47,6 +47,17 @@ export function settingsOf(layer: Layer, read: (id: string) => Release): Setting
   }
 }
 
+/** Takes `writable_layer` out of the services, because no operator may write it. @returns the layers by service */
+export function splitWritableLayers(settings: Settings) {
+  const services: Settings['services'] = {}
+  const writableLayers = new Map<string, string | undefined>()
+  for (const [name, { writable_layer, ...service }] of Object.entries(settings.services)) {
+    services[name] = service
+    writableLayers.set(name, writable_layer as string | undefined)
+  }
+  return { settings: { ...settings, services }, writableLayers }
+}
+
 /** Lists the services of a release, and says when a deploy switches each of them. */
 export function servicesOf(next: Release, old: Release = NO_RELEASE): LeaseReport['services'] {
   return Object.entries(next.settings.services).map(([name, service]) => ({

@@ -45,6 +45,7 @@ export type LeaseReport = Infer<typeof LeaseReport>
 export const ServiceContext = z.object({
   user: text.optional(),
   cwd: text.optional(),
+  writableLayer: text.optional(),
   env: z.record(text, text),
   image: text.optional(),
   entrypoint: texts.optional(),

@@ -3,8 +3,18 @@ import * as z from 'zod'
 
 /** The name has no `_`, because that ends it in the names of services. With `muster-` before it, it is a user's name. */
 export const APPLICATION_NAME = /^[a-z](?:[a-z0-9-]{0,22}[a-z0-9])?$/
-/** The id of a release or of a build. It is a hash with a secret salt, so nobody can test guesses of secrets with it. */
-export const Id = z.string().regex(/^[0-9a-f]{12}$/)
+/**
+ * The first 12 digits name a release. They are a hash with a secret salt, so nobody can test guesses of
+ * secrets with it. The other digits stand for its hosts and for the files that were built.
+ */
+export const Id = z.string().regex(/^[0-9a-f]{12,20}$/)
+/** The name of a tree: a folder that is never changed. It begins with its part, and ends with its digest. */
+export const TreeName = z.string().regex(/^[\w-]{1,64}(\.[0-9a-f]{1,32}){0,2}\.[0-9a-f]{32}$/)
+
+/** Returns the part of an id that people see. It stays the same when hosts come and go. */
+export function releaseNameOf(id: string): string {
+  return id.slice(0, 12)
+}
 
 /** One deploy: a release with a number. A rollback is a new number for an old release. */
 export const Deploy = z.object({
@@ -16,6 +26,8 @@ export const Deploy = z.object({
   atMs: z.number(),
   /** True for a rollback. The databases then stay as they are. */
   keepsDatabases: z.boolean().optional(),
+  /** True if a rollback has left this release. */
+  isLeft: z.boolean().optional(),
 })
 export type Deploy = z.output<typeof Deploy>
 
@@ -32,15 +44,41 @@ export type SavedApplication = z.output<typeof SavedApplication>
 
 const Settings = z.record(z.string(), z.unknown())
 
+/** All that a rollback needs to make a release again for other hosts. */
+export const Origin = z.object({
+  salt: z.string(),
+  /** The digest of the code, as the repository has it. */
+  code: z.string(),
+  packages: z.array(z.string().regex(/^[a-z0-9][a-z0-9+.-]+$/)),
+  /** The trees of all hosts, by their part and by the kind of host that they fit. */
+  trees: z.record(z.string(), TreeName),
+  /** The sections that this host gets, as they were written. */
+  sections: Settings,
+  services: z.array(
+    z.object({
+      name: z.string(),
+      /** Undefined for all hosts. */
+      hosts: z.array(z.string()).optional(),
+      digest: z.string(),
+      /** The service as it was written. If this host does not run it, its settings are left out. */
+      written: Settings,
+    }),
+  ),
+})
+export type Origin = z.output<typeof Origin>
+
 /** The content of `releases/ID.json`: this host's part of a release. It has secrets, and is never changed. */
 export const Release = z.object({
-  /** The id of the folder in `builds/` that has its code and images. */
-  build: Id.optional(),
+  /** The trees that this host needs. */
+  trees: z.array(TreeName).optional(),
+  /** The id of the writable layer of its processes. */
+  writableLayer: Id.optional(),
+  origin: Origin.optional(),
   /** The address in the cluster of each host of the application, by its name in the application's file. */
   hosts: z.record(z.string(), z.string()).optional(),
   /** The services that run a pulled image and write to a volume. */
   databases: z.array(z.string()),
-  /** Settings as in `muster.yaml`, with absolute paths. */
+  /** Settings as in `muster.yaml`, with absolute paths. A process also has `writable_layer`, a path. */
   settings: z.looseObject({
     services: z.record(z.string(), Settings),
     balancer: z.looseObject({ pools: z.record(z.string(), Settings) }).optional(),
@@ -56,12 +94,15 @@ export function pathsOf(stateDir: string, application: string) {
     state: `${folder}/state.json`,
     salt: `${folder}/salt`,
     data: `${folder}/data`,
-    home: `${folder}/home`,
+    /** Empty, except for a process: it sees `app/`, `home/` and `tmp/` of its writable layer here. */
+    current: `${folder}/current`,
     releases: `${folder}/releases`,
-    builds: `${folder}/builds`,
+    trees: `${folder}/trees`,
+    layers: `${folder}/layers`,
     release: (id: string) => `${folder}/releases/${id}.json`,
-    /** Has `sent/` with the files as they have arrived, and `app/` with the application's own copy. */
-    build: (id: string) => `${folder}/builds/${id}`,
+    /** Has `files/`, and `list.json` with their hashes. */
+    tree: (name: string) => `${folder}/trees/${name}`,
+    layer: (id: string) => `${folder}/layers/${id}`,
   }
 }
 

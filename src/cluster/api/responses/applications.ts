@@ -4,11 +4,12 @@ import { STAGES } from './constants.ts'
 
 export const ApplicationDeploy = z.object({
   number: integer.describe('It rises with each deploy, also with a rollback.'),
-  release: text.describe('The id of the release.'),
+  release: text.describe('The first 12 digits name the release. The others stand for its hosts.'),
   commit: text.optional(),
   user: text,
   atMs: integer,
   keepsDatabases: boolean.optional().describe('It is a rollback, which changes no database.'),
+  isLeft: boolean.optional().describe('A rollback has left this release.'),
 })
 export type ApplicationDeploy = Infer<typeof ApplicationDeploy>
 

@@ -360,6 +360,11 @@ export class Supervisor implements AsyncDisposable {
     return this.#addPreDeploy(spec, 'start')
   }
 
+  /** Returns the services whose command `pre_deploy` runs. */
+  migrating(): string[] {
+    return [...this.#preDeploys.keys()]
+  }
+
   /**
    * Returns the configuration change that is blocked, if there is one: the new services that have
    * failed, and the outdated services that keep running because of that.

@@ -5,6 +5,7 @@ import {
   isPlausibleTime,
   Listeners,
   type Log,
+  messageOf,
   poll,
   type Scope,
   StateFile,
@@ -19,6 +20,7 @@ import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
+import { killLeftovers } from './leftovers.ts'
 import { type Layer, servicesOf, touchedDatabases } from '../layer.ts'
 import {
   APPLICATION_NAME,
@@ -26,6 +28,7 @@ import {
   EMPTY_RELEASE,
   Id,
   pathsOf,
+  releaseNameOf,
   SavedApplication,
 } from '../schema.ts'
 import type { ApplicationAlert } from '../sentences.ts'
@@ -40,7 +43,7 @@ interface ApplicationsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
   readonly tags: Pick<NodeTags, 'setScaleTags'>
-  readonly supervisor: Pick<Supervisor, 'services'>
+  readonly supervisor: Pick<Supervisor, 'services' | 'migrating'>
   readonly eventLog: Pick<EventLog, 'append'>
 }
 
@@ -91,6 +94,8 @@ export class Applications {
   readonly #inCluster: CompleteReleases
   readonly #all = new Map<string, Application>()
   readonly #changes: Listeners
+  /** The applications whose former releases may have left processes behind. */
+  readonly #switched = new Set<string>()
   #apply: Apply = () => Promise.reject(new Error('the agent is starting'))
 
   constructor(deps: ApplicationsDeps) {
@@ -106,6 +111,7 @@ export class Applications {
     const passes = async () => {
       // A failure is in the application's alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
+      if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
     }
     scope.defer(this.#inCluster.onChange(() => void passes()))
     const { clock } = this.#deps
@@ -143,7 +149,7 @@ export class Applications {
   alerts(): ApplicationAlert[] {
     return this.reports().flatMap(({ name: application, complete, problem, isOutdated }) => {
       if (problem !== undefined) return { code: 'release-not-applied', application, problem } as const
-      const release = complete[0]?.release
+      const release = complete[0] && releaseNameOf(complete[0].release)
       return isOutdated && release ? ({ code: 'release-outdated', application, release } as const) : []
     })
   }
@@ -188,6 +194,22 @@ export class Applications {
     return { services: servicesOf(this.#read(name, release), old && this.#read(name, old.release)) }
   }
 
+  /** Waits until only the wanted instances run, because an old one may need its children until its end. */
+  #killLeftovers(name: string): void {
+    const { supervisor, stateDir, log } = this.#deps
+    const own = supervisor.services().filter(service => applicationOf(service.name) === name)
+    const isMigrating = supervisor.migrating().some(service => applicationOf(service) === name)
+    if (this.#get(name).hasLease || isMigrating || own.some(({ difference }) => difference)) return
+    this.#switched.delete(name)
+    try {
+      const layers = own.flatMap(({ spec }) => spec.writableLayer ?? [])
+      killLeftovers(pathsOf(stateDir, name).data, layers)
+    } catch (failure) {
+      const fields = { application: name, reason: messageOf(failure) }
+      log.warn(fields, 'cannot end the processes that a former release has left')
+    }
+  }
+
   #read(name: string, id: string) {
     return readRelease(this.#deps.stateDir, name, id)
   }
@@ -222,6 +244,7 @@ export class Applications {
       save: saved => file.write(saved),
       apply: async (layer, user) => {
         await this.#apply(name, layer, user)
+        this.#switched.add(name)
         noteWorkers(runDir, name, layer?.hasWorkers === true)
       },
       announce: (complete, tried) => {
@@ -229,10 +252,9 @@ export class Applications {
         this.#changes.notify()
       },
       onComplete: ({ user: actor, release, commit }) => {
-        const outcome =
-          release === EMPTY_RELEASE
-            ? 'removed'
-            : `complete, with release ${release}${ifKnown`, commit ${commit}`}`
+        const outcome = release.startsWith(EMPTY_RELEASE)
+          ? 'removed'
+          : `complete, with release ${releaseNameOf(release)}${ifKnown`, commit ${commit}`}`
         eventLog.append({ kind: 'command', actor, command: `deploy ${name}`, outcome })
       },
     })

@@ -2,6 +2,7 @@ import { statSync } from 'node:fs'
 import { commandAs, findAccount, systemProgram } from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
 import { argvOf, type ServiceSpec, variablesOf } from '../../spec.ts'
+import { enterLayer } from './writable-layer.ts'
 
 /** The arguments of `spawn`. */
 export interface SpawnCommand {
@@ -31,11 +32,11 @@ const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] a
  * With a `user`, the process first drops root's rights. Only then does it enter the directory, set the
  * variables and search for the program. The reason is that the application can often change all three
  * (docs/decisions/0018).
- * @throws LaunchError if there is no such user or directory
+ * @throws LaunchError if there is no such user or directory; the errors of `enterLayer`
  */
 export function commandFor(spec: ServiceSpec): SpawnCommand {
-  const { user, cwd, port } = spec
-  if (cwd !== undefined && isMissing(cwd))
+  const { user, cwd, port, writableLayer } = spec
+  if (cwd !== undefined && writableLayer === undefined && isMissing(cwd))
     throw new LaunchError(`the directory ${cwd} is missing. Make it, or change \`cwd\``)
   const argv = spec.ignore_sigpipe ? ([...WITHOUT_SIGPIPE, ...argvOf(spec)] as const) : argvOf(spec)
   const own = { ...(port !== undefined && { PORT: String(port) }), ...variablesOf(spec) }
@@ -47,12 +48,14 @@ export function commandFor(spec: ServiceSpec): SpawnCommand {
   const account = findAccount(user)
   if (account === undefined) throw new LaunchError(`there is no user ${user}`)
   const { name, home } = account
+  const layer = writableLayer === undefined ? undefined : enterLayer(writableLayer)
   const variables = {
     ...DEFAULT_VARIABLES,
     ...process.env,
     HOME: home,
     USER: name,
     LOGNAME: name,
+    ...layer?.env,
     ...own,
   }
   // Under these names, a variable means nothing to root's programs. `env -S` unpacks them, so that no
@@ -62,8 +65,10 @@ export function commandFor(spec: ServiceSpec): SpawnCommand {
     `${key}=${value}`,
   ])
   const unpack = ['-i', '--', ...packed.map(([key]) => `\${${key}}`)].join(' ')
-  const [file, ...args] = [
-    ...commandAs(account, { noNewPrivileges: spec.no_new_privileges ?? true }),
+  const ids = { ...account, gid: layer?.gid ?? account.gid }
+  const [file = '', ...args] = [
+    ...(layer?.command ?? []),
+    ...commandAs(ids, { noNewPrivileges: spec.no_new_privileges ?? true }),
     ...(cwd === undefined ? [] : [...IN_DIRECTORY, cwd]),
     systemProgram('env'),
     '-S',

@@ -1,10 +1,9 @@
-import { mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { readdirSync, statSync, writeFileSync } from 'node:fs'
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { temporaryDirectory } from '../../../test/support/drivers/site.ts'
 import { endAll } from '../../../test/support/index.ts'
-import { Builds } from './builds.ts'
+import { copyOutOfImage } from './assets.ts'
 
-const ID = 'a'.repeat(12)
 /** The real `docker cp` also makes devices, and keeps the setuid bit. */
 const DOCKER = `#!/bin/sh
 [ "$1" = cp ] || exit 0
@@ -20,13 +19,9 @@ test('the assets of an image bring no device and no setuid program to the host',
   writeFileSync(`${folder}/docker`, DOCKER, { mode: 0o755 })
   vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
   onTestFinished(() => void vi.unstubAllEnvs())
-  const builds = new Builds(folder, 'no-such-user', {})
-  const served = `${builds.paths.build(ID)}/served/web`
-  mkdirSync(`${builds.paths.build(ID)}/sent`, { recursive: true })
-  const assets = { web: { from: '/app/public', served, image: 'web' } }
+  const served = `${folder}/assets/served`
 
-  // Without the application's user, the build stops after the copy.
-  await expect(builds.make(ID, { commands: [], images: {}, assets })).rejects.toThrow()
+  await copyOutOfImage('web', '/app/public', `${folder}/assets`)
 
   expect(readdirSync(served)).toEqual(['app.js', 'shell'])
   expect(statSync(`${served}/shell`).mode & 0o7000).toBe(0)

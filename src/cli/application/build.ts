@@ -1,0 +1,117 @@
+/** Runs the build commands of an application on this host, as a user that the running application cannot touch. */
+import { chownSync, existsSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
+import {
+  type Account,
+  commandAs,
+  shellQuote,
+  systemClock,
+  waitForLock,
+} from '../../base/tools/index.ts'
+import type { BuildCommand } from '../../config/application.ts'
+import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
+import { type Disk, remove } from './disk.ts'
+import { ProgramError, run, type RunOptions } from './programs.ts'
+
+export interface BuildOptions extends Pick<RunOptions, 'onLine'> {
+  /** The folder of the build's layer. It is at the same path as the running application, because builds note their path. */
+  readonly layer: string
+  readonly user: Account
+  readonly disk: Disk
+  readonly signal: AbortSignal
+}
+
+const LOCK_WAIT_MS = 3_600_000
+/** The caches in HOME never shrink by themselves, so HOME begins anew after this time. */
+const HOME_MS = 30 * 86_400_000
+const KILLED = [137, null]
+/**
+ * All that serves comes first, for memory and for the CPU. Linux shares the CPU among control groups, then
+ * among sessions, and only then by `nice`.
+ */
+const LOW_PRIORITY = `echo 1000 >/proc/self/oom_score_adj
+{ echo 10 >/proc/self/autogroup; } 2>/dev/null`
+const IN_SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=-.slice', '-pCPUWeight=10']
+
+/** Waits until no other build of this application runs here. */
+export async function lockBuild(layer: string, signal: AbortSignal): Promise<Disposable> {
+  const lock = await waitForLock(`${layer}.lock`, LOCK_WAIT_MS, systemClock, signal)
+  if (lock === undefined) throw new Error('another build has been running here for an hour')
+  return lock
+}
+
+/**
+ * Builds in a copy of the code. Only HOME stays for the next build.
+ * @param onBuilt gets the folder with the result. No process of the build runs then
+ * @throws ProgramError, or the errors of `Disk.watch`
+ */
+export async function runBuild<T>(
+  code: string,
+  commands: readonly BuildCommand[],
+  options: BuildOptions,
+  onBuilt: (folder: string) => Promise<T>,
+): Promise<T> {
+  const { layer, user, disk } = options
+  const [app, home] = [`${layer}/current/app`, `${layer}/current/home`]
+  const scratch = [app, `${layer}/current/tmp`, `${layer}/data`]
+  await killAll(user) // those of a deploy that was killed
+  const isOld =
+    existsSync(`${layer}/since`) && Date.now() > statSync(`${layer}/since`).mtimeMs + HOME_MS
+  await remove(...scratch, ...(isOld ? [layer] : []))
+  let isFull = false
+  try {
+    for (const folder of [home, ...scratch.slice(1)]) {
+      mkdirSync(folder, { recursive: true })
+      chownSync(folder, user.uid, user.gid)
+    }
+    chownSync(layer, 0, user.gid)
+    mkdirSync(`${layer}/since`, { recursive: true })
+    await disk.watch(options.signal, async signal => {
+      signal.addEventListener('abort', () => (isFull = !options.signal.aborted))
+      await run(['cp', '-a', '--reflink=auto', code, app], { signal })
+      await run(['chown', '-hR', `${user.uid}:${user.gid}`, app])
+      for (const command of commands) await runCommand(command, { ...options, signal })
+    })
+    return await onBuilt(app)
+  } finally {
+    await remove(...scratch, ...(isFull ? [layer] : []))
+  }
+}
+
+/** Kills all processes of a user at once, so that none escapes by a fork. */
+export async function killAll(user: Account): Promise<void> {
+  await run([...commandAs(user), 'sh', '-c', 'kill -KILL -1 2>/dev/null; :'])
+}
+
+async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOptions): Promise<void> {
+  const { layer, user, signal, onLine } = options
+  // Python then checks its compiled files by hash, so they stay equal from build to build.
+  const epoch = { SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1_000)) }
+  const spec = { command, cwd, env: { ...epoch, ...env }, user: user.name, writableLayer: layer }
+  const { file, args, options: spawn } = commandFor(makeServiceSpec('build', [], spec))
+  const words = (argv: readonly string[]) => argv.map(shellQuote).join(' ')
+  // A daemon that the build leaves would keep the output open. systemd would replace variables in arguments.
+  const script = `${LOW_PRIORITY}
+nice -n 10 ${words([file, ...args])}
+status=$?
+${words([...commandAs(user), 'sh', '-c', 'kill -KILL -1'])} 2>/dev/null
+exit $status`
+  writeFileSync(`${layer}/build.sh`, script)
+  const scope = await run([...IN_SCOPE, 'true']).then(
+    () => IN_SCOPE,
+    () => [],
+  )
+  const stop = () => void killAll(user).catch(() => undefined)
+  signal.addEventListener('abort', stop)
+  try {
+    const failure = `the build has failed: ${command}`
+    await run([...scope, '/bin/sh', `${layer}/build.sh`], { env: spawn.env, signal, onLine, failure })
+  } catch (failure) {
+    if (!(failure instanceof ProgramError) || !KILLED.includes(failure.status)) throw failure
+    const advice =
+      'It was killed. If memory is short, the kernel ends the build first: add swap, or build with a Dockerfile'
+    throw new Error(`${failure.message}\n${advice}`, { cause: failure })
+  } finally {
+    signal.removeEventListener('abort', stop)
+    await killAll(user)
+  }
+}

@@ -1,0 +1,274 @@
+/** The users and files of one application on this host, as `muster stage` changes them. It runs as root. */
+import { chmodSync, existsSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import {
+  type Account,
+  findAccount,
+  JobQueue,
+  messageOf,
+  sumOf,
+  writeFileAtomic,
+} from '../../base/tools/index.ts'
+import {
+  type AssetsPlan,
+  assetsFolderOf,
+  type BuildCommand,
+  imageNameOf,
+} from '../../config/application.ts'
+import type { ApplicationReport } from '../../cluster/api/index.ts'
+import { readRelease, readSaved } from '../../replicas/applications/index.ts'
+import { pathsOf, type Release, userOf } from '../../replicas/applications/schema.ts'
+import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
+import { killAll, lockBuild, runBuild } from './build.ts'
+import { Disk, isRecent, newestFirst, remove } from './disk.ts'
+import { run, type RunOptions } from './programs.ts'
+import { copyTree, listFolder, LocalTree, type TreeReceiver } from './tree.ts'
+import { partOf, TreeStore } from './tree-store.ts'
+import { WritableLayers } from './writable-layers.ts'
+
+type Step = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
+
+const ROOT = { uid: 0, gid: 0 }
+/** The folders in which every user can write. */
+const SHARED_FOLDERS = ['/tmp', '/var/tmp', '/dev/shm', '/run/lock', '/var/spool/cron/atjobs']
+
+export class HostFiles {
+  readonly paths: ReturnType<typeof pathsOf>
+  readonly trees: TreeStore
+  readonly #stateDir: string
+  readonly #application: string
+  readonly #disk: Disk
+  readonly #layers: WritableLayers
+  readonly #receivers = new Map<string, TreeReceiver>()
+  readonly #loads = new JobQueue()
+  #account: Account | undefined
+
+  constructor(stateDir: string, application: string) {
+    this.paths = pathsOf(stateDir, application)
+    this.#stateDir = stateDir
+    this.#application = application
+    this.#disk = new Disk(
+      existsSync(dirname(this.paths.folder)) ? dirname(this.paths.folder) : stateDir,
+    )
+    this.trees = new TreeStore(this.paths, this.#disk)
+    this.#layers = new WritableLayers(this.paths, this.#disk)
+  }
+
+  /** Makes the application's user and folders. Only root and that user can enter them. */
+  async prepare(salt: string | undefined): Promise<void> {
+    const { folder, data, current, releases, trees, layers } = this.paths
+    if (salt !== undefined && existsSync(folder)) await writeFileAtomic(this.paths.salt, salt)
+    this.#account ??= await this.#addUser(userOf(this.#application))
+    if (existsSync(layers)) return await this.trees.removeUnfinished()
+    const user = this.#account.name
+    await run(['install', '-d', '-m', '711', dirname(folder)])
+    chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
+    await run(['install', '-d', '-m', '750', '-g', user, folder, current])
+    // New files get the user's own group, and not that of a writable layer.
+    await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, data])
+    await run(['install', '-d', '-m', '700', releases, trees, layers])
+    if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
+  }
+
+  /** Returns the receiver of a tree. `isNew` begins anew. The application owns `app`, or its layer would be read-only. */
+  receiverOf(tree: string, isNew = false): TreeReceiver {
+    const known = isNew ? undefined : this.#receivers.get(tree)
+    const receiver = known ?? this.trees.receive(tree, partOf(tree) === 'app' ? this.#user() : ROOT)
+    this.#receivers.set(tree, receiver)
+    return receiver
+  }
+
+  /**
+   * Builds a tree from the code, unless another deploy has done that.
+   * @param prefix the name of the result, without its digest
+   * @returns the name of the result
+   */
+  async build(
+    code: string,
+    commands: readonly BuildCommand[],
+    prefix: string,
+    step: Step,
+  ): Promise<string> {
+    const layer = this.paths.layer('build')
+    using _lock = await lockBuild(layer, step.signal)
+    const done = this.trees.names().find(name => name.startsWith(`${prefix}.`))
+    if (done !== undefined) return done
+    const user = await this.#addUser(`mbuild-${this.#application}`, '--groups', this.#user().name)
+    const keep = async (folder: string) => {
+      const result = new LocalTree(folder, listFolder(folder), 0)
+      const name = `${prefix}.${result.digest}`
+      await copyTree(result, this.receiverOf(name, true))
+      return name
+    }
+    try {
+      const options = { ...step, layer, user, disk: this.#disk }
+      return await runBuild(this.trees.open(code).folder, commands, options, keep)
+    } catch (failure) {
+      if (!this.#named().some(({ trees }) => trees?.includes(code))) await this.trees.delete(code)
+      throw failure
+    }
+  }
+
+  /**
+   * Makes a release ready to start: it gets its images, an empty writable layer, and the assets of the
+   * release before it. The running release gets the new assets.
+   * @returns the data that the running release has written beside its code, if the new one starts without it
+   */
+  async activate(
+    release: Release,
+    assets: readonly AssetsPlan[],
+    report: ApplicationReport,
+    step: Step,
+  ) {
+    const { trees = [], writableLayer } = release
+    const [running, tried] = [report.complete[0], report.lease].map(
+      deploy => deploy && this.#read(deploy.release),
+    )
+    for (const tree of trees) await this.#load(tree, step) // `docker image prune` may have removed it
+    const isInUse = [running, tried].some(other => other?.writableLayer === writableLayer)
+    if (writableLayer !== undefined && !isInUse)
+      await this.#layers.renew(writableLayer, this.trees.open(appOf(release)), this.#user())
+    for (const plan of assets) await this.#shareAssets(plan, release, running, step)
+    if (running?.writableLayer === undefined || running.writableLayer === writableLayer)
+      return undefined
+    const folders = assets.map(({ folder }) => folder)
+    try {
+      return this.#layers.findData(running.writableLayer, this.trees.open(appOf(running)), folders)
+    } catch {
+      return undefined // a damaged release must not block its successor
+    }
+  }
+
+  /** Ends and deletes all that the application's user has outside of its data. Its services must have stopped. */
+  async clean(): Promise<void> {
+    const user = this.#user()
+    const ifInstalled = (...command: string[]) => run(command).catch(() => undefined)
+    // Each of these could start a process, and a process could set each up again.
+    for (const _ of [1, 2]) {
+      await ifInstalled('loginctl', 'disable-linger', user.name)
+      await ifInstalled('crontab', '-r', '-u', user.name)
+      await killAll(user)
+      const folders = SHARED_FOLDERS.filter(folder => existsSync(folder))
+      const own = ['-mindepth', '1', '-maxdepth', '1', '-ignore_readdir_race', '-user', user.name]
+      await run(['find', ...folders, ...own, '-exec', 'rm', '-rf', '--one-file-system', '{}', '+'])
+    }
+  }
+
+  /** Deletes the caches of the builds. */
+  async forgetBuilds({ signal }: Step): Promise<void> {
+    using _lock = await lockBuild(this.paths.layer('build'), signal)
+    await remove(this.paths.layer('build'))
+  }
+
+  /** Deletes the releases, layers, trees and images that the agent no longer names. */
+  async prune(): Promise<void> {
+    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+    const { releases } = this.paths
+    const files = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])
+    const unnamed = newestFirst(releases).filter(file => !files.includes(file.replace('.json', '')))
+    for (const [index, file] of unnamed.entries())
+      if (index >= 3 || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
+    const layersOf = (deploys: typeof complete) =>
+      deploys.flatMap(({ release }) => this.#read(release)?.writableLayer ?? [])
+    await this.#layers.prune(layersOf([...complete.slice(0, 1), ...offers]), layersOf(complete))
+    for (const tree of this.trees.unused(this.#named().flatMap(({ trees }) => trees ?? []))) {
+      const image = imageNameOf(this.#application, tree)
+      // It may be gone, or a container has it.
+      if (image !== undefined) await run(['docker', 'rmi', image]).catch(() => undefined)
+      await this.trees.delete(tree)
+    }
+  }
+
+  /** Missing assets cost old pages their scripts for a moment. That must not block a deploy or a rollback. */
+  async #shareAssets(plan: AssetsPlan, release: Release, running: Release | undefined, step: Step) {
+    const { folder, tree, earlier } = plan
+    const image = imageNameOf(this.#application, tree)
+    const copyOf = (name: string) => assetsFolderOf(this.paths.tree(name), folder)
+    if (image !== undefined) await copyOutOfImage(image, folder, copyOf(tree))
+    const add = async (from: string, to: Release) => {
+      const own = to.trees?.find(name => partOf(name) === partOf(tree))
+      if (own === undefined || own === from) return
+      if (image !== undefined) {
+        await this.#load(from, step)
+        await copyOutOfImage(imageNameOf(this.#application, from) ?? '', folder, copyOf(from))
+        if (existsSync(copyOf(own))) addToServed(copyOf(from), copyOf(own))
+      } else if (to.writableLayer !== undefined) {
+        const place = { layer: this.paths.layer(to.writableLayer), app: `${this.paths.current}/app` }
+        await addToLayer(this.trees.open(from), folder, { ...place, user: this.#user().name })
+      }
+    }
+    const warn = (failure: unknown) =>
+      step.onLine?.(`warning: the two releases do not share their assets: ${messageOf(failure)}`)
+    if (earlier !== undefined) await add(earlier, release).catch(warn)
+    if (running !== undefined) await add(tree, running).catch(warn)
+  }
+
+  async #load(tree: string, step: Step): Promise<void> {
+    const image = imageNameOf(this.#application, tree)
+    if (image === undefined) return
+    await this.#loads.run(async () => {
+      if (await run(['docker', 'image', 'inspect', image]).catch(() => undefined)) return
+      const { folder, entries } = this.trees.open(tree)
+      // The engine has the layers of the earlier image. Its own disk may be another one.
+      const isNew = ({ path }: (typeof entries)[number]) => statSync(`${folder}/${path}`).nlink === 1
+      this.#disk.assertRoom(
+        sumOf(
+          entries.filter(entry => entry.bytes > 0 && isNew(entry)),
+          'bytes',
+        ),
+      )
+      await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', folder], {
+        signal: step.signal,
+        failure: `cannot load ${image}:`,
+      })
+    })
+  }
+
+  /** Returns the releases that the agent names. */
+  #named(): Release[] {
+    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+    const ids = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])
+    return ids.flatMap(id => this.#read(id) ?? [])
+  }
+
+  #read(id: string): Release | undefined {
+    return readReleaseIfAny(this.#stateDir, this.#application, id)
+  }
+
+  #user(): Account {
+    this.#account ??= findAccount(userOf(this.#application))
+    if (this.#account === undefined) throw new Error(`there is no user ${userOf(this.#application)}`)
+    return this.#account
+  }
+
+  async #addUser(name: string, ...more: string[]): Promise<Account> {
+    const known = findAccount(name)
+    const kind = ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin']
+    const home = ['--home-dir', `${this.paths.current}/home`]
+    if (known === undefined)
+      await run(['useradd', ...kind, ...home, ...more, name]).catch((failure: unknown) => {
+        if (findAccount(name) === undefined) throw failure // another deploy may have made it
+      })
+    const account = known ?? findAccount(name)
+    if (account === undefined || account.uid === 0)
+      throw new Error(`${name} is no user for an application`)
+    return account
+  }
+}
+
+/** A release whose file is damaged must not block the next one. */
+export function readReleaseIfAny(
+  stateDir: string,
+  application: string,
+  id: string,
+): Release | undefined {
+  try {
+    return readRelease(stateDir, application, id)
+  } catch {
+    return undefined
+  }
+}
+
+function appOf({ trees = [] }: Release): string {
+  return trees.find(name => partOf(name) === 'app') ?? ''
+}

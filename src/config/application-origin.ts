@@ -1,0 +1,48 @@
+/** Writes a release down without its hosts, so that a rollback can make it again for the hosts of today. Pure. */
+import { createHmac } from 'node:crypto'
+import type { Origin } from '../replicas/applications/schema.ts'
+import { type ApplicationService, type ApplicationSpec, labelOf } from './application-file.ts'
+import { BALANCER_SECTIONS, type PlacedHost } from './application-release.ts'
+
+/** Returns 32 hexadecimal digits. With the salt, nobody else can test guesses of the secrets in `value`. */
+export function saltedHash(salt: string, value: unknown): string {
+  return createHmac('sha256', salt).update(JSON.stringify(value)).digest('hex').slice(0, 32)
+}
+
+/** Returns the origin with the settings of all services. It has no trees yet. */
+export function originOf(application: ApplicationSpec, salt: string, code: string): Origin {
+  const { packages, sections } = application
+  const services = application.services.map(({ hosts, ...written }) => ({
+    name: written.name,
+    hosts: hosts.length === application.hosts.length ? undefined : hosts.map(labelOf),
+    digest: saltedHash(salt, written),
+    written,
+  }))
+  return { salt, code, packages, trees: {}, sections, services }
+}
+
+/** Returns the application of an origin, on those of its hosts that today's file has. */
+export function applicationFrom(
+  { packages, sections, services }: Origin,
+  file: ApplicationSpec,
+): ApplicationSpec {
+  const all = file.hosts.map(({ destination }) => destination)
+  const placed = services.map(({ hosts, written }) => ({
+    ...(written as Omit<ApplicationService, 'hosts'>),
+    hosts: all.filter(destination => hosts?.includes(labelOf(destination)) ?? true),
+  }))
+  return { ...file, packages, sections, services: placed }
+}
+
+/** Returns what one host keeps of an origin. It gets only the secrets that it uses. */
+export function originFor(origin: Origin, { destination, isBalancer }: PlacedHost): Origin {
+  const services = origin.services.map(service => {
+    if (service.hosts?.includes(labelOf(destination)) ?? true) return service
+    const { pool } = service.written['settings'] as { pool?: unknown }
+    return { ...service, written: { ...service.written, settings: { pool } } }
+  })
+  const sections = Object.entries(origin.sections).filter(
+    ([key]) => isBalancer || !BALANCER_SECTIONS.includes(key),
+  )
+  return { ...origin, services, sections: Object.fromEntries(sections) }
+}
