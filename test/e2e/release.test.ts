@@ -126,7 +126,8 @@ asRoot.for(['an overlay', 'a copy'])(
       -o lowerdir=/run/state/apps/shop/layers,upperdir=/run/state/up,workdir=/run/state/work`
     if (kind === 'a copy') await host(nest)
     await deploy(fleet, 'v1')
-    expect(await host('grep -c "layers/.*/current/app" /proc/mounts || :')).toBe('1\n')
+    const devices = await asApplication(fleet, 1, 'stat -c %d . .. | uniq | wc -l')
+    expect(devices).toBe(kind === 'a copy' ? '1' : '2')
     if (kind === 'an overlay') {
       await asApplication(fleet, 1, 'echo kept >note')
       await fleet.machines.cutPower(1)
@@ -136,7 +137,7 @@ asRoot.for(['an overlay', 'a copy'])(
     }
 
     await asApplication(fleet, 1, INTRUDER)
-    expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked\n.*npmrc\n.*x\nassets.planted.js$/)
+    expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
     const output = await muster(fleet, ['deploy'], 0, 'second-secret')
     const [, folder] =
       /has written shop.sqlite3 and uploads\/a beside.* stays in (\S+)/.exec(output) ?? []

@@ -82,7 +82,7 @@ export class TreeStore {
         entries = await parseList(list)
         if (!name.endsWith(`.${digestOf(entries)}`)) throw new Error(damaged('the list of files'))
         this.#disk.assertRoom(entries.filter(({ type }) => type === 'folder').length * BLOCK_BYTES)
-        mkdirSync(folder)
+        mkdirSync(folder, 0o700)
         missing = placeKnown(
           entries,
           `${folder}/files`,

@@ -47,10 +47,10 @@ export class WritableLayers {
     const link = this.#paths.layer(id)
     const layer = `${link}.${Date.now()}`
     const layerGid = this.#freeGid()
-    mkdirSync(`${layer}/current`, { recursive: true })
+    mkdirSync(layer, 0o700)
     try {
       chownSync(layer, 0, layerGid)
-      for (const name of ['current/app', 'work']) mkdirSync(`${layer}/${name}`)
+      for (const name of ['current', 'current/app', 'work']) mkdirSync(`${layer}/${name}`)
       for (const name of ['current/home', 'current/tmp', 'files']) {
         mkdirSync(`${layer}/${name}`)
         chownSync(`${layer}/${name}`, uid, gid)
