@@ -53,7 +53,7 @@ type Cause =
 
 /** Advice for a service that does not become ready. The code says which setting to change. */
 export interface ReadyAdvice {
-  readonly code: `ready-${'other-host' | 'other-path' | 'other-request' | 'other-port' | 'other-address' | 'no-http' | 'more-time'}`
+  readonly code: `ready-${'other-host' | 'other-path' | 'other-request' | 'other-port' | 'other-address' | 'no-http' | 'server-error' | 'more-time'}`
   /** The `Host` header of the check. */
   readonly host?: string
 }

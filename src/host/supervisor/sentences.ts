@@ -109,6 +109,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-other-port':
     'let it listen on the port in its variable PORT, for example with --port $PORT in its command, or change `port`',
   'ready-other-address': 'let it listen on 0.0.0.0, so that the balancers reach it',
+  'ready-server-error': 'the application runs, but fails this request. Look for the error in its log',
   'ready-no-http': 'to check only that its port opens, write `tcp: true` in place of `ready.http`',
   'ready-redirect': ({ location }) =>
     say`its check sees only a redirect to ${location}, so a broken version can pass. Set \`ready.http\` to a page that answers 200`,

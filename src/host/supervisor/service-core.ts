@@ -47,6 +47,8 @@ const READY_TIMEOUT_MS = 60_000
  * Some servers give such responses briefly while they start.
  */
 const LASTING_MS = 3_000
+/** The same for status 500, which an application may give until it has reached its database. */
+const LASTING_ERROR_MS = 10_000
 /** Extra time after `stop.drain`: 5 s for the last requests, and 1 s as a reserve. */
 const DRAIN_EXTRA_MS = 6_000
 
@@ -158,11 +160,12 @@ export class ServiceCore {
     if (this.#state !== 'starting' || !this.#isRunning) return []
     if (problem === undefined) return this.#enter('ready', undefined)
     if (this.#failedProbe?.problem !== problem) this.#problemSinceMs = nowMs
+    const lastingMs = advice?.code === 'ready-server-error' ? LASTING_ERROR_MS : LASTING_MS
     // Some programs open a port for metrics or a debugger long before their own.
     const isLasting =
       advice?.code !== 'ready-other-port' &&
       this.#spec.ready.timeout === undefined &&
-      nowMs - this.#problemSinceMs >= LASTING_MS
+      nowMs - this.#problemSinceMs >= lastingMs
     const more = advice && { also: advice, ...(isLasting && { isLasting }) }
     this.#reason = { code: 'probe-failed', problem, ...more }
     this.#probeAtMs = nowMs + this.#probePauseMs

@@ -14,7 +14,7 @@ export interface Readiness extends ProbeResult {
 
 /**
  * The advice for each HTTP status that suggests that the probe's request is wrong, such as a wrong path
- * or `Host` header.
+ * or `Host` header, or that the application is broken. 502 and 503 are usual while a server starts.
  */
 const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   400: 'ready-other-host',
@@ -23,6 +23,7 @@ const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   404: 'ready-other-path',
   405: 'ready-other-path',
   421: 'ready-other-host',
+  500: 'ready-server-error',
 }
 const LOCATION_LENGTH_MAX = 200
 /** The wait for a port to become free. Killed children of the last run may still have the port. */
