@@ -1,6 +1,6 @@
 /** Interprets the backends and addresses in HAProxy's file. Pure. */
 import { type Address, formatAddress } from '../../base/tools/index.ts'
-import { DASHBOARD_BACKEND, STREAMS_TABLE, VISITORS_TABLE } from './config/config.ts'
+import { DASHBOARD_BACKEND, OWN_REQUESTS, STREAMS_TABLE, VISITORS_TABLE } from './config/config.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { bindAddresses } from './file/config-structure.ts'
 import { isStatisticsPage } from './file/retries.ts'
@@ -12,12 +12,12 @@ type Loaded = HaproxyControl['loaded']
 /**
  * Returns the name under which a backend's requests are counted: its pool, or else the backend's name.
  * @returns undefined for the backends whose requests are not counted:
- * - the dashboard, Muster's stick tables and `NO_SITE_POOL`
+ * - the dashboard, Muster's stick tables, its own requests and `NO_SITE_POOL`
  * - a statistics page, because it answers a browser's `/favicon.ico` with 503
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)
-  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE].includes(name)) return undefined
+  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE, OWN_REQUESTS].includes(name)) return undefined
   if (layout.hasPool(name)) return name
   const pool = layout.staticServers()?.poolOf(backend)
   if (pool !== undefined) return pool

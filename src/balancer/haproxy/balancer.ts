@@ -2,12 +2,13 @@ import { type Address, type Clock, type Log, sleep } from '../../base/tools/inde
 import { type AccessRecord, accessRecordOf } from './access-record.ts'
 import { PassLoop } from './apply/pass-loop.ts'
 import { frontendTest, poolOfBackend } from './backends.ts'
-import { assertRunDir, type BalancerConfig } from './config/config.ts'
+import { assertRunDir, type BalancerConfig, OWN_REQUESTS, socketPaths } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
 import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
 import { BASIC_LOG_FORMAT } from './file/access-log.ts'
+import { serverLines } from './file/config-structure.ts'
 import { hasSharedTables } from './file/peers.ts'
 import { logsToStdout, missingSettings } from './file/retries.ts'
 import {
@@ -25,6 +26,7 @@ import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, PassCause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
+import { type OwnRequest, sendOwnRequest } from './drivers/own-request.ts'
 import { loadTemplate } from './load-template.ts'
 import type { CompiledConfig } from './plan/layout.ts'
 import { ServerFilter } from './server-filter.ts'
@@ -279,6 +281,17 @@ export class Balancer implements AsyncDisposable {
     const { loaded } = this.#parts.control
     const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(BASIC_LOG_FORMAT)))
     return hasFormat && logsToStdout(loaded)
+  }
+
+  /**
+   * Sends a GET through HAProxy to one server.
+   * @returns the status. Undefined if HAProxy's file has no way for such requests to that pool
+   * @throws the system's error if HAProxy does not answer
+   */
+  async sendOwnRequest(request: OwnRequest): Promise<number | undefined> {
+    const { control, reconciler } = this.#parts
+    if (!serverLines(control.loaded).has(`${OWN_REQUESTS}/${request.pool}`)) return undefined
+    return await sendOwnRequest(socketPaths(reconciler.layout.config).ownRequests, request)
   }
 
   /** Tells whether HAProxy has stick tables that `linkTables` can share with other balancers. */

@@ -205,6 +205,9 @@ export function luaPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/haproxy.lua`
 }
 
+/** The section of HAProxy's file that takes Muster's own requests. */
+export const OWN_REQUESTS = 'muster-own-requests'
+
 /** The stick table with the connections of each visitor's address. */
 export const VISITORS_TABLE = 'muster-visitors'
 /** The stick table that counts the HTTP/2 streams of each address. */
@@ -244,6 +247,7 @@ export function socketPaths({ runDir }: Pick<BalancerConfig, 'runDir'>) {
     master: `${runDir}/haproxy-master.sock`,
     peers: `${workerSocketDirectory({ runDir })}/haproxy-peers.sock`,
     tarpit: `${workerSocketDirectory({ runDir })}/tarpit.sock`,
+    ownRequests: `${runDir}/haproxy-own.sock`,
   }
 }
 

@@ -96,6 +96,9 @@ defaults
 {{this}}
 {{/each}}
 
+{{#each settings.ownRequestLines}}
+{{this}}
+{{/each}}
 {{#if settings.statsBind}}
 frontend muster-stats
     bind {{settings.statsBind}}

@@ -15,6 +15,7 @@ import {
   fnv1a,
   frontendNameOf,
   httpsPortOf,
+  OWN_REQUESTS,
   retriesOf,
   retryOnOf,
   socketPaths,
@@ -109,6 +110,8 @@ export function templateData(
       tableLines: TABLE_LINES,
       /** The section in which requests wait while the agent is replaced. */
       tarpitLines: tarpitLines(config, maxconn),
+      /** The section through which a deploy sends its own requests. */
+      ownRequestLines: ownRequestLines(config),
       hasStickTables: pools.some(({ stickOn }) => stickOn !== null),
       /** Lines for the end of `global`. Tables with `peers muster` survive reloads, and all balancers share them. */
       peersLines: peersLines(config),
@@ -276,6 +279,36 @@ function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
     '    http-request set-log-level silent',
     '    http-request tarpit status 425 content-type text/plain string - hdr x-muster-queue 0',
   ]
+}
+
+/**
+ * Returns the section that passes a request of the agent to the server that its header names, in the
+ * protocol of that server's pool. Only the agent can open the socket. The request passes no frontend and no
+ * backend of visitors. So it needs no route and no password, and it is in no log and in no counter.
+ */
+function ownRequestLines(config: BalancerConfig): string[] {
+  const pools = Object.entries(config.pools).filter(
+    ([, { domains, mode }]) => domains !== null && mode !== 'tcp',
+  )
+  if (pools.length === 0) return []
+  const lines = [
+    `bind unix@${socketPaths(config).ownRequests} mode 600`,
+    'mode http',
+    'no log',
+    'option forwardfor',
+    'http-reuse never',
+    'retries 0',
+    'timeout connect 5s',
+    'timeout server 10s',
+    'http-request set-src ipv4(127.0.0.1)',
+    'http-request set-var(txn.muster_pool) req.hdr(x-muster-server,1)',
+    'http-request set-dst req.hdr_ip(x-muster-server,2)',
+    'http-request set-dst-port req.hdr_val(x-muster-server,3)',
+    'http-request del-header x-muster-server',
+    'use-server %[var(txn.muster_pool)] if TRUE',
+    ...pools.map(([name, pool]) => `server ${name} 0.0.0.0:0 no-check${serverOptions(pool)}`),
+  ]
+  return [`listen ${OWN_REQUESTS}`, ...lines.map(line => `    ${line}`), '']
 }
 
 function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {

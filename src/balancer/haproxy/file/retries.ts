@@ -1,4 +1,4 @@
-import { type BalancerConfig, chrootOf, workerSocketDirectory } from '../config/config.ts'
+import { type BalancerConfig, chrootOf, OWN_REQUESTS, workerSocketDirectory } from '../config/config.ts'
 import { nameIn, type Section, type ServerLine, type Structure } from './config-structure.ts'
 
 /** A setting without which requests are lost when a server crashes or HAProxy is reloaded. */
@@ -38,7 +38,7 @@ export function missingSettings(
   config: Pick<BalancerConfig, 'runDir'>,
   hasMember: (server: string) => boolean = () => true,
 ): MissingSetting[] {
-  const proxies = proxiesOf(structure)
+  const proxies = proxiesOf(structure).filter(({ title }) => nameIn(title) !== OWN_REQUESTS)
   const backends = proxies.filter(({ servers }) => servers.length > 0)
   const frontends = proxies.filter(({ title }) => !title.startsWith('backend'))
   const isMissingInAny = (sections: readonly ProxySection[], setting: RegExp) =>

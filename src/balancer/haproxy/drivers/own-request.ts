@@ -1,0 +1,41 @@
+import { request } from 'node:http'
+import type { Address } from '../../../base/tools/index.ts'
+import { HEADER_BYTES_MAX } from './forward.ts'
+
+/** A GET of Muster's own, to one server of a pool. */
+export interface OwnRequest extends Address {
+  readonly pool: string
+  readonly host: string
+  readonly path: string
+  /** If true, the server is told that a visitor has used HTTPS. */
+  readonly isHttps: boolean
+}
+
+/** HAProxy answers 504 long before this. */
+const SILENCE_MS = 20_000
+
+/**
+ * Sends a request through the section of `ownRequestLines`.
+ * @returns the status of the response
+ * @throws the system's error if HAProxy does not answer
+ */
+export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<number> {
+  const headers = {
+    host: own.host,
+    accept: 'text/html,*/*',
+    'user-agent': 'muster-deploy',
+    'x-forwarded-host': own.host,
+    'x-forwarded-proto': own.isHttps ? 'https' : 'http',
+    'x-muster-server': [own.pool, own.ip, own.port].join(),
+  }
+  const limits = { timeout: SILENCE_MS, maxHeaderSize: HEADER_BYTES_MAX }
+  return new Promise((resolve, reject) => {
+    const sent = request({ socketPath, path: own.path, headers, agent: false, ...limits }, response => {
+      resolve(response.statusCode ?? 502)
+      sent.destroy()
+    })
+    sent.on('timeout', () => sent.destroy(new Error('HAProxy does not answer')))
+    sent.on('error', reject)
+    sent.end()
+  })
+}

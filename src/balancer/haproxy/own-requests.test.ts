@@ -1,0 +1,46 @@
+// @module-tag system
+import { createServer } from 'node:http2'
+import { afterEach, expect, test } from 'vitest'
+import { endAll, endings, freshPort, web } from '../../../test/support/drivers/haproxy-rig.ts'
+import { curl, serversWith, siteWith } from '../../../test/support/drivers/site.ts'
+import { until } from '../../../lab/harness/wait.ts'
+import { sumOf } from '../../base/tools/index.ts'
+
+afterEach(endAll)
+
+const PAGE = { pool: 'web', host: 'shop.test', path: '/', isHttps: true }
+
+test("Muster's own request reaches its server past the pool's rules, and is neither counted nor logged", async () => {
+  const servers = await serversWith(1, (_, response) => response.end('for visitors'))
+  const seen: object[] = []
+  const { server: chosen } = await web('::1', freshPort(), ({ headers }, response) => {
+    seen.push(headers)
+    response.writeHead(500).end()
+  })
+  const extra = { pools: { web: ['http-request deny if { req.hdr(host) shop.test }'] } }
+  const { balancer, http, requests } = await siteWith(servers, {
+    pools: { web: { domains: [] } },
+    extra,
+  })
+
+  expect(await balancer.sendOwnRequest({ ...chosen, ...PAGE })).toBe(500)
+  expect(await curl('-H', `x-muster-server: web,::1,${chosen.port}`, http)).toBe('for visitors')
+
+  expect(seen).toMatchObject([{ host: 'shop.test', 'x-forwarded-proto': 'https' }])
+  await until(() => requests().length > 0)
+  expect(requests().map(({ status }) => status)).toEqual([200])
+  const counted = (await balancer.counters()).filter(({ backend }) => balancer.poolOfBackend(backend))
+  expect(sumOf(counted, 'errors')).toBe(0)
+  expect(balancer.status()).toMatchObject({ drifts: [], missingSettings: [] })
+})
+
+test("Muster's own request has the protocol of its pool, and a pool without domains takes none", async () => {
+  const address = { ip: '127.0.21.2', port: freshPort() }
+  const server = createServer((_, response) => response.writeHead(204).end())
+  await new Promise<void>(resolve => server.listen(address.port, address.ip, resolve))
+  endings.push(async () => void server.close())
+  const pools = { web: {}, other: { domains: [] }, grpc: { domains: [], protocol: 'h2' as const } }
+  const { balancer } = await siteWith([], { pools })
+  expect(await balancer.sendOwnRequest({ ...address, ...PAGE, pool: 'grpc' })).toBe(204)
+  expect(await balancer.sendOwnRequest({ ...address, ...PAGE })).toBeUndefined()
+})
