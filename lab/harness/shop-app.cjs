@@ -1,6 +1,7 @@
 /**
  * The application that tests deploy. The file `version` beside it says how it behaves. A version that has
- * `crash` does not start, and one that has `errors` answers 500 to all but its readiness check.
+ * `crash` does not start, and one that has `errors` answers 500 to all but its readiness check. With
+ * `bad-cart`, only `/cart` does. `/broken` fails in all versions.
  *
  *   node app.js build      writes a script with the version in its name
  *   node app.js migrate    notes the version in the file MIGRATIONS
@@ -33,6 +34,8 @@ const tasks = {
       const [path] = request.url.split('?')
       if (request.method === 'POST' && id !== undefined) appendFileSync(LEDGER, `${String(id)}\n`)
       if (version.includes('errors') && path !== '/up') response.statusCode = 500
+      if (path === '/broken' || (version.includes('bad-cart') && path === '/cart'))
+        response.statusCode = 500
       if (path.startsWith('/assets/') && !existsSync(`${__dirname}${path}`)) response.statusCode = 404
       response.setHeader('x-backend-name', version)
       response.end(JSON.stringify({ version, id, secret: SECRET }))

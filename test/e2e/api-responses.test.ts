@@ -199,7 +199,9 @@ async function deployApplication(lb: string): Promise<void> {
     ({ end }) => end === 'done',
   )
   await ask(lb, 'POST /internal/deploy-interrupt', { id: 'shop' })
-  await ask(lb, 'GET /internal/pool-errors', { pool: 'web' })
+  const { servers } = await ask(lb, 'GET /internal/pool-traffic', { pools: 'web' })
+  const address = servers[0]?.address ?? ''
+  await ask(lb, 'POST /internal/own-request', { pool: 'web', address, path: '/' })
 }
 
 test('real agents answer each request with the fields of its schema, and with no others', async () => {

@@ -1,12 +1,12 @@
 /** One host with the real `Application` and `ReleaseDeploy`. Its disk, services and requests are models. */
 import { type Clock, type Random, sleep } from '../../../src/base/tools/index.ts'
 import { PeerUnreachableError, RefusedError } from '../../../src/cluster/api/index.ts'
-import { collectReplies } from '../../../src/cluster/peers/index.ts'
 import { withBalancerRole } from '../../../src/cluster/tags/tags.ts'
 import type { DeployId, LeaseRequest } from '../../../src/replicas/applications/application.ts'
 import {
   Application,
   CompleteReleases,
+  domainsOf,
   type Layer,
   servicesOf,
   settingsOf,
@@ -17,8 +17,8 @@ import { ReleaseDeploy, type ReleaseRequest } from '../../../src/replicas/deploy
 import type { StateNode, StateCluster } from '../state/cluster.ts'
 
 export const APP = 'shop'
-/** The first letter of a release's id says what is wrong with it. */
-export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd' }
+/** The first letter of a release's id says what is wrong with it. `errors`: the POSTs of visitors fail. */
+export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd', homePage: 'e' }
 const START_MS = 1_000
 
 export interface Fleet {
@@ -56,7 +56,7 @@ export class Host {
   /** The releases that root has ever offered here. */
   readonly releases = new Set<string>()
   /** The release of each service. Services outlive their agent. */
-  services: Record<string, { release: string; readyAtMs: number; requests: number }> = {}
+  services: Record<string, { release: string; readyAtMs: number }> = {}
   saved: SavedApplication = { complete: [], offers: [] }
   /** Stands for the file that a reboot deletes. */
   hasWorkers = false
@@ -149,12 +149,10 @@ export class Host {
       const to = hosts.find(({ name }) => name === node) as Host
       return this.#ask(to, agent.clock, options, () => to.#answer(endpoint, body, job))
     }
-    const askEach = (nodes: string[], ...rest: [string, never, AskOptions]) =>
-      collectReplies(nodes, node => ask(node, ...rest))
     const members = () => [{ name: hosts[0]?.name, status: 'alive', tags: BALANCER }]
     void new ReleaseDeploy({ ...request, application: APP }, deploy, {
       node: this.name,
-      hosts: { ask, askEach, members } as never,
+      hosts: { ask, members } as never,
       clock: agent.clock,
       record,
       reporter: { report: () => Promise.resolve(), stoppedBy: undefined },
@@ -198,7 +196,11 @@ export class Host {
     })
   }
 
-  async #answer(endpoint: string, request: LeaseRequest & { service: string }, job: Job) {
+  async #answer(
+    endpoint: string,
+    request: LeaseRequest & { service: string; address: string },
+    job: Job,
+  ) {
     const { cluster, hosts, migrationMs, problems } = this.#fleet
     const nowMs = cluster.clock.nowMs()
     const { migration } = this
@@ -211,7 +213,8 @@ export class Host {
         if (lease && !this.offered.has(keyOf(lease)))
           problems.add(`${this.name} tries a withdrawn release`)
         const [old] = this.saved.complete
-        return { services: servicesOf(releaseOf(request.release), old && releaseOf(old.release)) }
+        const releases = [releaseOf(request.release), old && releaseOf(old.release)] as const
+        return { services: servicesOf(...releases), domains: domainsOf(...releases) }
       }
       case 'GET /v1/rollout': {
         const { release = '', readyAtMs = 0 } = this.services[request.service] ?? {}
@@ -219,14 +222,20 @@ export class Host {
         const state = nowMs < readyAtMs ? 'running' : fails ? 'failed' : 'done'
         return { service: request.service, state, sentence: state, why: { code: state }, output: [] }
       }
-      case 'GET /internal/pool-errors': {
-        const servers = hosts.flatMap(({ name: node, services: { web } }) => {
-          if (web === undefined || nowMs < web.readyAtMs || web.release[0] === FLAWS.noStart) return []
-          const requests = (web.requests += 20)
-          const errors = web.release[0] === FLAWS.errors ? requests : 0
-          return { node, address: `${node}:${web.readyAtMs}`, requests, errors }
-        })
-        return { servers, recent: { requests: 100, errors: 0 } }
+      case 'GET /internal/pool-traffic': {
+        const servers = serversOf(hosts, nowMs)
+        const visits = servers.flatMap(({ address, flaw }) =>
+          ['ann', 'bob', 'cem'].map(visitor => {
+            const status = flaw === FLAWS.errors ? 500 : 200
+            return { server: `web ${address}`, visitor, page: 'POST /pay', status, count: 7 }
+          }),
+        )
+        return { servers, visits, position: nowMs }
+      }
+      case 'POST /internal/own-request': {
+        const server = serversOf(hosts, nowMs).find(({ address }) => address === request.address)
+        if (server === undefined) throw new RefusedError('that pool has no such server')
+        return { status: server.flaw === FLAWS.homePage ? 500 : 200 }
       }
       case 'POST /internal/pre-deploy': {
         if (nowMs < (migration?.endMs ?? 0)) throw new RefusedError('a migration still runs')
@@ -261,7 +270,7 @@ export class Host {
     const services = wanted.map(([name, { command }]) => {
       const release = String(command)
       if (!this.releases.has(release)) problems.add(`${this.name} runs ${release} without an offer`)
-      const fresh = { release, readyAtMs: cluster.clock.nowMs() + START_MS, requests: 0 }
+      const fresh = { release, readyAtMs: cluster.clock.nowMs() + START_MS }
       return [name, this.services[name]?.release === release ? this.services[name] : fresh]
     })
     this.services = Object.fromEntries(services)
@@ -295,7 +304,21 @@ export function keyOf({ number, release }: DeployId): string {
   return `${number} ${release}`
 }
 
+/** Returns the servers that the balancer has. */
+function serversOf(hosts: readonly Host[], nowMs: number) {
+  return hosts.flatMap(({ name: node, services: { web } }) => {
+    if (web === undefined || nowMs < web.readyAtMs || web.release[0] === FLAWS.noStart) return []
+    return {
+      pool: 'web',
+      node,
+      address: `${node}:${web.readyAtMs}`,
+      isReady: true,
+      flaw: web.release[0],
+    }
+  })
+}
+
 export function releaseOf(id: string): Release {
   const services = { web: { command: id, pool: 'web', pre_deploy: 'migrate' }, worker: { command: id } }
-  return { databases: [], settings: { services } }
+  return { databases: [], settings: { services, balancer: { pools: { web: { domains: ['*'] } } } } }
 }

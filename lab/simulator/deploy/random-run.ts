@@ -110,9 +110,13 @@ class DeployRun {
       if (end !== 'agent-killed' && isComplete !== (end === 'done'))
         problems.add(`the job of ${deploy.release} says "${end}", which is not true`)
       // If no balancer answers, nobody sees the errors.
+      const judged = record.report(0).events.find(event => event.code === 'judged')
+      // A broken page stays if no release is known to do better. The job must not call it good.
       const isUnseen =
-        deploy.release[0] === FLAWS.errors &&
-        record.report(0).events.some(event => event.code === 'judged' && event.requests === 0)
+        (deploy.release[0] === FLAWS.errors && judged?.requests === 0) ||
+        (deploy.release[0] === FLAWS.homePage &&
+          judged?.domains[0]?.status !== 200 &&
+          (struck.size > 0 || completed[0]?.release === deploy.release))
       if (isComplete && deploy.release[0] !== FLAWS.none && !isUnseen)
         problems.add(`the bad release ${deploy.release} is complete`)
     }

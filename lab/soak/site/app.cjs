@@ -18,7 +18,9 @@ else {
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
     const id = request.url.slice(1)
     if (id === '') return void response.end()
-    writeSync(ledger, `${JSON.stringify({ id, host: hostname(), pid: process.pid, version })}\n`)
+    // A deploy repeats failed GETs. The ledger is about the requests of visitors.
+    if (request.headers['user-agent'] !== 'muster-deploy')
+      writeSync(ledger, `${JSON.stringify({ id, host: hostname(), pid: process.pid, version })}\n`)
     console.log(`working on /${id}`)
     if (version.endsWith('errors')) response.statusCode = 500
     if (!hangs) setTimeout(() => response.end(id), WORK_MS)

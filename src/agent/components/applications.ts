@@ -1,7 +1,10 @@
-import { formatAddress } from '../../base/tools/index.ts'
+import { formatAddress, groupBy } from '../../base/tools/index.ts'
+import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
-import { NotFoundError } from '../../cluster/api/index.ts'
-import type { PoolErrors } from '../../replicas/deploy/responses.ts'
+import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
+import { AccessLogReader } from '../../balancer/metrics/index.ts'
+import { visitsIn } from '../../replicas/deploy/index.ts'
+import type { PoolTraffic } from '../../replicas/deploy/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { Applications } from '../../replicas/applications/index.ts'
@@ -53,7 +56,7 @@ export function followReleases(
       },
       'POST /internal/lease': request => applications.lease(request),
       'GET /internal/service-context': ({ service }) => contextOf(node, service),
-      ...(balancing && { 'GET /internal/pool-errors': ({ pool }) => errorsOf(node, balancing, pool) }),
+      ...(balancing && judgingHandlers(node, balancing)),
     },
     alerts: () => applications.alerts(),
     prepareToLeave: () => ending.abort(),
@@ -72,19 +75,52 @@ function portsOf(balancing: Balancing) {
   return { httpPort: portOf(frontend?.bind), httpsPort: portOf(frontend?.tls?.bind) }
 }
 
-function errorsOf({ clock }: NewNode, balancing: Balancing, pool: string): PoolErrors {
-  const { metrics, balancer } = balancing
-  const { servers = [] } = balancer.status().pools.find(({ name }) => name === pool) ?? {}
-  const { requests = 0, failed = 0 } = metrics.ofPool(pool)?.recentRequests(clock.nowMs()) ?? {}
+/** Returns the handlers by which the job of a deploy judges a release on this balancer. */
+function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): Partial<Handlers> {
+  const { balancer } = balancing
+  const accessLog = new AccessLogReader(supervisor, balancer)
+  const serversOf = (pools: readonly string[]) =>
+    balancer
+      .status()
+      .pools.filter(({ name }) => pools.includes(name))
+      .flatMap(({ name: pool, servers }) => servers.map(server => ({ ...server, pool })))
   return {
-    servers: servers.map(server => {
-      const address = formatAddress(server)
-      const totals = metrics.ofServer(pool, address)?.totals
-      const counts = { requests: totals?.requests ?? 0, errors: totals?.errors ?? 0 }
-      return { node: memberOf(server), address, ...counts }
-    }),
-    recent: { requests, errors: failed },
+    'GET /internal/pool-traffic': ({ pools, after }): PoolTraffic => {
+      const names = pools.split(',')
+      const { requests = [], position } = accessLog.readAfter(after) ?? {}
+      const own = requests.filter(({ pool }) => names.includes(pool))
+      return {
+        servers: serversOf(names).map(server => ({
+          pool: server.pool,
+          node: memberOf(server),
+          address: formatAddress(server),
+          isReady: server.state === 'ready',
+        })),
+        visits: visitsIn(after === undefined ? sinceStartOfServers(own, balancing) : own),
+        position,
+      }
+    },
+    'POST /internal/own-request': async ({ pool, address, host, path, isHttps = false }) => {
+      const server = serversOf([pool]).find(each => formatAddress(each) === address)
+      if (server === undefined) throw new NotFoundError('that pool has no such server')
+      const ownHost = formatAddress(serf.local()).replace(/:\d+$/, '')
+      return {
+        status: await balancer.sendOwnRequest({ ...server, host: host ?? ownHost, path, isHttps }),
+      }
+    },
   }
+}
+
+/** Drops the requests of earlier servers at the same address. The errors of a failed deploy would excuse the next one. */
+function sinceStartOfServers(
+  requests: readonly AccessRecord[],
+  { metrics }: Balancing,
+): AccessRecord[] {
+  const byServer = groupBy(requests, ({ pool, address }) => `${pool} ${address}`)
+  return [...byServer.values()].flatMap(all => {
+    const [{ pool, address = '' }] = all as [AccessRecord]
+    return all.slice(Math.max(0, all.length - (metrics.ofServer(pool, address)?.totals.requests ?? 0)))
+  })
 }
 
 function contextOf({ node, config, supervisor }: NewNode, service: string): ServiceContext {

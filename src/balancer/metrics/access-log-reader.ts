@@ -33,6 +33,8 @@ export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
 /** How much of the log's end is read to find a past time, in the first try and in the next ones. */
 const TAIL_BYTES = [2 ** 16, 2 ** 19, 2 ** 22]
+/** `readAfter` begins with this much of the log's end: about 5,000 requests. */
+const RECENT_BYTES = 2 ** 20
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
@@ -84,6 +86,20 @@ export class AccessLogReader {
     }
     const wanted = lines.filter(text => timeOf(text) >= sinceMs && timeOf(text) <= untilMs)
     return this.#requestsIn(wanted, 1, 1)
+  }
+
+  /**
+   * Returns the requests after a position in the log, and the next position. It does not affect `read`.
+   * @param after default: the position of some recent request
+   * @returns undefined if HAProxy writes no access log that Muster can read
+   */
+  readAfter(after?: number): { requests: AccessRecord[]; position: number } | undefined {
+    if (!this.#balancer.writesAccessLog()) return undefined
+    const end = this.#endOfLog()
+    const begin = after === undefined ? Math.max(0, end - RECENT_BYTES) : after > end ? 0 : after
+    const { lines, position } = this.#readPages(begin, end)
+    const requests = lines.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
+    return { requests, position: Math.max(position, end) }
   }
 
   #requestsIn(lines: readonly string[], weight: number, errorWeight: number): LoggedRequests {

@@ -11,6 +11,7 @@ export {
   isAbandoned,
   isFailedCall,
   mergeFailures,
+  shownRequest,
 } from './failures.ts'
 export {
   addTo,

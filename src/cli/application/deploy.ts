@@ -55,6 +55,7 @@ export const DEPLOY_OPTIONS = [
     '--watch-for <TIME>',
     'watch the first host for this long (default: 3s to 10s, by the traffic)',
   ),
+  option('--ignore-errors', 'switch even if the new servers answer requests with errors'),
   option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
   option('--verbose', 'print each step, and the whole output of apt and of the builds'),
 ]
@@ -72,6 +73,7 @@ interface DeployOptions extends OutputOptions {
   readonly restart?: readonly string[]
   readonly watchFor?: string
   readonly atOnce?: string
+  readonly ignoreErrors?: boolean
   readonly verbose?: boolean
 }
 
@@ -152,13 +154,14 @@ export async function deploy(options: DeployOptions): Promise<void> {
   }
 }
 
-function paceOf({ watchFor, atOnce }: DeployOptions) {
+function paceOf({ watchFor, atOnce, ignoreErrors }: DeployOptions) {
   const ms = watchFor === undefined ? undefined : watchFor === '0' ? 0 : parseDuration(watchFor)
   if (watchFor !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
     throw new UsageError(`--watch-for: "${watchFor}" is not a time of at most 1h, such as 30s`)
   return {
     watchFor: ms === undefined ? undefined : Math.round(ms),
     atOnce: toInteger('at-once', atOnce, 1, 100),
+    ignoresErrors: ignoreErrors === true,
   }
 }
 

@@ -1,11 +1,11 @@
 /** Offers a release to the hosts, starts the agents' job, and tells the user how it ends. */
 import { randomUUID } from 'node:crypto'
-import { formatCount, joinNames, messageOf, shell } from '../../base/tools/index.ts'
+import { joinNames, messageOf, shell } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/deploy/responses.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
-import { preDeployLines } from '../output/deploy-text.ts'
+import { judgedLines, preDeployLines } from '../output/deploy-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
@@ -15,6 +15,7 @@ import type { Target } from './targets.ts'
 export interface RolloutOptions {
   readonly atOnce: number | undefined
   readonly watchFor: number | undefined
+  readonly ignoresErrors?: boolean
   /** True for a rollback: no migration runs, and the databases stay as they are. */
   readonly isBack: boolean
   /** The databases that may restart or stop. */
@@ -156,6 +157,7 @@ async function runJob(
     atOnce,
     watchFor,
     skipsPreDeploy,
+    ignoresErrors: options.ignoresErrors,
   }
   signal.throwIfAborted()
   let report: DeployReport
@@ -240,14 +242,8 @@ function printEvent(
       )
     case 'host-lost':
       return terminal.say('does not answer; the deploy goes on without it', labelOf(event.node))
-    case 'judged': {
-      const counts = `the new servers have answered ${formatCount(event.requests, 'request')}, ${event.errors} with an error`
-      return terminal.say(
-        event.requests === 0
-          ? 'no balancer has reported a request to the new servers, so only their health checks have tested them'
-          : counts,
-      )
-    }
+    case 'judged':
+      return judgedLines(event).forEach(line => terminal.say(line))
     case 'not-tried':
       return terminal.say(
         `warning: no replica of ${withShortNames(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.application)}`,

@@ -1,6 +1,6 @@
-/** The sentences about restarts and migrations. */
-import type { PreDeployEvent, RolloutOutcome } from '../../replicas/deploy/responses.ts'
-import { formatCount, shell } from '../../base/tools/index.ts'
+/** The sentences about restarts, migrations and the requests that have tested a release. */
+import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/deploy/responses.ts'
+import { formatCount, groupBy, joinNames, shell } from '../../base/tools/index.ts'
 import { printable, printableLine } from './table.ts'
 
 /**
@@ -41,6 +41,32 @@ export function preDeployLines(event: PreDeployEvent): string[] {
       return [`${name} ${verb}: ${printable(event.sentence)}`]
     }
   }
+}
+
+/** Says which requests have tested a release, and which could not. */
+export function judgedLines({ domains, traffic, requests, errors }: Judged): string[] {
+  const ofDomains = [...groupBy(domains, ({ status }) => String(status)).values()].map(alike => {
+    const page = `GET / of ${joinNames(alike.map(({ name }) => `"${name}"`))}`
+    const status = alike[0]?.status
+    if (status === undefined)
+      return `warning: ${page} was not tried. That needs a new server, a balancer that answers, and \`settings.ownRequestLines\` if the template is your own`
+    return status < 500
+      ? `${page} answers ${status}`
+      : `warning: ${page} answers ${status}. No earlier release is known to do better, so this one stays`
+  })
+  const judged = `${formatCount(requests, 'request')} of visitors to the new servers`
+  const ofTraffic = {
+    unchanged: [],
+    unread: [
+      'warning: no balancer has shown an access log, so the requests of visitors were not judged',
+    ],
+    read: [
+      errors === undefined
+        ? `judged ${judged}${requests > 0 ? ', with no error' : ''}`
+        : `warning: judged ${judged}, with ${errors}. That does not show that the old release did better`,
+    ],
+  }
+  return [...ofDomains, ...ofTraffic[traffic]].map(printable)
 }
 
 /**

@@ -149,7 +149,8 @@ const FOR_AGENTS = [
   'POST /internal/own-drain',
   'POST /internal/state',
   'POST /internal/lease',
-  'GET /internal/pool-errors',
+  'GET /internal/pool-traffic',
+  'POST /internal/own-request',
   'POST /internal/pre-deploy',
   'POST /v1/restart',
 ]

@@ -8,4 +8,12 @@ export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
 export { applicationsIn, readRelease, readSaved, savedLayerOf } from './drivers/files.ts'
 export { gidsInUse, LAYER_GIDS } from './drivers/leftovers.ts'
-export { type Layer, OWN_IMAGES, servicesOf, settingsOf, splitWritableLayers } from './layer.ts'
+export {
+  domainsOf,
+  hasReached,
+  type Layer,
+  OWN_IMAGES,
+  servicesOf,
+  settingsOf,
+  splitWritableLayers,
+} from './layer.ts'

@@ -33,6 +33,28 @@ test('an open deploy switches servers before workers, removes nothing, and moves
   expect(Object.keys(settings({ complete: 'next' }).services)).not.toContain('gone')
 })
 
+test('a renamed service gets its domain in the last stage, while the old one still runs', () => {
+  const pools = { front: { domains: ['http://1.org', 'new.org'] } }
+  const renamed = {
+    databases: [],
+    settings: { services: { front: { pool: 'front' } }, balancer: { pools } },
+  }
+  const at = (stage: 'all' | 'domains') =>
+    settingsOf(
+      { complete: 'old', tried: { release: 'renamed', stage }, hasWorkers: true },
+      id => RELEASES[id] ?? renamed,
+    )
+  expect(at('all').balancer?.pools).toMatchObject({
+    web: { domains: ['1.org'] },
+    front: { domains: [] },
+  })
+  expect(at('domains').balancer?.pools).toMatchObject({
+    web: { domains: [] },
+    front: { domains: ['1.org'] },
+  })
+  expect(Object.keys(at('domains').services)).toEqual(expect.arrayContaining(['web', 'front']))
+})
+
 test('a changed database stays when the rest goes back, and the old hosts still reach it', () => {
   expect(settings({ databases: 'next' }).services).toMatchObject({
     web: { v: 1 },

@@ -1,7 +1,7 @@
 /** Says which settings an application adds to those of its host. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
-import type { LeaseReport } from './responses.ts'
+import type { Domain, LeaseReport } from './responses.ts'
 import type { Release } from './schema.ts'
 
 /** The releases of one application that are active on this host. */
@@ -22,8 +22,8 @@ type Service = Settings['services'][string]
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
- * Returns the settings of a layer. An open deploy removes nothing and moves no domain, so that its way back is
- * always open.
+ * Returns the settings of a layer. An open deploy removes nothing and adds no domain, so that its way back is
+ * always open. In its last stage, a domain can move to another pool, while the old one still has its servers.
  * @param read returns the release with an id
  */
 export function settingsOf(layer: Layer, read: (id: string) => Release): Settings {
@@ -38,7 +38,7 @@ export function settingsOf(layer: Layer, read: (id: string) => Release): Setting
   const running = Object.entries(services).filter(
     ([, service]) => layer.hasWorkers || !isWorker(service),
   )
-  const balancer = balancerOf(old.settings.balancer, next.settings.balancer)
+  const balancer = balancerOf(old, next, hasReached(layer.tried?.stage, 'domains'))
   return {
     ...next.settings,
     ...old.settings,
@@ -68,6 +68,17 @@ export function servicesOf(next: Release, old: Release = NO_RELEASE): LeaseRepor
     isNew: !Object.hasOwn(old.settings.services, name),
     isChanged: !isSame(service, old.settings.services[name]),
   }))
+}
+
+/** Lists the domains of a release, each with its pool in both releases. */
+export function domainsOf(next: Release, old: Release = NO_RELEASE): Domain[] {
+  const before = claimsOf(old)
+  return claimsOf(next).map(({ name, pool, written }) => {
+    const ownerOf = (wanted: string) => before.find(claim => claim.name === wanted)?.pool
+    const samePool = old.settings.balancer?.pools[pool] && pool
+    const oldPool = ownerOf(name) ?? samePool ?? ownerOf('*')
+    return { name, isHttps: written === name && name !== '*', pool, oldPool }
+  })
 }
 
 /** Returns the databases that would be restarted or stopped if `next` replaced `running`. */
@@ -113,12 +124,30 @@ function isSame(a: Service | undefined, b: Service | undefined): boolean {
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 
-function balancerOf(old: Settings['balancer'], next: Settings['balancer']): Settings['balancer'] {
+function balancerOf(before: Release, after: Release, movesDomains: boolean): Settings['balancer'] {
+  const [old, next] = [before.settings.balancer, after.settings.balancer]
   if (next === undefined) return old
   const pools = { ...old?.pools }
   for (const [name, pool] of Object.entries(next.pools))
     pools[name] = withBoth('allow_servers', pools[name] ?? { ...pool, domains: [] }, pool)
+  if (movesDomains) {
+    const owners = new Map(claimsOf(after).map(({ name, pool }) => [name, pool]))
+    for (const [name, pool] of Object.entries(pools)) {
+      const own = claimsOf(before).filter(claim => (owners.get(claim.name) ?? claim.pool) === name)
+      pools[name] = { ...pool, domains: own.map(({ written }) => written) }
+    }
+  }
   return { ...next, ...old, pools }
+}
+
+/** Lists the setting `domains` of all pools. */
+function claimsOf({ settings }: Release) {
+  return Object.entries(settings.balancer?.pools ?? {}).flatMap(([pool, { domains }]) =>
+    ([domains ?? []].flat() as string[]).map(written => {
+      const lowerCase = written.toLowerCase()
+      return { pool, written: lowerCase, name: lowerCase.replace('http://', '') }
+    }),
+  )
 }
 
 /** Returns `settings`, with the addresses of both in one list. Hosts come and go with a release. */

@@ -24,6 +24,14 @@ export const OfferReport = z.object({
   databases: texts, // the running databases that the release restarts or stops
 })
 
+const Domain = z.object({
+  name: text.regex(/^[\w.*-]{1,253}$/), // without `http://`
+  isHttps: boolean,
+  pool: name,
+  oldPool: name.optional(), // the pool of the complete release that can answer for the domain
+})
+export type Domain = Infer<typeof Domain>
+
 export const LeaseReport = z.object({
   /** The services of the tried release on this host. Empty after the stage `open`. */
   services: z
@@ -38,6 +46,8 @@ export const LeaseReport = z.object({
       }),
     )
     .max(100),
+  /** The domains of the tried release. Only a balancer has any. */
+  domains: z.array(Domain).max(1_000).optional(),
 })
 export type LeaseReport = Infer<typeof LeaseReport>
 

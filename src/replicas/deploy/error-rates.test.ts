@@ -1,42 +1,74 @@
 import { expect, test } from 'vitest'
-import { ErrorRates } from './error-rates.ts'
+import type { AccessRecord } from '../../balancer/haproxy/index.ts'
+import { ErrorRates, errorsText } from './error-rates.ts'
+import { visitsIn } from './visits.ts'
 
-const server = (address: string, requests: number, errors: number) => {
-  return { node: address.slice(0, 1), address, requests, errors }
-}
-
-/** Host `a` switches, and its new server `a:2` answers 10 of 50 requests with an error. */
-function problemWith(before: { requests: number; errors: number }, oldErrors?: number) {
-  const rates = new ErrorRates()
-  const other = (requests: number, errors: number) =>
-    oldErrors === undefined ? [] : [server('b:1', requests, errors)]
-  rates.add(
-    'lb',
-    { servers: [server('a:1', 900, 0), ...other(900, 0)], recent: before },
-    () => 'not-begun',
+/** Returns ten requests of each client. @param page such as `GET /` */
+function visits(clients: readonly string[], page: string, status: number) {
+  const [method, path] = page.split(' ')
+  const request = { pool: 'web', address: 'a:1', method, path, status }
+  return visitsIn(
+    clients.flatMap(client => Array<AccessRecord>(10).fill({ ...request, client } as never)),
   )
-  const servers = [server('a:1', 905, 0), server('a:2', 50, 10), ...other(950, oldErrors ?? 0)]
-  rates.add('lb', { servers, recent: before }, node => (node === 'a' ? 'begun' : 'not-begun'))
-  return rates.problem()
 }
 
-test('a release is bad only if the old servers do better in the same time', () => {
-  expect(problemWith({ requests: 100, errors: 0 }, 0)).toBeDefined()
-  expect(problemWith({ requests: 100, errors: 0 }, 10)).toBeUndefined()
-})
-
-test('without an old server, a release is compared with the time before it', () => {
-  expect(problemWith({ requests: 100, errors: 0 })).toBeDefined()
-  expect(problemWith({ requests: 100, errors: 50 })).toBeUndefined()
-})
-
-test('four errors do not make a release bad, and a reload of HAProxy hides none', () => {
+function ratesOf(all: Partial<Record<'before' | 'old' | 'new', ReturnType<typeof visits>[]>>) {
   const rates = new ErrorRates()
-  const recent = { requests: 100, errors: 0 }
-  const problemAfter = (requests: number, errors: number) => {
-    rates.add('lb', { servers: [server('a:1', requests, errors)], recent }, () => 'done')
-    return rates.problem()
+  for (const version of ['before', 'old', 'new'] as const)
+    for (const visit of all[version]?.flat() ?? []) rates.add(version, visit)
+  return rates
+}
+
+const crowd = (count: number) => Array.from({ length: count }, (_, index) => `10.0.0.${index}`)
+const flood = (client: string, status: number) =>
+  Array.from({ length: 500 }, (_, index) => visits([client], `POST /page-${index}`, status))
+
+test('errors for several addresses make a release bad, and the text names no secret', () => {
+  const { state, errors } = ratesOf({
+    new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
+  }).verdict()
+  expect(state).toBe('bad')
+  expect(errorsText(errors)).toBe('30 errors for 3 addresses: POST /pay/*/__ (502)')
+})
+
+test('one address cannot make a release bad, also with a whole IPv6 network', () => {
+  const network = ['2001:db8::1', '2001:db8::2', '2001:db8::3:0:0:1']
+  expect(ratesOf({ new: flood('10.9.9.9', 500) }).verdict().state).toBe('good')
+  expect(ratesOf({ new: [visits(network, 'POST /', 500)] }).verdict().state).toBe('good')
+})
+
+test('one address cannot hide a bad release, by errors on the old servers or by a flood', () => {
+  const old = [visits(['10.9.9.9'], 'POST /pay', 500), ...flood('10.9.9.9', 500)]
+  const fresh = [visits(crowd(3), 'POST /pay', 500), ...flood('10.9.9.9', 200)]
+  expect(ratesOf({ before: old, old, new: fresh }).verdict().state).toBe('bad')
+})
+
+test('a page that has failed in both versions does not count, and hides no other page', () => {
+  const [broken, pay] = [visits(crowd(9), 'GET /icon', 500), visits(crowd(3), 'POST /pay', 500)]
+  expect(ratesOf({ before: [broken], new: [broken] }).verdict().state).toBe('good')
+  expect(ratesOf({ before: [broken], new: [broken, pay] }).verdict()).toMatchObject({
+    state: 'bad',
+    errors: { length: 3 },
+  })
+})
+
+test("a page does not count if an old server fails Muster's request, unless it has worked for visitors", () => {
+  const failed = visits(crowd(3), 'GET /search', 500)
+  const stateAfter = (before: ReturnType<typeof visits>) => {
+    const rates = ratesOf({ before: [before], new: [failed] })
+    for (const visit of failed) rates.excuse(visit)
+    return rates.verdict().state
   }
-  expect([problemAfter(1_000, 0), problemAfter(1_010, 4)]).toEqual([undefined, undefined])
-  expect(problemAfter(10, 1)).toMatch(/^5 of 20 requests/) // it counts from 0 again
+  expect([stateAfter([]), stateAfter(visits(crowd(2), 'GET /search', 200))]).toEqual(['good', 'bad'])
+})
+
+test('an outage that hits both versions on different pages does not count', () => {
+  const outage = (name: string) =>
+    crowd(9).map(client => visits([client], `GET /${name}${client}`, 500))
+  expect(ratesOf({ old: outage('a'), new: outage('b') }).verdict().state).toBe('good')
+})
+
+test('the errors of a few among many visitors do not count', () => {
+  const fresh = [visits(crowd(100), 'GET /', 200), visits(crowd(3), 'GET /odd', 500)]
+  expect(ratesOf({ new: fresh }).verdict().state).toBe('good')
 })

@@ -1,65 +1,102 @@
-import type { PoolErrors } from './responses.ts'
+import { formatCount, groupBy, sumOf } from '../../base/tools/index.ts'
+import type { Visit } from './responses.ts'
+import { isError, Visits } from './visits.ts'
 
-/** Says how far a host has switched its servers. */
-export type Switch = 'not-begun' | 'begun' | 'done'
+/** The servers that have answered a request. `before`: the old servers, before the deploy. */
+type Version = 'before' | 'old' | 'new'
 
-interface Counts {
-  requests: number
-  errors: number
-}
+const VISITORS_MAX = 1_000
+/** A release is bad only with so many errors, of so many visitors, who are such a share of all visitors. */
+const BAD = { errors: 5, visitors: 3, share: 0.05 }
+/** Errors are the release's fault only if they hit this many times the share of visitors that the old errors hit. */
+const TIMES_OLD = 3
+const NAMED_PAGES_MAX = 3
 
-/** With fewer requests on old servers, the pool's traffic before the deploy counts, too. */
-const OLD_REQUESTS_MIN = 20
-/** A release is bad only if at least `ERRORS_MIN` requests and `ERROR_SHARE_MIN` of all requests fail. */
-const ERRORS_MIN = 5
-const ERROR_SHARE_MIN = 0.05
 /**
- * A release is bad only if its error rate is at least this many times the rate of the other servers.
- * Errors that all servers have are not the release's fault.
+ * Compares the responses of the new servers of one pool with those of the old ones. It counts visitors, not
+ * requests, so one address has one vote, however much it sends. Pure.
  */
-const TIMES_OTHERS = 3
-
-/** Compares the responses of all new servers of one pool with those of all old ones. Pure. */
 export class ErrorRates {
-  readonly fresh: Counts = { requests: 0, errors: 0 }
-  readonly #old: Counts = { requests: 0, errors: 0 }
-  readonly #before: Counts = { requests: 0, errors: 0 }
-  /** The counts of each balancer's last response, by address. `isOld`: its first response had the server. */
-  readonly #last = new Map<string, Map<string, Counts & { readonly isOld: boolean }>>()
+  /** The requests to the new servers, and their errors. */
+  readonly counts = { requests: 0, errors: 0 }
+  readonly #visits = {
+    before: new Visits(VISITORS_MAX),
+    old: new Visits(VISITORS_MAX),
+    new: new Visits(VISITORS_MAX),
+  }
+  /** The URLs that an old server has failed, too, when Muster asked it. */
+  readonly #brokenUrls = new Set<string>()
 
-  /** Takes the counts of one balancer. Its first response should come before any host switches. */
-  add(balancer: string, { servers, recent }: PoolErrors, switchOf: (node: string) => Switch): void {
-    const last = this.#last.get(balancer)
-    if (last === undefined) addTo(this.#before, recent)
-    const next = servers.map(({ node, address, requests, errors }) => {
-      const known = last?.get(address)
-      const isOld = known?.isOld ?? last === undefined
-      // A server with a fixed port is counted from 0 after its restart.
-      const since =
-        known !== undefined && known.requests <= requests ? known : { requests: 0, errors: 0 }
-      const added = { requests: requests - since.requests, errors: Math.max(0, errors - since.errors) }
-      const state = switchOf(node)
-      if (last !== undefined && state === 'not-begun') addTo(this.#old, added)
-      else if (last !== undefined && (state === 'done' || !isOld)) addTo(this.fresh, added)
-      return [address, { requests, errors, isOld }] as const
-    })
-    this.#last.set(balancer, new Map(next))
+  add(version: Version, visit: Visit): void {
+    this.#visits[version].add({ ...visit, server: '' }) // all servers of a version count as one
+    if (version !== 'new') return
+    this.counts.requests += visit.count
+    if (isError(visit)) this.counts.errors += visit.count
   }
 
-  /** Returns a sentence if the new servers answer with many more errors. */
-  problem(): string | undefined {
-    const others = { ...this.#old }
-    if (others.requests < OLD_REQUESTS_MIN) addTo(others, this.#before)
-    const { requests, errors } = this.fresh
-    const otherShare = others.requests > 0 ? others.errors / others.requests : 0
-    const isBad =
-      errors >= ERRORS_MIN && errors / requests >= Math.max(ERROR_SHARE_MIN, TIMES_OTHERS * otherShare)
-    if (!isBad) return undefined
-    return `${errors} of ${requests} requests were answered with an error (5xx); on the other servers ${others.errors} of ${others.requests}`
+  /** Notes that an old server fails this request, too. */
+  excuse(visit: Visit): void {
+    this.#brokenUrls.add(urlOf(visit))
+  }
+
+  errors(): Visit[] {
+    return this.#visits.new.all().filter(isError)
+  }
+
+  /** `doubtful`: most visitors get errors, but they are too few to tell. */
+  verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
+    const errors = this.counts.errors === 0 ? [] : this.#ownErrors()
+    const visitors = visitorsIn(errors)
+    const share = visitors === 0 ? 0 : visitors / visitorsIn(this.#visits.new.all())
+    if (visitors >= BAD.visitors && share >= BAD.share && sumOf(errors, 'count') >= BAD.errors)
+      return { state: 'bad', errors }
+    return { state: visitors > 1 && share > 0.5 ? 'doubtful' : 'good', errors }
+  }
+
+  /** Returns the errors of the new servers that the old ones do not explain. */
+  #ownErrors(): Visit[] {
+    const byPage = (version: Version) => groupBy(this.#visits[version].all(), ({ page }) => page)
+    const [fresh, others] = [byPage('new'), [byPage('before'), byPage('old')]]
+    const isWorseOn = (pages: readonly string[], errors: readonly Visit[]) => {
+      const visitsOf = (all: typeof fresh) => pages.flatMap(page => all.get(page) ?? [])
+      const share = visitorsIn(errors) / visitorsIn(visitsOf(fresh))
+      return others.every(other => share > TIMES_OLD * errorShareOf(visitsOf(other)))
+    }
+    const own: Visit[] = []
+    const restOfSite = new Set([fresh, ...others].flatMap(all => [...all.keys()]))
+    for (const [page, all] of groupBy(this.errors(), visit => visit.page)) {
+      // Muster's request has no query and no cookie. It proves nothing about a page that has worked for visitors.
+      const good = others.flatMap(other => other.get(page) ?? []).filter(visit => !isError(visit))
+      const hasWorked = visitorsIn(good) > 1
+      const errors = all.filter(visit => hasWorked || !this.#brokenUrls.has(urlOf(visit)))
+      if (isWorseOn([page], errors)) own.push(...errors)
+      else restOfSite.delete(page)
+    }
+    // An outage of a database hits both versions, but perhaps on different pages.
+    return isWorseOn([...restOfSite], own) ? own : []
   }
 }
 
-function addTo(sum: Counts, { requests, errors }: Counts): void {
-  sum.requests += requests
-  sum.errors += errors
+/** Names the number of errors and of their addresses, and the pages that most addresses have asked for. */
+export function errorsText(errors: readonly Visit[]): string {
+  const pages = [...groupBy(errors, ({ page, status }) => `${page} (${status})`)]
+    .sort(([, a], [, b]) => visitorsIn(b) - visitorsIn(a))
+    .map(([text]) => text)
+  const named = [...pages.slice(0, NAMED_PAGES_MAX), ...(pages.length > NAMED_PAGES_MAX ? ['…'] : [])]
+  const visitors = visitorsIn(errors)
+  const addresses = `${visitors} ${visitors === 1 ? 'address' : 'addresses'}`
+  return `${formatCount(sumOf(errors, 'count'), 'error')} for ${addresses}: ${named.join(', ')}`
+}
+
+export function urlOf({ host = '', path = '' }: Pick<Visit, 'host' | 'path'>): string {
+  return host + path
+}
+
+/** Returns the share of visitors who got an error. One of them is left out, because he may want to hide a bad release. */
+function errorShareOf(visits: readonly Visit[]): number {
+  return Math.max(0, visitorsIn(visits.filter(isError)) - 1) / Math.max(1, visitorsIn(visits))
+}
+
+function visitorsIn(visits: readonly Visit[]): number {
+  return new Set(visits.map(({ visitor }) => visitor)).size
 }

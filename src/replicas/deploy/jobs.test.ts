@@ -36,6 +36,7 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
     'POST /internal/pre-deploy': () => ({ id: String(steps.push('migration')) }),
     'GET /internal/pre-deploy': () => ({ state: 'done', lines: [], count: 0 }),
     'GET /v1/rollout': () => READY,
+    'GET /internal/pool-traffic': () => ({ servers: [], visits: [] }),
     ...script,
   }
   const ask = async (node: string, endpoint: string, { stage }: { stage?: string }) => {
@@ -102,16 +103,27 @@ test('if the first host crashes during its watch, all other hosts keep their ver
 })
 
 test('a first host that fails its few requests is watched until it has five errors', async () => {
+  let visitors = 0
   const { run, clock, steps } = standUp({
-    'GET /internal/pool-errors': (): object => {
-      const errors = steps.includes('a') ? Math.ceil((clock.nowMs() - startMs) / 5_000) : 0
-      const servers = errors > 0 ? [{ node: 'a', address: 'new', requests: errors, errors }] : []
-      return { servers, recent: { requests: 100, errors: 0 } }
+    'GET /internal/pool-traffic': (): object => {
+      if (!steps.includes('a')) return { servers: [], visits: [], position: 0 }
+      const isDue = clock.nowMs() >= startMs + (visitors - 1) * 8_000
+      const visit = { server: 'shop_web new', page: 'POST /pay', status: 500, count: 1 }
+      const visits = isDue ? [{ ...visit, visitor: String(visitors++) }] : []
+      const servers = [{ pool: 'shop_web', node: 'a', address: 'new', isReady: true }]
+      return { servers, visits, position: 0 }
     },
   })
   const startMs = clock.nowMs()
-  expect((await run({ watchFor: 2_000 })).error?.message).toContain('5 of 5 requests')
+  expect((await run({ watchFor: 2_000 })).error?.message).toContain('5 errors for 5 addresses')
   expect(steps).toEqual(['migration', 'a'])
+})
+
+test('neither an ejected server nor a missing access log stops a deploy', async () => {
+  const ejected = { ...CRASHED, why: { code: 'rollout-ejected' } }
+  const { end, events } = await standUp({ 'GET /v1/rollout': () => ejected }).run()
+  expect(end).toBe('done')
+  expect(events.at(-1)).toMatchObject({ code: 'judged', traffic: 'unread' })
 })
 
 test('the hosts of a group switch together, also if one of them fails', async () => {

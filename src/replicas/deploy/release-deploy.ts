@@ -1,13 +1,13 @@
 import { setMaxListeners } from 'node:events'
-import { type Clock, messageOf, poll, sumOf } from '../../base/tools/index.ts'
+import { type Clock, messageOf, poll } from '../../base/tools/index.ts'
 import type { RequestOf, Stage } from '../../cluster/api/index.ts'
 import type { DeployEnd, HostOutcome, RolloutOutcome } from './responses.ts'
 import type { LeaseReport } from '../applications/responses.ts'
-import { LEASE_MS } from '../applications/index.ts'
+import { hasReached, LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { type DeployTarget, isSilence, runPreDeploy, waitForRollout } from './client.ts'
-import { ErrorRates, type Switch } from './error-rates.ts'
-import { aliveBalancers, type DeployHosts } from './hosts.ts'
+import type { DeployHosts } from './hosts.ts'
+import { changedPoolsOn, type JudgedHost, Judgement } from './judgement.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 
@@ -15,7 +15,7 @@ export type ReleaseRequest = RequestOf<'POST /internal/application-deploy'>['bod
 
 interface ReleaseDeps {
   readonly node: string
-  readonly hosts: Pick<DeployHosts, 'ask' | 'askEach' | 'members'>
+  readonly hosts: Pick<DeployHosts, 'ask' | 'members'>
   readonly clock: Clock
   readonly record: DeployRecord
   readonly reporter: Pick<ProgressReporter, 'report' | 'stoppedBy'>
@@ -35,8 +35,9 @@ interface Host {
   /** Aborted by the loss, and when the leases end. */
   readonly signal: AbortSignal
   stage: Stage
-  servers: Switch
+  servers: JudgedHost['servers']
   services: LeaseReport['services']
+  domains: JudgedHost['domains']
   answeredAtMs: number
 }
 
@@ -46,10 +47,9 @@ const ASK_MS = 5_000
 const LOOK_MS = 500
 /**
  * The default watch. It takes at least `minMs`, for a crash in the first seconds. Then it ends when
- * `requests` were good, or when nobody asks the site. While the few responses are errors, it goes on until
- * `doubtMs`.
+ * the judgement has seen enough. While that is in doubt, the watch goes on until `doubtMs`.
  */
-const WATCH = { minMs: 3_000, maxMs: 10_000, doubtMs: 70_000, requests: 100 }
+const WATCH = { minMs: 3_000, maxMs: 10_000, doubtMs: 70_000 }
 
 /**
  * Tries an offered release on all hosts of an application, stage by stage (docs/decisions/0054). It keeps
@@ -66,7 +66,8 @@ export class ReleaseDeploy {
   /** Aborted when the leases end. After a failure they stay open until the migration has ended. */
   readonly #closing = new AbortController()
   readonly #signal: AbortSignal
-  readonly #rates = new Map<string, ErrorRates>()
+  /** Undefined until the migration has run, and if the operator ignores errors. */
+  #judgement: Judgement | undefined
   /** The services whose new version has run. A host is watched if it is the first to run one. */
   readonly #seenRunning = new Set<string>()
   /** True when a host has run the release for the whole watch. Only then may a host be lost. */
@@ -82,7 +83,16 @@ export class ReleaseDeploy {
       const loss = new AbortController()
       const signal = AbortSignal.any([this.#signal, loss.signal])
       setMaxListeners(0, signal)
-      return { node, loss, signal, stage: 'open', servers: 'not-begun', services: [], answeredAtMs: 0 }
+      return {
+        node,
+        loss,
+        signal,
+        stage: 'open',
+        servers: 'not-begun',
+        services: [],
+        domains: [],
+        answeredAtMs: 0,
+      }
     })
   }
 
@@ -113,17 +123,19 @@ export class ReleaseDeploy {
     for (const host of this.#hosts) await this.#open(host)
     await this.#advance(this.#hosts, 'prepared')
     await this.#migrate()
-    await this.#countErrors()
-    void this.#repeat(LOOK_MS, () => this.#countErrors())
+    await this.#beginJudgement()
     for (const { hosts, stage } of this.#groups()) {
       const seenBefore = this.#seenRunning.size
       await this.#advance(hosts, stage)
+      await this.#judgement?.askDomains()
       if (this.#seenRunning.size > seenBefore) await this.#watch(hosts)
     }
     this.#isProved = true
     await this.#advance(this.#hosts, 'all')
+    await this.#judgement?.askDomains()
+    await this.#moveDomains()
     await Promise.all(this.#hosts.map(host => this.#waitFor(host, changedOn(host))))
-    await this.#countErrors()
+    await this.#judge()
     this.#signal.throwIfAborted()
     this.#recordEvidence()
     await this.#ask(node, 'complete', Number.POSITIVE_INFINITY)
@@ -132,33 +144,22 @@ export class ReleaseDeploy {
   /** Records how many requests have tested the release, and which services have not run at all. */
   #recordEvidence(): void {
     const { record } = this.#deps
-    const pools = new Map(
-      this.#hosts.flatMap(host => changedOn(host)).map(({ name, pool }) => [name, pool]),
-    )
     const all = this.#hosts.flatMap(host => host.services)
-    const counts = new Set<ErrorRates['fresh']>()
-    for (const [service, pool = ''] of pools) {
-      const fresh = this.#rates.get(pool)?.fresh
+    for (const service of new Set(all.map(({ name }) => name))) {
       // A new host gets a version that the other hosts have already.
       const isKnown = all.some(({ name, isChanged }) => name === service && !isChanged)
-      if (this.#seenRunning.has(service) || fresh?.requests) {
-        if (fresh !== undefined) counts.add(fresh)
-      } else if (!isKnown) record.add({ code: 'not-tried', service })
+      if (!this.#seenRunning.has(service) && !isKnown) record.add({ code: 'not-tried', service })
     }
-    if (counts.size > 0)
-      record.add({
-        code: 'judged',
-        requests: sumOf([...counts], 'requests'),
-        errors: sumOf([...counts], 'errors'),
-      })
+    if (this.#judgement !== undefined) record.add(this.#judgement.evidence())
   }
 
   async #open(host: Host): Promise<void> {
     this.#signal.throwIfAborted()
-    const { services } = await this.#ask(host.node, 'open').catch((cause: unknown) => {
+    const { services, domains = [] } = await this.#ask(host.node, 'open').catch((cause: unknown) => {
       throw new Error(`${host.node}: ${messageOf(cause)}`, { cause })
     })
     host.services = services
+    host.domains = domains
     host.answeredAtMs = this.#deps.clock.nowMs()
     void this.#repeat(RENEW_MS, () => this.#tell(host))
   }
@@ -240,21 +241,19 @@ export class ReleaseDeploy {
   async #watch(hosts: readonly Host[]): Promise<void> {
     const { clock, record } = this.#deps
     const { watchFor } = this.#request
+    this.#signal.throwIfAborted()
     const watched = hosts.filter(host => changedOn(host).length > 0)
     const startMs = clock.nowMs()
     const isOver = () => {
       const ms = clock.nowMs() - startMs
-      const counts = [...this.#rates.values()].map(({ fresh }) => fresh)
       if (ms < (watchFor ?? WATCH.minMs)) return false
-      if (counts.some(({ requests, errors }) => errors > requests / 2)) return ms >= WATCH.doubtMs
-      const isEnough = counts.every(({ requests }) => requests === 0 || requests >= WATCH.requests)
+      if (this.#judgement?.isInDoubt) return ms >= WATCH.doubtMs
+      const isEnough = this.#judgement?.hasSeenEnough ?? true
       return watchFor !== undefined || isEnough || ms >= WATCH.maxMs
     }
     for (const { node } of watched) record.add({ code: 'host-watched', node, forMs: watchFor ?? 0 })
     const look = async () => {
-      await Promise.all(
-        watched.map(host => this.#waitFor(host, changedOn(host, 'servers', host.stage))),
-      )
+      await Promise.all(watched.map(host => this.#waitFor(host, switchedOn(host))))
       return watched.length === 0 || isOver()
     }
     await poll(look, { pauseMs: LOOK_MS, clock, signal: this.#signal })
@@ -262,28 +261,34 @@ export class ReleaseDeploy {
     this.#isProved = true
   }
 
-  async #countErrors(): Promise<void> {
-    const { hosts, reporter } = this.#deps
-    const pools = this.#hosts.flatMap(host => changedOn(host).flatMap(({ pool }) => pool ?? []))
-    const options = { signal: this.#signal, timeoutMs: ASK_MS }
-    for (const pool of new Set(pools)) {
-      // A host counts as done only for the requests that come after it.
-      const switches = new Map(this.#hosts.map(({ node, servers }) => [node, servers]))
-      const rates = this.#rates.get(pool) ?? new ErrorRates()
-      this.#rates.set(pool, rates)
-      const balancers = aliveBalancers(hosts)
-      const { responses } = await hosts.askEach(
-        balancers,
-        'GET /internal/pool-errors',
-        { pool },
-        options,
+  /** Gives a renamed service its domains, and watches it again. The old service still runs, as the way back. */
+  async #moveDomains(): Promise<void> {
+    const changed = this.#hosts.flatMap(changedPoolsOn)
+    const movesOn = ({ domains }: Host) =>
+      domains.flatMap(({ pool, oldPool = pool }) =>
+        pool !== oldPool && changed.includes(pool) ? pool : [],
       )
-      for (const [balancer, response] of responses)
-        rates.add(balancer, response, node => switches.get(node) ?? 'not-begun')
-      const problem = rates.problem()
-      if (problem !== undefined) this.#fail(`${pool}: ${problem}`)
-    }
-    if (reporter.stoppedBy !== undefined) this.#over.abort()
+    const pools = this.#hosts.flatMap(movesOn)
+    if (pools.length === 0) return
+    await this.#advance(
+      this.#hosts.filter(host => movesOn(host).length > 0),
+      'domains',
+    )
+    await this.#watch(
+      this.#hosts.filter(host => changedPoolsOn(host).some(pool => pools.includes(pool))),
+    )
+  }
+
+  async #beginJudgement(): Promise<void> {
+    const deps = { ...this.#deps, signal: this.#signal, fail: (message: string) => this.#fail(message) }
+    if (this.#request.ignoresErrors !== true) this.#judgement = new Judgement(this.#hosts, deps)
+    await this.#judgement?.begin()
+    void this.#repeat(LOOK_MS, () => this.#judge())
+  }
+
+  async #judge(): Promise<void> {
+    await this.#judgement?.look()
+    if (this.#deps.reporter.stoppedBy !== undefined) this.#over.abort()
   }
 
   /** Waits until services work on a host. A failure ends the deploy. */
@@ -294,13 +299,15 @@ export class ReleaseDeploy {
     const waitForOne = async ({ name }: Host['services'][number]) => {
       const onProgress = (sentence: string) =>
         reports && record.add({ code: 'host-progress', node, sentence: `${name}: ${sentence}` })
-      const outcome = await waitForRollout(this.#target(host, name), signal, onProgress).catch(
+      let outcome = await waitForRollout(this.#target(host, name), signal, onProgress).catch(
         (failure: unknown): RolloutOutcome => ({
           ...outcomeOf(name),
           state: 'failed',
           sentence: messageOf(failure),
         }),
       )
+      // One visitor's errors can eject a server. Only the judgement says whether they are the release's fault.
+      if (outcome.why.code === 'rollout-ejected') outcome = { ...outcome, state: 'done' }
       if (signal.aborted || (outcome.state === 'done' && !reports)) return
       record.add({ code: 'host-ended', host: { ...outcome, node } })
       if (outcome.why.code !== 'rollout-no-replica') this.#seenRunning.add(name)
@@ -346,9 +353,12 @@ export class ReleaseDeploy {
   async #goBack(): Promise<void> {
     const { record, agentStop } = this.#deps
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
+    // The domains return first, so that no request waits for a server that stops.
+    const moved = this.#hosts.filter(({ stage }) => stage === 'domains')
+    await Promise.allSettled(moved.map(({ node }) => this.#ask(node, 'closed')))
     const goBack = async (host: Host) => {
       await this.#ask(host.node, 'closed')
-      const switched = host.servers === 'not-begun' ? [] : changedOn(host, 'servers', host.stage)
+      const switched = switchedOn(host)
       for (const { name } of switched.filter(({ isNew }) => !isNew)) {
         const { state, sentence } = await waitForRollout(this.#target(host, name), agentStop)
         if (state !== 'done') throw new Error(`${name}: ${sentence}`)
@@ -423,6 +433,11 @@ function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['servi
   return services.filter(
     ({ isChanged, stage }) => isChanged && (stages.length === 0 || stages.includes(stage)),
   )
+}
+
+/** Returns the changed servers and workers that a host has been told to switch. */
+function switchedOn(host: Host): Host['services'] {
+  return changedOn(host, 'servers', 'all').filter(({ stage }) => hasReached(host.stage, stage))
 }
 
 function outcomeOf(service: string): RolloutOutcome {

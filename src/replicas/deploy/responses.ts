@@ -1,7 +1,14 @@
 import * as z from 'zod'
-import { type Infer, integer, isoTime, text, texts } from '../../cluster/api/responses/common.ts'
+import {
+  boolean,
+  type Infer,
+  integer,
+  isoTime,
+  text,
+  texts,
+} from '../../cluster/api/responses/common.ts'
 import { RolloutReport } from '../../cluster/api/responses/deploy.ts'
-import { DEPLOY_ENDS } from './constants.ts'
+import { DEPLOY_ENDS, HOST_NAME, PATH } from './constants.ts'
 
 export const PreDeployBegun = z.object({ id: text })
 
@@ -45,6 +52,17 @@ const preDeployEvents = [
 ] as const
 export type PreDeployEvent = Infer<(typeof preDeployEvents)[number]>
 
+/** The requests that have tested a release. */
+const Judged = z.object({
+  code: z.literal('judged'),
+  domains: z.array(z.object({ name: text, status: integer.optional() })), // no status: it could not be asked
+  /** `unchanged`: no server has changed. `unread`: no balancer has shown an access log. */
+  traffic: z.enum(['read', 'unread', 'unchanged']),
+  requests: integer, // of visitors, to the new servers
+  errors: text.optional(), // their errors, as a text for people
+})
+export type Judged = Infer<typeof Judged>
+
 /** A step of a deploy. */
 const DeployEvent = z.discriminatedUnion('code', [
   ...preDeployEvents,
@@ -52,7 +70,7 @@ const DeployEvent = z.discriminatedUnion('code', [
   z.object({ code: z.literal('host-lost'), node: text }),
   z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
   z.object({ code: z.literal('host-ended'), host: HostOutcome }),
-  z.object({ code: z.literal('judged'), requests: integer, errors: integer }),
+  Judged,
   z.object({ code: z.literal('not-tried'), service: text }),
   z.object({ code: z.literal('going-back') }),
 ])
@@ -87,12 +105,26 @@ export const DeployReport = z.object({
 export type DeployReport = Infer<typeof DeployReport>
 export type DeployEnd = (typeof DEPLOY_ENDS)[number]
 
-const counts = { requests: integer, errors: integer }
-
-/** The counts by which a deploy judges a release. */
-export const PoolErrors = z.object({
-  /** The requests of each server since its start, and its responses with a status 5xx. */
-  servers: z.array(z.object({ node: text, address: text, ...counts })),
-  recent: z.object(counts), // the last 10 s of the pool, or its last 20 requests
+/** The requests of one visitor for one page that one server has answered, all well or all with an error. */
+const Visit = z.object({
+  server: text.max(200), // the pool and the address
+  visitor: text.max(40),
+  page: text.regex(/^[!-~]{1,8} [!-~]{1,80}$/), // the method, and the path without ids and secrets
+  status: integer,
+  count: integer,
+  /** The whole path of the last request, if that has failed, and is safe to repeat. */
+  path: text.regex(PATH).optional(),
+  host: text.regex(HOST_NAME).optional(),
 })
-export type PoolErrors = Infer<typeof PoolErrors>
+export type Visit = Infer<typeof Visit>
+
+export const PoolTraffic = z.object({
+  servers: z.array(z.object({ pool: text, node: text, address: text, isReady: boolean })),
+  visits: z.array(Visit),
+  position: integer.optional(), // `after` for the next request. Absent without an access log
+})
+export type PoolTraffic = Infer<typeof PoolTraffic>
+
+export const OwnResponse = z.object({
+  status: integer.optional(), // absent if the balancer's template has no way for such requests
+})

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.ts'
-import { DEPLOY_ENDS, WATCH_MS_MAX } from './constants.ts'
+import { DEPLOY_ENDS, HOST_NAME, PATH, WATCH_MS_MAX } from './constants.ts'
 
 const HOSTS_AT_ONCE_MAX = 100
 /** The longest wait for news. Another agent may pass the request on, so the wait must end before that agent's timeout. */
@@ -22,6 +22,7 @@ export const DEPLOY_ROUTES = {
       atOnce: z.int().min(1).max(HOSTS_AT_ONCE_MAX).optional(),
       watchFor: z.int().min(0).max(WATCH_MS_MAX).optional(), // in ms. Default: by the traffic
       skipsPreDeploy: z.boolean(),
+      ignoresErrors: z.boolean().optional(), // no response fails the release
     }),
     response: async () => (await responses()).DeployBegun,
   },
@@ -88,12 +89,28 @@ export const DEPLOY_ROUTES = {
     query: z.object({ id: params.text }),
     response: 'StopBegun',
   },
-  'GET /internal/pool-errors': {
+  /** Returns the servers of some pools, and their responses after a position in the access log. */
+  'GET /internal/pool-traffic': {
     rights: ['socket', 'cluster'],
-    isCommand: false,
+    isCommand: true, // it has parts of the access log
     isForBalancers: true,
-    query: z.object({ pool: params.text }),
-    response: async () => (await responses()).PoolErrors,
-    responseBytesMax: 512 * KIB,
+    query: z.object({ pools: params.text, after }), // with commas. Without `after`: the recent responses
+    response: async () => (await responses()).PoolTraffic,
+    responseBytesMax: 8 * MIB,
+  },
+  /** Sends a GET through HAProxy to one server of a pool. */
+  'POST /internal/own-request': {
+    rights: ['socket', 'cluster'],
+    isCommand: true,
+    isForBalancers: true,
+    query: z.object({
+      pool: params.text,
+      address: params.text,
+      host: z.string().regex(HOST_NAME).optional(), // default: the balancer's address
+      path: z.string().regex(PATH),
+      isHttps: params.flag,
+    }),
+    response: async () => (await responses()).OwnResponse,
+    isIdempotent: true,
   },
 } as const satisfies InternalRoutes

@@ -34,8 +34,9 @@ export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
  * - `prepared`: new pools, databases and other pulled images are added.
  * - `servers`: the services with a pool run the new release.
  * - `all`: so do the workers.
+ * - `domains`: each domain leads to its pool in the new release. Only balancers get this stage, if a domain moves.
  */
-export const STAGES = ['open', 'prepared', 'servers', 'all'] as const
+export const STAGES = ['open', 'prepared', 'servers', 'all', 'domains'] as const
 export type Stage = (typeof STAGES)[number]
 
 /** The time ranges for which a balancer has metrics, such as the last 10 minutes. */

@@ -21,7 +21,7 @@ import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
-import { type Layer, servicesOf, touchedDatabases } from '../layer.ts'
+import { domainsOf, type Layer, servicesOf, touchedDatabases } from '../layer.ts'
 import {
   APPLICATION_NAME,
   type Deploy,
@@ -191,7 +191,8 @@ export class Applications {
     this.#changes.notify()
     if (stage !== 'open') return { services: [] }
     const [old] = application.saved.complete
-    return { services: servicesOf(this.#read(name, release), old && this.#read(name, old.release)) }
+    const releases = [this.#read(name, release), old && this.#read(name, old.release)] as const
+    return { services: servicesOf(...releases), domains: domainsOf(...releases) }
   }
 
   /** Waits until only the wanted instances run, because an old one may need its children until its end. */
