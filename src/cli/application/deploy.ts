@@ -145,7 +145,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
     const advice = isLostConnection(failure) ? ' A repeat of this command goes on from here.' : ''
     terminal.say(
       isStopped
-        ? `${application.name} may be stopped, and is not clean yet. Run muster deploy --clean${fileOptionOf(application)} again`
+        ? `${application.name} may be stopped, and is not clean yet. Run this command again`
         : `No release was switched, so all runs as before.${advice}`,
     )
     if (terminal.logPath !== undefined && !(failure instanceof UsageError))
@@ -387,14 +387,15 @@ async function checkAddresses(
     }).then(
       async ({ status, body }) => {
         await body?.cancel()
-        return status >= 500 ? `it answers ${status}` : undefined
+        return status >= 500
+          ? `it answers ${status}. To see why: muster logs${fileOptionOf(application)}`
+          : undefined
       },
-      (failure: Error) => messageOf(failure.cause ?? failure),
+      (failure: Error) =>
+        `${messageOf(failure.cause ?? failure)}. ${advice}. To check again: muster deploy${fileOptionOf(application)}`,
     )
     if (problem === undefined) continue
-    terminal.say(
-      `but ${address} does not work from here: ${problem}. ${advice}. To check again: muster deploy${fileOptionOf(application)}`,
-    )
+    terminal.say(`but ${address} does not work from here: ${problem}`)
     process.exitCode = EXIT.failed
   }
   return addresses

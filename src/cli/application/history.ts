@@ -63,7 +63,7 @@ export class History {
     const list = releases.map(past => `${describe(past)}${this.#stateOf(past)}`).join(', ')
     if (found === undefined)
       throw new UsageError(
-        `there is no ${wanted === undefined ? 'earlier release' : `release ${wanted}`}${list && `. The hosts have ${list}`}`,
+        `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list && `. The hosts have ${list}`}`,
       )
     if (wanted === undefined && !found.host.agent.isBalancer && releases[0]?.host.agent.isBalancer)
       throw new UsageError(
@@ -130,7 +130,7 @@ export class History {
     )
     if (same !== undefined)
       throw new UsageError(
-        `a rollback has left ${describe(same)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: muster deploy --force${this.#fileOption}`,
+        `a rollback has left ${describe(same)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${this.#fileOption}`,
       )
     const [last] = left
     if (last === undefined || !good?.deploy.keepsDatabases || digest === good.origin.code)
