@@ -12,6 +12,8 @@ const AnyMap = z.record(z.string(), z.unknown()).nullish()
 
 export const Created = z.object({ Id })
 
+export const ListedNetwork = z.object({ Id, Name: z.string() })
+
 export const ListedContainer = z.object({
   Id,
   Names: z.array(z.string()).nullish(),

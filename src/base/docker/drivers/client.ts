@@ -49,6 +49,8 @@ export class DockerClient {
    * than a minute for each response.
    */
   readonly starts = new JobQueue(4)
+  /** The queue in which networks are made, one at a time. */
+  readonly networkChanges = new JobQueue()
   readonly #socketPath: string
   #version: Promise<string> | undefined
 

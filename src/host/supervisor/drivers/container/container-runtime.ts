@@ -42,6 +42,7 @@ import {
 import { ContainerLog } from './container-log.ts'
 import { aliasesOf, createOptions, healthTestOf } from './create-options.ts'
 import { cgroupOf, watchCgroup } from './cgroup.ts'
+import { makeNetwork } from './networks.ts'
 
 /** The labels that name the agent and the service of a container. */
 const AGENT_LABEL = 'muster.agent'
@@ -137,7 +138,7 @@ export class ContainerRuntime implements Runtime {
     try {
       await this.#cleaning
       await this.#removeAll()
-      for (const network of spec.networks ?? []) await this.#makeNetwork(network)
+      for (const network of spec.networks ?? []) await makeNetwork(this.#engine, network)
       const record = recordOf(spec, NO_PROCESS)
       const labels = { ...this.#labels, [RECORD_LABEL]: JSON.stringify(record) }
       // Two instances of a service can run at the same time, so the name has a random end.
@@ -239,16 +240,6 @@ export class ContainerRuntime implements Runtime {
 
   #inspect(id: string): Promise<InspectedContainer> {
     return this.#engine.ask('GET', `/containers/${id}/json`, InspectedContainer)
-  }
-
-  async #makeNetwork(name: string): Promise<void> {
-    const path = `/networks/${encodeURIComponent(name)}`
-    await this.#engine.tell('GET', path).catch(async (failure: unknown) => {
-      if (!isMissing(failure)) throw failure
-      await this.#engine.tell('POST', '/networks/create', {
-        body: { Name: name, CheckDuplicate: true },
-      })
-    })
   }
 
   #watch(id: string, record: ProcessRecord): Instance {
