@@ -10,6 +10,7 @@ import {
   settingsOf,
   splitWritableLayers,
 } from '../replicas/applications/index.ts'
+import { contestedNames } from './application-claims.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { isJoinedList } from './source.ts'
@@ -37,6 +38,7 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
   const layers: Record<string, Layer> = {}
   const sources: SettingsSource[] = []
   const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>()
+  const claimants: { name: string; balancer: unknown }[] = []
   // Another order would be another file for HAProxy, and cost a reload.
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
@@ -46,7 +48,8 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
       const whole = settingsOf(layer, id => readRelease(stateDir, name, id))
       const { settings, writableLayers } = splitWritableLayers(whole)
       const { balancer: pools, ...others } = settings
-      const value = { ...others, ...(balancer !== undefined && pools && { balancer: pools }) }
+      const own = balancer !== undefined && pools && withFrontendsOf(balancer, pools)
+      const value = { ...others, ...(own && { balancer: own }) }
       const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
       const problems = sources
         .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
@@ -54,6 +57,10 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
           const message = `${path.join('.')}: ${other.place(path)?.where} has another value, and a host has only one. Write it in one application only`
           return { path: path.join('.'), where, message }
         })
+      const claimant = { name, balancer: own }
+      for (const other of claimants)
+        problems.push(...contestedNames(claimant, other).map(problem => ({ ...problem, where })))
+      claimants.push(claimant)
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       layers[name] = layer
       for (const [service, writableLayer] of writableLayers)
@@ -66,6 +73,14 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
     }
   }
   return { layers, sources, applications }
+}
+
+/** Names the operator's frontends first. The first frontend gets the domains of all applications. */
+function withFrontendsOf(operators: unknown, own: Readonly<Record<string, unknown>>): object {
+  const theirs = isRecord(operators) ? operators['frontends'] : undefined
+  if (!isRecord(theirs) || !isRecord(own['frontends'])) return own
+  const empty = Object.fromEntries(Object.keys(theirs).map(name => [name, {}]))
+  return { ...own, frontends: { ...empty, ...own['frontends'] } }
 }
 
 /** A user who cannot read the folder, such as one who only checks a file, sees no application. */

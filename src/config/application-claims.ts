@@ -1,0 +1,77 @@
+/** Keeps an application from taking requests or certificates for the host names of another. Pure. */
+import { isRecord } from './settings.ts'
+
+/** A host name that a setting claims. `*` stands for all names. */
+interface Claim {
+  readonly name: string
+  readonly setting: string
+  /** A route beats all `domains`, so its wildcard also takes the names below it. */
+  readonly isRoute?: boolean
+  /** Set if the claim holds only in one frontend. */
+  readonly frontend?: string
+}
+
+/** An application with the section `balancer` of its release. */
+interface Claimant {
+  readonly name: string
+  readonly balancer: unknown
+}
+
+/** Returns a problem for each setting of `own` that competes with `other` for a name. */
+export function contestedNames(own: Claimant, other: Claimant): { path: string; message: string }[] {
+  const theirs = claimsIn(other.balancer)
+  return claimsIn(own.balancer).flatMap(claim => {
+    const rival = theirs.find(their => takes(claim, their) || takes(their, claim))
+    if (rival === undefined) return []
+    const { name } = takes(claim, rival) ? rival : claim
+    const advice =
+      claim.name === rival.name && name !== '*'
+        ? 'Remove it from one of them'
+        : 'Give the route a "host" that only its own application has'
+    const message = `two applications claim ${name === '*' ? 'all other names' : name}: ${own.name} in ${claim.setting}, and ${other.name} in ${rival.setting}. ${advice}`
+    return { path: claim.setting, message }
+  })
+}
+
+function takes(claim: Claim, other: Claim): boolean {
+  // The balancer's own check refuses two pools for all other names.
+  if (claim.name === '*')
+    return (
+      claim.isRoute === true &&
+      (other.name !== '*' || [undefined, claim.frontend].includes(other.frontend))
+    )
+  const isWildcard = claim.isRoute === true && claim.name.startsWith('*')
+  return isWildcard ? other.name.endsWith(claim.name.slice(1)) : claim.name === other.name
+}
+
+function claimsIn(balancer: unknown): Claim[] {
+  const ofPools = entriesAt(balancer, 'pools').flatMap(([pool, settings]) =>
+    namesAt(settings, 'domains').map(name => ({ name, setting: `balancer.pools.${pool}.domains` })),
+  )
+  const ofFrontends = entriesAt(balancer, 'frontends').flatMap(([frontend, settings]): Claim[] => {
+    const at = `balancer.frontends.${frontend}`
+    const routes = listAt(settings, 'routes').flatMap(route => {
+      const names = namesAt(route, 'host')
+      return names.length === 0 ? ['*'] : names
+    })
+    const certified = listAt(settings, 'tls').flatMap(tls => namesAt(tls, 'hosts'))
+    return [
+      ...routes.map(name => ({ name, setting: `${at}.routes`, isRoute: true, frontend })),
+      ...certified.map(name => ({ name, setting: `${at}.tls.hosts` })),
+      ...listAt(settings, 'pool').map(() => ({ name: '*', setting: `${at}.pool`, frontend })),
+    ]
+  })
+  return [...ofPools, ...ofFrontends]
+}
+
+function entriesAt(value: unknown, key: string): [string, unknown][] {
+  return isRecord(value) && isRecord(value[key]) ? Object.entries(value[key]) : []
+}
+
+function listAt(value: unknown, key: string): unknown[] {
+  return isRecord(value) ? [value[key] ?? []].flat() : []
+}
+
+function namesAt(value: unknown, key: string): string[] {
+  return listAt(value, key).map(name => String(name).toLowerCase().replace('http://', ''))
+}

@@ -1,0 +1,65 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { fakeWorld } from '../../test/support/fake-world.ts'
+import { pathsOf } from '../replicas/applications/schema.ts'
+import { readApplication, releaseFor } from './application.ts'
+import { loadConfig } from './load.ts'
+
+const ID = 'a'.repeat(12)
+const SHOP = '{ pools: { web: { domains: shop.example.org } } }'
+
+/** Loads the settings of a balancer with these applications. Each has the pool `web`. */
+function load(balancers: Readonly<Record<string, string>>) {
+  const stateDir = mkdtempSync(join(tmpdir(), 'layers-'))
+  onTestFinished(() => rmSync(stateDir, { recursive: true }))
+  const host = { destination: 'lb', ip: '10.0.0.1', stateDir, isBalancer: true }
+  const layers = Object.entries(balancers).map(([name, balancer]) => {
+    const text = `{ name: ${name}, hosts: lb, services: { web: { image: a, port: 80, pool: web } }, balancer: ${balancer} }`
+    const release = releaseFor(readApplication([{ path: 'muster.yaml', text }], {}), host, [host], ID)
+    mkdirSync(pathsOf(stateDir, name).releases, { recursive: true })
+    writeFileSync(pathsOf(stateDir, name).release(ID), JSON.stringify(release))
+    return [name, { complete: ID, hasWorkers: true }]
+  })
+  const own = `{ state_dir: ${stateDir}, balancer: { frontends: { http: { bind: ":80" } }, pools: {} } }`
+  const files = [{ kind: 'file', path: '/muster.yaml' }] as const
+  return loadConfig({ files, layers: Object.fromEntries(layers) }, fakeWorld({ '/muster.yaml': own }))
+}
+
+function routed(route: string): string {
+  return `{ frontends: { http: { routes: [{ ${route}, pool: web }] } } }`
+}
+
+test.for([
+  routed('host: Shop.example.org, path: /login'),
+  routed('host: [blog.example.org, "*.example.org"]'),
+  routed('path: /login'),
+  '{ frontends: { http: { tls: { hosts: shop.example.org } } } }',
+  '{ pools: { web: { domains: "http://shop.example.org" } } }',
+])('an application cannot claim the name of another with %s', balancer => {
+  for (const name of ['blog', 'wiki'])
+    expect(() => load({ shop: SHOP, [name]: balancer })).toThrow(
+      'two applications claim shop.example.org',
+    )
+})
+
+test('a route without a host cannot take a path from the application that has all other names', () => {
+  for (const shop of ['{ pools: { web: { domains: "*" } } }', '{ frontends: { http: { pool: web } } }'])
+    expect(() => load({ shop, blog: routed('path: /login') })).toThrow('claim all other names')
+})
+
+test.for([
+  routed('host: blog.example.org, path: /login'),
+  '{ pools: { web: { domains: ["*", "http://*.example.org"] } } }',
+  '{ frontends: { http: { pool: web } } }',
+  '{ frontends: { admin: { bind: ":8080", pool: web } } }',
+])('an application keeps its name beside another with %s', blog => {
+  const { routes = [] } = load({ shop: SHOP, blog }).balancer?.frontends['http'] ?? {}
+  expect(routes).toContainEqual({ host: ['shop.example.org'], path: null, pool: 'shop_web' })
+})
+
+test.for(['{ plain_pool: shop_web }', '{ labels: { pools: [shop_web] } }'])(
+  'an application cannot name the pool of another in %s',
+  blog => expect(() => load({ shop: SHOP, blog })).toThrow('there is no pool "blog_shop_web"'),
+)
