@@ -2,7 +2,7 @@
 # sh install.sh VERSION [PACKAGE…]
 #
 # `muster deploy` runs this on a host, as root, in a temporary folder with Muster's files. It makes a Debian package of them,
-# and installs it together with the other packages. With - as VERSION, it installs only the others.
+# and installs it together with the other packages. With - as VERSION, it installs only the others. Their daemons stay off.
 set -eu
 cd "$(dirname "$0")/.."
 folder=$PWD
@@ -11,6 +11,11 @@ shift
 
 # One installation runs at a time.
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
+
+# Another deploy may have installed this build meanwhile. A second handover would end that deploy's job.
+if [ "$(dpkg-query -W -f '${db:Status-Status}' muster 2>/dev/null)" = installed ] && cmp -s dist/main.js /usr/lib/muster/dist/main.js; then
+  version=-
+fi
 
 if [ "$version" != - ]; then
   lib=root/usr/lib/muster
@@ -35,11 +40,18 @@ if [ "$version" != - ]; then
   set -- "$folder/muster.deb" "$@"
 fi
 
+# /run and /var/tmp often allow no programs.
+wrappers=/var/lib/muster-install
+trap 'rm -rf $wrappers' EXIT
+for program in systemctl update-rc.d; do install -D packaging/no-daemons.sh $wrappers/$program; done
+path=$wrappers:/usr/sbin:/usr/bin:/sbin:/bin
+
 # A new machine often runs apt by itself, and has no lists of packages yet. needrestart must not restart the agent.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
+apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Path=$path -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
 apt_get install "$@" || {
-  dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power loss
+  PATH=$path dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power loss
+  apt_get install --fix-broken --no-remove || : # and this, if a package was unpacked before one that it needs
   apt_get install "$@" && exit
   for _ in 1 2 3 4 5 6; do ! apt_get update || break; sleep 5; done
   apt_get install "$@"

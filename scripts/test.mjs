@@ -57,6 +57,7 @@ const SUITES = {
   ],
   package: [
     'package',
+    'daemons',
     'by-hand',
     'deploy',
     'tutorial',

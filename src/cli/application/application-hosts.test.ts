@@ -19,16 +19,21 @@ const AGENT = {
 }
 
 /** Finds hosts whose agents answer with these values. A host without values has no agent until it is set up. */
-async function find(agents: Record<string, object | undefined>, balancers: readonly string[]) {
+async function find(
+  agents: Record<string, object | undefined>,
+  balancers?: readonly string[],
+  answer = (_command: string) => FACTS,
+) {
   const program = process.argv[1] ?? ''
   process.argv[1] = resolve('bin/muster')
   onTestFinished(() => void (process.argv[1] = program))
-  const given: Record<string, { balancerKey?: string }> = {}
+  const given: Record<string, { balancerKey?: string; isBalancer: boolean }> = {}
   const connectionTo = (node: string) => ({
     label: node,
-    run: async () => FACTS,
-    stage: async (_: string, operation: string, request: object) => {
-      if (operation === 'init') return (given[node] = request)
+    endStage: () => undefined,
+    run: async (command: string[]) => answer(command.join(' ')),
+    stage: async (_: string, operation: string, request: { balancer: boolean }) => {
+      if (operation === 'init') return (given[node] = { ...request, isBalancer: request.balancer })
       const own = agents[node] ?? given[node]
       return { version: VERSION, digest: ownDigest(), agent: own && { ...AGENT, node, ...own } }
     },
@@ -57,11 +62,30 @@ test.for([
 test('a new balancer gets the balancer key only from a balancer that the file names', async () => {
   const taken = { isBalancer: true, balancerKey: 'planted' }
   const lb = { isBalancer: true, balancerKey: 'true' }
-  const second = await find({ taken, lb, fresh: undefined }, ['lb', 'fresh'])
+  const second = await find({ lb, fresh: undefined }, ['lb', 'fresh'])
   await second.hosts.setUp()
   expect(second.given['fresh']?.balancerKey).toBe('true')
 
-  const first = await find({ taken, fresh: undefined }, ['fresh'])
-  await expect(first.hosts.setUp()).rejects.toThrow()
+  const first = await find({ fresh: undefined, taken })
+  await expect(first.hosts.setUp()).rejects.toThrow('it needs the balancer key')
   expect(first.given).toEqual({})
+})
+
+test('a deploy waits for a host that another deploy is setting up', async () => {
+  const agents: Record<string, object | undefined> = { lb: undefined }
+  const { hosts } = await find(agents, ['lb'], command => {
+    if (command.includes('flock')) agents['lb'] = { isBalancer: true }
+    return `${FACTS}program:muster\nconfigured\n`
+  })
+  expect(hosts.members).toHaveLength(1)
+})
+
+test('a host that claims to be a balancer stops the deploy, if the file names others', async () => {
+  const agents = { lb: { isBalancer: true }, web: { isBalancer: false } }
+  const { hosts } = await find(agents, ['lb'])
+  agents.web.isBalancer = true
+  await expect(hosts.refresh()).rejects.toThrow(/^web: .*add it to "balancers".*--skip web/)
+  await expect(find(agents, ['lb'])).rejects.toThrow('does not name it')
+  await expect(find(agents, ['lb', 'web'])).resolves.toBeDefined()
+  await expect(find(agents)).resolves.toBeDefined()
 })

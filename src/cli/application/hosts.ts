@@ -4,11 +4,11 @@ import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { formatAddress, groupBy, joinNames, messageOf, VERSION } from '../../base/tools/index.ts'
-import { isContainer, type ApplicationSpec, type HostSpec } from '../../config/application.ts'
+import { formatAddress, groupBy, messageOf, shell, VERSION } from '../../base/tools/index.ts'
+import { isContainer, type ApplicationSpec, type HostSpec, labelOf } from '../../config/application.ts'
 import { Release } from '../../replicas/applications/schema.ts'
 import { ownDigest, ownFolder } from './own-files.ts'
-import { ProgramError, run } from './programs.ts'
+import { INSTALL_LOCK, ProgramError, run } from './programs.ts'
 import type { Connection } from './ssh.ts'
 import type { Operations } from './stage.ts'
 import { cacheFolder, type Terminal } from './terminal.ts'
@@ -75,12 +75,25 @@ dpkg-query -W -f '\${db:Status-Status} \${Package} \${Provides}\\n' | grep ^inst
   grep -Fx "$(printf '%s\\n' muster "$@")" | sed s/^/package:/
 `
 
-/** Changes nothing. @throws ConnectionError, ProgramError */
+/** Changes nothing. @throws ConnectionError, ProgramError, or an error if the host's answer is not trusted */
 export async function survey(
   host: HostSpec,
   connection: Connection,
   work: HostWork,
 ): Promise<FoundHost> {
+  const found = await surveyOnce(host, connection, work)
+  const { muster, facts } = found
+  const looksBroken =
+    'interrupted' in facts || ('program:muster' in facts && muster?.agent === undefined)
+  if (!looksBroken) return found
+  // Another deploy may be installing Muster there, or setting the host up.
+  const wait = `[ ! -e ${INSTALL_LOCK} ] || flock ${INSTALL_LOCK} true`
+  await connection.run(['sh', '-c', wait], { signal: work.signal })
+  connection.endStage() // it may still run the former Muster
+  return await surveyOnce(host, connection, work)
+}
+
+async function surveyOnce(host: HostSpec, connection: Connection, work: HostWork): Promise<FoundHost> {
   const [output, muster] = await Promise.all([
     connection.run(['sh', '-s', ...work.application.packages], { input: SURVEY, signal: work.signal }),
     surveyMuster(connection, work),
@@ -101,6 +114,11 @@ export async function surveyMuster(connection: Connection, { application, signal
     })
   if (muster?.agent && !Addresses.safeParse(muster.agent).success)
     throw new Error('its agent has answered with an invalid address, port or release')
+  const isNamed = application.balancers?.some(name => labelOf(name) === connection.label) ?? true
+  if (muster?.agent?.isBalancer && !isNamed)
+    throw new Error(
+      `it says that it is a balancer, but "balancers" does not name it. A balancer gets secrets that other hosts do not get. If you or another application have made it one, add it to "balancers". If not, somebody may have broken in there. To go on without it, add ${shell`--skip ${connection.label}`}`,
+    )
   return muster
 }
 
@@ -166,19 +184,28 @@ export function missingPackages(
   ]
 }
 
-/** Returns a shell command that runs `command` for each folder of an installation that a power loss has ended. Nobody locks such a folder. */
+/**
+ * Returns a shell command that runs `command` for each folder of an installation that a power loss has ended.
+ * Nobody locks such a folder. It never fails, because other deploys delete their folders at any time.
+ */
 function forEachLeftover(command: string): string {
-  return `find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' -exec flock -n {} ${command} {} ';'`
+  const isRoots = '[ -d "$old" ] && [ ! -L "$old" ] && [ -O "$old" ]'
+  return `for old in /var/tmp/muster.??????; do ${isRoots} && (flock -n 8 && ${command} "$old") 8<"$old" || :; done 2>/dev/null`
 }
 
 /** This script locks its folder, and deletes it at the end. It ignores a lost connection, so dpkg can finish. */
-const UNPACK_AND_INSTALL = [
+export const UNPACK_AND_INSTALL = [
   "trap '' HUP PIPE",
+  // Until the new folder is locked, another deploy would take it for a leftover.
+  `(umask 077 && : >>${INSTALL_LOCK})`,
+  `exec 9<${INSTALL_LOCK}`,
+  'flock 9',
   forEachLeftover('rm -rf'),
   'folder=$(mktemp -d /var/tmp/muster.XXXXXX)',
   `trap 'rm -rf "$folder"' EXIT`,
   'exec 8<"$folder"',
   'flock 8',
+  'exec 9<&-',
   'tar --no-same-owner --ignore-zeros -xzf - -C "$folder"',
   'sh "$folder/packaging/install.sh" "$@" 8<&-',
 ].join('; ')
@@ -197,6 +224,8 @@ export async function install(
   if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
     archives.unshift(await once(cpu, () => fetchNode(cpu, work)))
   const what = needsMuster(host) ? VERSION : '-'
+  const names = [...(needsMuster(host) ? [`Muster ${VERSION}`] : []), ...packages]
+  terminal.say(`installing ${names.join(', ')}`, label)
   await connection.run(['sh', '-ec', UNPACK_AND_INSTALL, 'sh', what, ...packages], {
     signal,
     onLine: line => terminal.progress(line, label),
@@ -204,10 +233,6 @@ export async function install(
     failure: 'the installation has failed:',
   })
   if (needsMuster(host)) connection.endStage()
-  terminal.say(
-    `installed ${joinNames([...(needsMuster(host) ? [`Muster ${VERSION}`] : []), ...packages])}`,
-    label,
-  )
 }
 
 /** Returns a problem if the hosts are not all members of one cluster. */
@@ -266,9 +291,12 @@ export async function setUp(
     name,
     bind: host.bind,
   }
-  await host.connection.stage(work.application.name, 'init', request, { signal: work.signal })
-  work.terminal.say(
-    `${members.length === 0 ? 'founded the cluster' : 'joined the cluster'} as ${name}${isBalancer ? ', a balancer' : ''}`,
+  const { signal, application, terminal } = work
+  const { wasSetUp } = await host.connection.stage(application.name, 'init', request, { signal })
+  terminal.say(
+    wasSetUp
+      ? 'another deploy has set it up meanwhile'
+      : `${members.length === 0 ? 'founded the cluster' : 'joined the cluster'} as ${name}${isBalancer ? ', a balancer' : ''}`,
     host.label,
   )
 }

@@ -78,3 +78,6 @@ function killGroup(pid: number): void {
     // it has just ended
   }
 }
+
+/** The lock of whoever installs packages on a host, or sets it up. `packaging/install.sh` takes it, too. */
+export const INSTALL_LOCK = '/run/muster-install.lock'

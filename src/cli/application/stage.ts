@@ -3,7 +3,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
-import { poll, systemClock, VERSION, writeFileAtomic } from '../../base/tools/index.ts'
+import { poll, systemClock, VERSION, waitForLock, writeFileAtomic } from '../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
 import type { DeployReport } from '../../replicas/deploy/responses.ts'
 import { applicationOf, isBalancer } from '../../cluster/tags/tags.ts'
@@ -14,13 +14,14 @@ import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
 import { startUnit } from '../host/systemd.ts'
-import { assertIsNewHost, configureHost, InitRefusedError } from '../init/configure.ts'
+import { assertIsNewHost, CONFIG_FILE, configureHost, InitRefusedError } from '../init/configure.ts'
 import { DEFAULTS, type InitOptions } from '../init/options.ts'
 import { observeCluster } from '../init/cluster.ts'
 import { waitForStart } from '../init/start.ts'
 import { HostFiles, readReleaseIfAny } from './host-files.ts'
 import { ownDigest } from './own-files.ts'
 import type { Range } from './tree.ts'
+import { INSTALL_LOCK } from './programs.ts'
 import { sentenceFor } from '../init/sentences.ts'
 
 export interface StageContext {
@@ -96,8 +97,10 @@ export const OPERATIONS = {
     given: Pick<InitOptions, 'balancer' | 'join' | 'key' | 'balancerKey' | 'name' | 'bind'> & {
       listen?: string
     },
-    { socket }: StageContext,
+    { socket, signal }: StageContext,
   ) {
+    using _lock = await waitForLock(INSTALL_LOCK, Number.POSITIVE_INFINITY, systemClock, signal)
+    if (existsSync(CONFIG_FILE)) return { wasSetUp: true }
     const options = { ...DEFAULTS, ...given }
     await assertIsNewHost(false)
     const cluster = await observeCluster(options)
@@ -114,7 +117,7 @@ export const OPERATIONS = {
     if (!(await startUnit())) throw new Error('this host has no systemd')
     await stopIdleHaproxy()
     await waitForStart(socket, true)
-    return {}
+    return { wasSetUp: false }
   },
 
   /** @param isClean true also deletes the caches of the builds */
