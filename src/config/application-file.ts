@@ -47,7 +47,7 @@ export const head = z.object({
     .describe('Default: the hosts that are balancers already, or else the first host.'),
   packages: listOf('takes a package', line.regex(/^[a-z0-9][a-z0-9+.-]+$/, 'is not a package of apt'))
     .prefault([])
-    .describe('The packages that apt installs on each host.'),
+    .describe('The packages that apt installs on each host. Their daemons are not started.'),
   include: listOf('takes a path', ownPath)
     .prefault([])
     .describe('Files and folders that git ignores, and that are sent, too.'),
@@ -116,6 +116,8 @@ export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
   readonly services: readonly ApplicationService[]
   /** The sections that a host's file also has, except `services`, as they were written. */
   readonly sections: Readonly<Record<string, unknown>>
+  /** The paths in each `env_file`, also those that a later file replaces. */
+  readonly envFiles: readonly string[]
   /** The path of the file that is merged over `muster.yaml`, such as `staging.yaml`. */
   readonly secondFile: string | undefined
   readonly place: SettingsSource['place']
@@ -191,6 +193,7 @@ export function readApplication(
     include,
     services,
     sections,
+    envFiles: [...new Set(sources.flatMap(({ value }) => envFilesIn(value)))],
     secondFile,
     place,
     isInherited,
@@ -212,6 +215,12 @@ function hostsOf(hosts: z.output<typeof head>['hosts']): HostSpec[] {
   return Object.entries(hosts).map(([host, own]) => {
     return { destination: host, name: own?.node?.name, bind: own?.cluster?.bind }
   })
+}
+
+function envFilesIn(file: unknown): string[] {
+  const services = isRecord(file) && isRecord(file['services']) ? Object.values(file['services']) : []
+  const paths = services.flatMap(service => (isRecord(service) ? service['env_file'] : []))
+  return paths.filter(path => typeof path === 'string')
 }
 
 function isHeadKey(key: string): boolean {

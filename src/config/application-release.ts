@@ -13,6 +13,7 @@ import { FileSchema } from './schema.ts'
 import { resolvePaths } from './schema-walk.ts'
 import { isRecord } from './settings.ts'
 import { labelOf, type ApplicationSpec, type ApplicationService } from './application-file.ts'
+import { checkPaths } from './application-paths.ts'
 import { EMPTY_SOURCE, type Path } from './text-file.ts'
 import { substitute, type Variables } from './variables.ts'
 
@@ -42,12 +43,17 @@ export interface AssetsPlan {
 
 /**
  * Returns the name of the tree for a part of a release. The parts are `app`, in which the processes run;
- * `code`, which is the repository's files for root and for containers; and `image-SERVICE`.
+ * `code`, which is the repository's files for root and for containers; `image-SERVICE`; and the two of `secretsPartOf`.
  */
 type TreeOf = (part: string) => string
 
 /** The sections that only balancers get. */
 export const BALANCER_SECTIONS = ['balancer', 'notify', 'acme']
+
+/** Returns the part of a release with the secret files that a section names. Only root can read it. */
+export function secretsPartOf(section: PropertyKey | undefined): string {
+  return BALANCER_SECTIONS.includes(String(section)) ? 'balancer-secrets' : 'secrets'
+}
 
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
@@ -109,6 +115,7 @@ export function withSecrets(
     checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
     return { ...service, domains, settings: { ...others, env: all } }
   })
+  checkPaths(application, report)
   const sections = { ...application.sections }
   if (typeof sections['notify'] === 'string') {
     // The balancer sets these variables for each message.
@@ -139,7 +146,7 @@ export function releaseFor(
   treeOf: TreeOf,
 ): Release {
   const paths = pathsOf(host.stateDir, application.name)
-  const code = `${paths.tree(treeOf('code'))}/files`
+  const folderOf = (part: string) => `${paths.tree(treeOf(part))}/files`
   const ipsOf = (destinations: readonly string[]) =>
     hosts
       .flatMap(({ destination, ip }) => (destinations.includes(destination) ? (ip ?? []) : []))
@@ -156,7 +163,8 @@ export function releaseFor(
   const { balancer, notify, acme, ...sections } = resolvePaths(
     application.sections,
     [FileSchema],
-    code,
+    folderOf('code'),
+    ([section]) => folderOf(secretsPartOf(section)),
   ) as Settings
   const ofBalancer = { balancer: balancerOf(application, balancer, ipsOf), notify, acme }
   // JSON leaves out what is undefined, as the file on the host does.
@@ -169,7 +177,9 @@ export function releaseFor(
   }
   const parts = [
     ...own.flatMap(service => partOf(application, service) ?? []),
-    ...(JSON.stringify(settings).includes(code) ? ['code'] : []),
+    ...['code', ...Object.keys(settings).map(secretsPartOf)].filter(part =>
+      JSON.stringify(settings).includes(folderOf(part)),
+    ),
   ]
   const trees = [...new Set(parts)].map(treeOf)
   const databases = own.filter(isDatabase).map(({ name }) => fullNameOf(application.name, name))
@@ -340,8 +350,9 @@ function balancerOf(
     }
   }
   const renamed = (value: unknown, key: string): unknown => {
-    if (key === 'pool' && typeof value === 'string') return fullNameOf(application.name, value)
-    if (Array.isArray(value)) return value.map(item => renamed(item, ''))
+    if (['pool', 'pools', 'plain_pool'].includes(key) && typeof value === 'string')
+      return fullNameOf(application.name, value)
+    if (Array.isArray(value)) return value.map(item => renamed(item, key))
     if (!isRecord(value) || key === 'data') return value
     const entries = Object.entries(value).map(([name, child]) =>
       key === 'pools'
@@ -358,7 +369,7 @@ function checkService(
   report: (key: string, message: string) => void,
 ): void {
   const { build, assets, hosts, settings } = service
-  const { image, command, user, port, volumes = [] } = settings
+  const { image, command, user, port } = settings
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" exclude each other')
   if (!isContainer(service) && command === undefined)
@@ -369,14 +380,8 @@ function checkService(
     report('', '"port" is missing: the port on which the container listens')
   if (assets !== undefined && (image !== undefined || assets.startsWith('/') !== isContainer(service)))
     report('assets', 'takes a folder of the code, or with a Dockerfile an absolute path in the image')
-  if (!isDatabase(service)) return
-  if (hosts.length !== 1)
+  if (isDatabase(service) && hosts.length !== 1)
     report('hosts', 'a service with data in "volumes" runs on one host; name it in "hosts"')
-  if ((volumes as string[]).some(volume => volume.startsWith('.')))
-    report(
-      'volumes',
-      'a path in the code changes with each deploy, and would restart the database; use a named volume',
-    )
 }
 
 /** Checks one host's settings, and points to the lines that the user has written. */

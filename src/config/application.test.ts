@@ -75,15 +75,45 @@ test('a secret is replaced once, and only in env', () => {
 
 test.each([
   ['{ command: x, env: { A: "${MISSING}" } }', /muster.yaml:4:.*MISSING is not set/],
-  ['{ command: x, env: { A: "${EMPTY}" } }', /EMPTY is empty/],
+  ['{ command: x, env: { A: "${EMPTY}" } }', /EMPTY is empty. Give it a value/],
   ['{ command: x, domain: a.org }', /muster.yaml:4:.*did you mean "domains"/],
   ['{ command: x, domains: "https://a.org" }', /muster.yaml:4:.*takes shop.example.org/],
   ['{ command: x, hosts: c }', /c is not one of the application's hosts/],
   ['{ command: x, scale: { min: 1, max: 2 } }', /muster.yaml:4:.*no traffic to follow/],
   ['{ image: pg, volumes: ["data:/d"] }', /runs on one host/],
   ['{ build: { dockerfile: Dockerfile }, domains: a.org }', /"port" is missing/],
+  ['{ build: {}, volumes: [".:/app"] }', /muster.yaml:4:.*write .:\/app:ro.*named volume/],
+  ['{ build: {}, volumes: ["./a/../..:/app:ro"] }', /leads out of the application's folder/],
+  ['{ image: pg, hosts: a, volumes: ["data:/d", "./a:/a:ro"] }', /would restart the database/],
+  ['{ command: x, cwd: ../../../../blog }', /muster.yaml:4:.*cwd: .* leads out/],
+  ['{ command: x, cwd: web, assets: ../../assets }', /assets: .* leads out/],
+  ['{ command: x }\nbalancer: { pools: { web: { error_page: ../a } } }', /error_page: .* leads out/],
+  ['{ command: x }\nproviders: { consul: { token_file: . } }', /a folder of its own/],
+  [
+    '{ build: {}, volumes: ["./token:/token:ro"] }\nproviders: { consul: { token_file: token } }',
+    /providers.consul.token_file makes it a secret/,
+  ],
 ])('the service %s is refused before any connection', (service, message) => {
   expect(() => specOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
+})
+
+test('each host needs only the secret files that its settings name', () => {
+  const { application } = specOf(`${HEAD}services:
+  web: { command: x, cwd: web, assets: ../assets }
+  proxy: { image: x, volumes: ["./conf:/conf:ro"] }
+balancer: { frontends: { http: { tls: { certificates: [./tls/, /etc/own.pem] } } } }
+providers: { etcd: { user: a, password_file: password, ca_file: ca.pem } }`)
+  const [lb, other] = HOSTS.map(host => releaseFor(application, host, HOSTS, part => part))
+  expect(lb?.trees).toEqual(['app', 'code', 'secrets', 'balancer-secrets'])
+  expect(other?.trees).toEqual(['app', 'code', 'secrets'])
+  const trees = '/s/apps/shop/trees'
+  const certificates = [`${trees}/balancer-secrets/files/tls/`, '/etc/own.pem']
+  expect(lb?.settings).toMatchObject({
+    balancer: { frontends: { http: { tls: { certificates } } } },
+    providers: {
+      etcd: { password_file: `${trees}/secrets/files/password`, ca_file: `${trees}/code/files/ca.pem` },
+    },
+  })
 })
 
 test('an application cannot have the name with which the pools of labels begin', () => {

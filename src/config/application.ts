@@ -6,6 +6,7 @@ export {
   type ApplicationSpec,
   type HostSpec,
 } from './application-file.ts'
+export { pathsInCode } from './application-paths.ts'
 export {
   assetsFolderOf,
   assetsOf,
@@ -18,6 +19,7 @@ export {
   type PlacedHost,
   poolOf,
   releaseFor,
+  secretsPartOf,
   withSecrets,
 } from './application-release.ts'
 export { applicationFrom, originFor, originOf, saltedHash } from './application-origin.ts'

@@ -17,7 +17,12 @@ function load(balancers: Readonly<Record<string, string>>) {
   const host = { destination: 'lb', ip: '10.0.0.1', stateDir, isBalancer: true }
   const layers = Object.entries(balancers).map(([name, balancer]) => {
     const text = `{ name: ${name}, hosts: lb, services: { web: { image: a, port: 80, pool: web } }, balancer: ${balancer} }`
-    const release = releaseFor(readApplication([{ path: 'muster.yaml', text }], {}), host, [host], ID)
+    const release = releaseFor(
+      readApplication([{ path: 'muster.yaml', text }], {}),
+      host,
+      [host],
+      part => part,
+    )
     mkdirSync(pathsOf(stateDir, name).releases, { recursive: true })
     writeFileSync(pathsOf(stateDir, name).release(ID), JSON.stringify(release))
     return [name, { complete: ID, hasWorkers: true }]

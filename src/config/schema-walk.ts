@@ -2,6 +2,7 @@ import * as z from 'zod'
 import { writeDuration } from '../base/tools/index.ts'
 import { duration, pathSchemas } from '../base/tools/schema.ts'
 import { isRecord } from './settings.ts'
+import type { Path } from './text-file.ts'
 
 /** Returns the schemas of the value at `path`: one for each type that is allowed there. */
 export function schemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.ZodType[] {
@@ -27,16 +28,21 @@ function childrenOf(schema: z.ZodType, key: string): z.ZodType[] {
   return schema instanceof z.ZodArray ? unwrap(schema.element) : []
 }
 
-type Change = (value: unknown, schemas: readonly z.ZodType[]) => unknown
+type Change = (value: unknown, schemas: readonly z.ZodType[], at: Path) => unknown
 
 /** Changes each value that is neither a list nor a map. */
-function mapLeaves(value: unknown, schemas: readonly z.ZodType[], change: Change): unknown {
-  const mapChild = (child: unknown, key: string) => {
-    const childSchemas = schemas.flatMap(schema => childrenOf(schema, key))
-    return mapLeaves(child, childSchemas, change)
+function mapLeaves(
+  value: unknown,
+  schemas: readonly z.ZodType[],
+  change: Change,
+  at: Path = [],
+): unknown {
+  const mapChild = (child: unknown, key: string | number) => {
+    const childSchemas = schemas.flatMap(schema => childrenOf(schema, String(key)))
+    return mapLeaves(child, childSchemas, change, [...at, key])
   }
-  if (Array.isArray(value)) return value.map((child, index) => mapChild(child, String(index)))
-  if (!isRecord(value)) return change(value, schemas)
+  if (Array.isArray(value)) return value.map((child, index) => mapChild(child, index))
+  if (!isRecord(value)) return change(value, schemas, at)
   return Object.fromEntries(Object.entries(value).map(([key, child]) => [key, mapChild(child, key)]))
 }
 
@@ -47,13 +53,43 @@ export function withWrittenDurations(settings: object, schema: z.ZodType): objec
   ) as object
 }
 
-/** Resolves the relative paths in a value against `folder`. */
-export function resolvePaths(value: unknown, schemas: readonly z.ZodType[], folder: string): unknown {
-  return mapLeaves(value, schemas, (leaf, leafSchemas) => resolveLeaf(leaf, leafSchemas, folder))
+/** Resolves the relative paths in a value against `folder`, and those of secret files against `secretsFolderOf` their setting. */
+export function resolvePaths(
+  value: unknown,
+  schemas: readonly z.ZodType[],
+  folder: string,
+  secretsFolderOf: (setting: Path) => string = () => folder,
+): unknown {
+  return mapLeaves(value, schemas, (leaf, leafSchemas, setting) =>
+    resolveLeaf(leaf, leafSchemas, kindOf(leafSchemas)?.isSecret ? secretsFolderOf(setting) : folder),
+  )
+}
+
+/** A path in the settings. */
+export interface NamedPath {
+  readonly setting: Path
+  readonly path: string
+  readonly isSecret: boolean
+}
+
+/** Lists the absolute paths in settings, and those that `resolvePaths` would resolve. Of a volume, it lists the source. */
+export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
+  const found: NamedPath[] = []
+  mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
+    const kind = kindOf(schemas)
+    if (kind === undefined || !String(resolveLeaf(leaf, schemas, '/')).startsWith('/')) return
+    const path = kind.isPath === 'with-dot' ? String(leaf).replace(/:.*/, '') : String(leaf)
+    found.push({ setting, path, isSecret: kind.isSecret === true })
+  })
+  return found
+}
+
+function kindOf(schemas: readonly z.ZodType[]) {
+  return schemas.map(schema => pathSchemas.get(schema)).find(Boolean)
 }
 
 function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], folder: string): unknown {
-  const kind = schemas.map(schema => pathSchemas.get(schema)?.isPath).find(found => found !== undefined)
+  const kind = kindOf(schemas)?.isPath
   if (typeof value !== 'string' || kind === undefined) return value
   if (kind === 'with-dot' && !value.startsWith('.')) return value
   // `balancer.template` takes a path, or the name of a built-in template.

@@ -37,10 +37,11 @@ export function substitute(
     if (found || (found === '' && ['-', '?'].includes(sign))) return found
     if (sign.endsWith('-')) return word
     const lack = `the variable ${name} is ${found === undefined ? 'not set' : 'empty'}${word && `: ${word}`}`
-    report(
-      path,
-      `${name === undefined ? 'write ${NAME} or ${NAME:-default}' : lack}. For a plain $, write $$`,
-    )
+    const advice =
+      found === ''
+        ? `Give it a value. If it may be empty, write \${${name}:-}`
+        : 'For a plain $, write $$'
+    report(path, `${name === undefined ? 'write ${NAME} or ${NAME:-default}' : lack}. ${advice}`)
     return ''
   })
 }

@@ -3,7 +3,7 @@
  * matching environment variable of that tool, such as `CONSUL_HTTP_ADDR`.
  */
 import type * as z from 'zod'
-import { line, listOf, path, settings } from '../../base/tools/schema.ts'
+import { line, listOf, path, secret, settings } from '../../base/tools/schema.ts'
 import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
 
 const ADDRESSES_MAX = 16
@@ -38,7 +38,7 @@ export const providers = {
   }).describe('Default: `NOMAD_ADDR` and the other variables of Nomad.'),
 
   kubernetes: connection('The API servers, such as `https://10.0.0.8:6443`.', {
-    kubeconfig: path.optional().describe('A kubeconfig. It is read for each request.'),
+    kubeconfig: secret(path).optional().describe('A kubeconfig. It is read for each request.'),
     context: line.min(1, 'must not be empty').optional().describe('Default: its `current-context`.'),
     token_file: tokenFile,
   }).describe('Default: `KUBECONFIG`, the service account of the pod, or `~/.kube/config`.'),

@@ -1,13 +1,13 @@
 /** The settings that connections to registries and to log servers share. */
 import type * as z from 'zod'
-import { conflict, line, path } from '../tools/schema.ts'
+import { conflict, line, path, secret } from '../tools/schema.ts'
 
 export const tlsFiles = {
   ca_file: path
     .optional()
     .describe("The authority that has signed its certificate. Default: Node's list."),
-  cert_file: path.optional().describe('A client certificate.'),
-  key_file: path.optional().describe('The key of the client certificate.'),
+  cert_file: secret(path).optional().describe('A client certificate.'),
+  key_file: secret(path).optional().describe('The key of the client certificate.'),
   server_name: line
     .min(1, 'must not be empty')
     .optional()
@@ -18,12 +18,14 @@ export type TlsFiles = Readonly<z.output<z.ZodObject<typeof tlsFiles>>>
 
 export const login = {
   user: line.min(1, 'must not be empty').optional().describe('The user as whom Muster logs in.'),
-  password_file: path
+  password_file: secret(path)
     .optional()
     .describe("A file with the user's password. It is read each time that the password is sent."),
 }
 
-export const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
+export const tokenFile = secret(path)
+  .optional()
+  .describe('A file with the token. It is read for each request.')
 
 /** Maps a setting to the other setting that it requires. */
 const NEEDS = {

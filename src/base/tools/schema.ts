@@ -61,8 +61,13 @@ function parseAddress(written: string, defaultPort: number): Address | undefined
 export const pathSchemas = z.registry<{
   /** `with-dot`: only a text that begins with a dot is a relative path. */
   readonly isPath: true | 'with-dot'
+  /** `muster deploy` keeps such a file from the application, and from the hosts that do not use it. */
+  readonly isSecret?: true
 }>()
 export const path = line.min(1, 'must not be empty').register(pathSchemas, { isPath: true })
+/** Marks a path as that of a key, a token or a password. */
+export const secret = (schema: typeof path) =>
+  schema.clone().register(pathSchemas, { isPath: true, isSecret: true })
 /** A path that is written into HAProxy's configuration without quotes. */
 export const unquotedPath = line
   .regex(/^[A-Za-z0-9_.:@/,=+-]{1,255}$/, 'takes a path of letters, digits and _ . : @ / , = + -')

@@ -55,13 +55,17 @@ export class ApplicationHosts {
       )
     })
     const hosts = new ApplicationHosts(found, skipped, work)
-    await onEach(found, async host => {
-      const problems = problemsOf(host, hosts.isBalancer(host), work.application)
+    await hosts.#assertNoProblems()
+    return hosts
+  }
+
+  async #assertNoProblems(): Promise<void> {
+    await onEach(this.#found, async host => {
+      const problems = problemsOf(host, this.isBalancer(host), this.#work.application)
       if (problems.length > 0) throw new Error(problems.join('\n'))
     })
-    const problem = clusterProblemOf(found)
+    const problem = clusterProblemOf(this.#found)
     if (problem !== undefined) throw new Error(problem)
-    return hosts
   }
 
   get found(): readonly FoundHost[] {
@@ -137,6 +141,7 @@ export class ApplicationHosts {
         setUp(host, this.isBalancer(host), members, taken, this.#work),
       )
       await this.refresh()
+      await this.#assertNoProblems() // another deploy may have set a host up in another way
     }
   }
 

@@ -16,7 +16,7 @@ import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from './tree.
 
 /** One part of a release, for one kind of host. */
 export interface Need {
-  /** `code`, `app`, or an image. */
+  /** `code`, `app`, an image, or secret files. */
   readonly part: string
   /** Empty if the part fits all hosts. */
   readonly kind: string
@@ -60,7 +60,9 @@ export class Builds {
   /** Returns the tree for a need, if it exists. Otherwise its name ends with zeros. Changes nothing. */
   find(need: Need, recipe: Recipe): { readonly tree: string; readonly exists: boolean } {
     const prefix = prefixOf(need, recipe)
-    if (prefix === undefined) return { tree: this.#offer(need.part, recipe.source.code), exists: true }
+    const { code, secrets } = recipe.source
+    if (prefix === undefined)
+      return { tree: this.#offer(need.part, secrets.get(need.part) ?? code), exists: true }
     const tree =
       recipe.released.find(name => name.startsWith(prefix) && this.has(name)) ?? this.#built.get(prefix)
     return { tree: tree ?? `${prefix}.${'0'.repeat(32)}`, exists: tree !== undefined }

@@ -127,7 +127,8 @@ export class Targets {
     const trees = Object.fromEntries(found.map(({ need, tree }) => [keyOf(need), tree]))
     const origin = { ...originOf(application, salt, source.code.digest), trees }
     const { code, packages, sections, services } = origin
-    const name = saltedHash(salt, [code, packages, sections, services.map(({ digest }) => digest)])
+    const digests = [...services, ...source.secrets.values()].map(({ digest }) => digest)
+    const name = saltedHash(salt, [code, packages, sections, digests])
     return this.#targetOf(name.slice(0, 12), source.commit, origin)
   }
 

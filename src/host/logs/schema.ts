@@ -1,6 +1,6 @@
 /** The setting `log.ship`. It has one key for each sink. */
 import * as z from 'zod'
-import { conflict, line, path, section, settings } from '../../base/tools/schema.ts'
+import { conflict, line, path, secret, section, settings } from '../../base/tools/schema.ts'
 import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
 import { syslogProblem } from './syslog-url.ts'
 
@@ -76,7 +76,9 @@ export const ship = section({
       .describe(
         'The index, alias or data stream. `%Y`, `%m` and `%d` are the date of the line, in UTC.',
       ),
-    api_key_file: path.optional().describe('A file with an API key. It is read for each request.'),
+    api_key_file: secret(path)
+      .optional()
+      .describe('A file with an API key. It is read for each request.'),
   }).describe('Elasticsearch or OpenSearch, such as `https://logs.example.org:9200`.'),
 
   otlp: httpSink({

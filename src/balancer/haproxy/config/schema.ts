@@ -14,6 +14,7 @@ import {
   path,
   poolName,
   port,
+  secret,
   section,
   settings,
   text,
@@ -294,7 +295,7 @@ const frontend = settings({
           'Muster gets a certificate for each of these names, and renews it ([https.md](../guides/https.md)).',
         ),
       bind: binds.prefault(':443').describe('The address to listen on with TLS; one or a list.'),
-      certificates: listOf('takes a path', unquotedPath)
+      certificates: listOf('takes a path', secret(unquotedPath))
         .prefault([])
         .describe(
           'Your own PEM files with certificate, chain and key, or directories of them. The client gets the certificate ' +
