@@ -2,7 +2,7 @@
 import { createHmac } from 'node:crypto'
 import type { Origin } from '../replicas/applications/schema.ts'
 import { type ApplicationService, type ApplicationSpec, labelOf } from './application-file.ts'
-import { BALANCER_SECTIONS, type PlacedHost } from './application-release.ts'
+import { BALANCER_SECTIONS, type PlacedHost, secretsPartOf } from './application-release.ts'
 
 /** Returns 32 hexadecimal digits. With the salt, nobody else can test guesses of the secrets in `value`. */
 export function saltedHash(salt: string, value: unknown): string {
@@ -44,5 +44,14 @@ export function originFor(origin: Origin, { destination, isBalancer }: PlacedHos
   const sections = Object.entries(origin.sections).filter(
     ([key]) => isBalancer || !BALANCER_SECTIONS.includes(key),
   )
-  return { ...origin, services, sections: Object.fromEntries(sections) }
+  // The digest of a file with a short password tells that password.
+  const trees = Object.entries(origin.trees).filter(
+    ([part]) => isBalancer || part !== secretsPartOf('balancer'),
+  )
+  return {
+    ...origin,
+    services,
+    sections: Object.fromEntries(sections),
+    trees: Object.fromEntries(trees),
+  }
 }
