@@ -1,7 +1,7 @@
 /** The hosts of a test: process namespaces that end with the test, and the addresses in them. */
 import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { systemClock } from '../../src/base/tools/index.ts'
 import { killMarked, MARK } from './leftovers.ts'
@@ -115,6 +115,18 @@ export class Namespace implements AsyncDisposable {
 
   async thaw(): Promise<void> {
     await this.exec('sh', '-c', 'kill -CONT -1')
+  }
+
+  /** Returns the pids that the namespace's processes have outside it. */
+  outerPids(): string[] {
+    const own = readlinkSync(`/proc/${this.pid}/ns/pid_for_children`)
+    return readdirSync('/proc').filter(name => {
+      try {
+        return /^\d+$/.test(name) && readlinkSync(`/proc/${name}/ns/pid`) === own
+      } catch {
+        return false // the process has ended
+      }
+    })
   }
 
   /** All processes, also those in containers. */

@@ -101,7 +101,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const handlers = handleEvents(node)
 
   // The parts that change and explain a running node.
-  const services = manageServices(node, { balancing, containers, scheduler, overrides })
+  const services = manageServices(node, { balancing, containers, scheduler, overrides, applications })
   const configuring = await manageConfiguration(node, config, {
     ...balancer,
     services,

@@ -25,7 +25,7 @@ function servicesOf(fleet: DeployTier, web: object = {}) {
       env,
       ...web,
     },
-    jobs: { build, command: 'node app.js work', env },
+    jobs: { build, command: 'node app.js work', env, restart: { stable: '2s' } },
   }
 }
 

@@ -174,8 +174,7 @@ asRoot(
     await host(
       'mkdir -m 711 /run/state/apps && mount -t tmpfs -o size=60m,mode=711 tmpfs /run/state/apps',
     )
-    const files = () =>
-      host('cd /run/state/apps/shop && ls trees; du -sm . | cut -f 1')
+    const files = () => host('cd /run/state/apps/shop && ls trees; du -sm . | cut -f 1')
     configure(fleet, [1], { build: 'node app.js build' })
     await deploy(fleet, 'v1')
     const before = await files()

@@ -127,19 +127,75 @@ test(
 )
 
 test(
-  'without any replica, a deploy runs the migration, and says that nothing was tried',
+  'a deploy wakes one replica of a service that sleeps, and fails if that crashes',
   LONG,
   async () => {
     await using tier = await Tier.open()
-    const settings = { scale: { min: 0, max: 2 }, pre_deploy: 'echo migrated $SERVER_NAME' }
-    const { hosts, version } = await standUp(tier, 2, settings)
+    const scale = { min: 0, max: 2, down_after: '1s' }
+    const settings = { scale, pre_deploy: 'echo migrated $SERVER_NAME' }
+    const { lb, hosts, version } = await standUp(tier, 2, settings)
     await complete(hosts, version('v1'))
-    const report = await runDeploy(hosts, version('v2'))
-    expect(migrationText(report)).toContain('migrated v2')
-    expect(report.events).toContainEqual({ code: 'not-tried', service: 'shop_web' })
-    await until(async () => (await askMany(tier.site)).join() === 'v2')
+    await untilServing(lb, hosts, 0)
+    const crashing = (host: TierAgent) => ({
+      shop_web: { ...version('v2')(host).shop_web, command: 'exit 1' },
+    })
+    expect((await runDeploy(hosts, crashing)).error?.message).toBe('shop_web does not work on host-2')
+    await untilServing(lb, hosts, 0)
+
+    const deploy = await beginDeploy(hosts, version('v3'), 600_000)
+    await deploy.untilEvent('host-watched')
+    expect(await pidsOn(...hosts)).toHaveLength(1)
+    expect(await askMany(tier.site)).toEqual(['v3'])
+    await deploy.interrupt()
+    expect(await deploy.untilEnd()).toMatchObject({ end: 'interrupted', missed: [] })
+    await untilServing(lb, hosts, 0)
+
+    const report = await runDeploy(hosts, version('v4'), 5_000)
+    expect(migrationText(report)).toContain('migrated v4')
+    expect(report.end).toBe('done')
+    const history = await tier.ask(hosts[0] as TierAgent, 'history', 'shop_web')
+    expect(history.match(/because a deploy tries its release/g)).toHaveLength(3)
+    await untilServing(lb, hosts, 0)
+    await until(async () => (await askMany(tier.site)).join() === 'v4')
   },
 )
+
+test('a deploy starts no worker that is scaled to 0 by hand, and says so', LONG, async () => {
+  await using tier = await Tier.open()
+  const { hosts } = await standUp(tier, 1, {})
+  const version = (seconds: number) => () => ({
+    shop_jobs: { command: `sleep ${seconds}`, scale: 1, restart: { stable: '1s' } },
+  })
+  await complete(hosts, version(1_000))
+  await tier.ask(hosts[0] as TierAgent, 'scale', 'shop_jobs', '0')
+  await until(async () => (await pidsOn(...hosts)).length === 0)
+  const { end, events } = await runDeploy(hosts, version(2_000))
+  expect(end).toBe('done')
+  expect(JSON.stringify(events)).toContain('stays scaled to 0')
+  expect(await pidsOn(...hosts)).toEqual([])
+})
+
+test('each host keeps its server when a deploy adds scale, and when one removes it', LONG, async () => {
+  await using tier = await Tier.open()
+  const { lb, hosts, version } = await standUp(tier, 3, {})
+  const scaled = (host: TierAgent) => ({
+    shop_web: { ...version('v2')(host).shop_web, scale: { min: 3, max: 6 } },
+  })
+  await complete(hosts, version('v1'))
+  await using load = loadOn(tier, { ratePerSecond: 10 })
+  for (const next of [scaled, version('v3')]) {
+    let end: string | undefined
+    void runDeploy(hosts, next, 3_000).then(report => (end = report.end))
+    await until(async () => {
+      for (const host of hosts) expect.soft(await pidsOn(host), host.name).not.toEqual([])
+      return end !== undefined
+    })
+    expect(end).toBe('done')
+    await untilServing(lb, hosts, 3)
+    for (const host of hosts) expect(await pidsOn(host)).toHaveLength(1)
+  }
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
+})
 
 test('the number of replicas does not fall while a deploy runs', LONG, async () => {
   await using tier = await Tier.open()

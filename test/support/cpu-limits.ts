@@ -1,5 +1,15 @@
 /** Limits the CPU time of test programs, with cgroups of version 1 or 2. Needs root. */
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 
 const IS_VERSION_1 = existsSync('/sys/fs/cgroup/cpu/cpu.cfs_quota_us')
@@ -9,6 +19,15 @@ const PERIOD_US = 100_000
 const PREFIX = 'muster-test-'
 /** An older cgroup is from a test that has crashed. */
 const LEFTOVER_MS = 3_600_000
+
+export function canLimitCpu(): boolean {
+  try {
+    accessSync(join(ROOT, 'cgroup.procs'), constants.W_OK)
+    return IS_VERSION_1 || /\bcpu\b/.test(readFileSync(join(ROOT, 'cgroup.subtree_control'), 'utf8'))
+  } catch {
+    return false
+  }
+}
 
 export class CpuLimits implements Disposable {
   readonly #directory: string
@@ -35,6 +54,18 @@ export class CpuLimits implements Disposable {
     mkdirSync(host)
     writeFileSync(join(host, QUOTA_FILE), String(cores * PERIOD_US))
     return entering(host, 'true')
+  }
+
+  /** Moves running processes under one limit. Their later children share it. */
+  confine(pids: readonly string[], cores: number): void {
+    const host = mkdtempSync(join(this.#directory, 'host-'))
+    writeFileSync(join(host, QUOTA_FILE), String(cores * PERIOD_US))
+    for (const pid of pids)
+      try {
+        writeFileSync(join(host, 'cgroup.procs'), pid)
+      } catch (failure) {
+        if (existsSync(`/proc/${pid}`)) throw failure
+      }
   }
 
   [Symbol.dispose](): void {

@@ -20,6 +20,7 @@ export const APP = 'shop'
 /** The first letter of a release's id says what is wrong with it. `errors`: the POSTs of visitors fail. */
 export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd', homePage: 'e' }
 const START_MS = 1_000
+const SLOW_APPLY_MS_MAX = 20_000
 
 export interface Fleet {
   readonly cluster: StateCluster
@@ -49,8 +50,8 @@ export interface Job {
 export class Host {
   readonly node: StateNode
   readonly name: string
-  /** The faults that last at the moment. `mute` loses all that the host sends, and `deaf` all that it gets. */
-  readonly faults = { frozen: 0, cut: 0, mute: 0, deaf: 0, lossy: 0, full: 0 }
+  /** The faults that last at the moment. `mute` loses all that the host sends, and `deaf` all that it gets. A `slow` host needs long for each layer. */
+  readonly faults = { frozen: 0, cut: 0, mute: 0, deaf: 0, lossy: 0, full: 0, slow: 0 }
   /** The deploys that root has offered here, and that no job has withdrawn. See `keyOf`. */
   readonly offered = new Set<string>()
   /** The releases that root has ever offered here. */
@@ -76,7 +77,7 @@ export class Host {
   }
 
   async start(): Promise<void> {
-    const { cluster, hosts, step, completed } = this.#fleet
+    const { cluster, hosts, step, completed, random } = this.#fleet
     await cluster.boot(this.node)
     const { state, members } = this.node.agent as NonNullable<StateNode['agent']>
     const clock = this.#clock()
@@ -109,7 +110,10 @@ export class Host {
         step(`${this.name} has saved ${JSON.stringify(saved)}`)
         await sleep(clock, 5)
       },
-      apply: next => sleep(clock, 5).then(() => this.#apply(next)),
+      apply: async next => {
+        await sleep(clock, this.faults.slow > 0 ? random.below(SLOW_APPLY_MS_MAX) : 5)
+        this.#apply(next)
+      },
       announce: () => undefined,
       onComplete: () => undefined,
     })
@@ -207,14 +211,19 @@ export class Host {
     switch (endpoint) {
       case 'POST /internal/lease': {
         const application = this.agent?.application
-        await application?.follow(request)
-        if (request.stage === 'closed') this.offered.delete(keyOf(request))
+        const isWorking = !(await application?.follow(request))
+        if (request.stage === 'closed' && !isWorking) this.offered.delete(keyOf(request))
         const lease = application?.report().lease
         if (lease && !this.offered.has(keyOf(lease)))
           problems.add(`${this.name} tries a withdrawn release`)
         const [old] = this.saved.complete
         const releases = [releaseOf(request.release), old && releaseOf(old.release)] as const
-        return { services: servicesOf(...releases), domains: domainsOf(...releases) }
+        const replicasOf = (name: string) => Number(name in this.services)
+        return {
+          isWorking,
+          services: servicesOf(...releases, replicasOf),
+          domains: domainsOf(...releases),
+        }
       }
       case 'GET /v1/rollout': {
         const { release = '', readyAtMs = 0 } = this.services[request.service] ?? {}
@@ -270,6 +279,8 @@ export class Host {
     const services = wanted.map(([name, { command }]) => {
       const release = String(command)
       if (!this.releases.has(release)) problems.add(`${this.name} runs ${release} without an offer`)
+      if (name === 'web' && release[0] === FLAWS.workerCrash)
+        problems.add(`${this.name} serves ${release}, whose worker crashes`)
       const fresh = { release, readyAtMs: cluster.clock.nowMs() + START_MS }
       return [name, this.services[name]?.release === release ? this.services[name] : fresh]
     })

@@ -23,6 +23,8 @@ class DeployRun {
   readonly #laptop: Laptop
   #faultSteps: number[] = []
   #releases = 0
+  /** The time of the deploy that gets the faults. */
+  #startMs = 0
   /** The hosts that a deploy in this run may skip. Deploys without a common host cannot exclude each other. */
   readonly #skippable: readonly Host[]
 
@@ -54,8 +56,13 @@ class DeployRun {
   async run(): Promise<string[]> {
     const { hosts, random, problems, cluster } = this.#fleet
     for (const host of hosts) await host.start()
-    for (let count = random.below(3); count > 0; count--)
+    for (let count = random.below(3); count > 0; count--) {
+      // A host that is only slow fails no deploy.
+      for (const { faults } of hosts) faults.slow = Number(random.below(3) === 0)
       await this.#expectDeploy(this.#newRelease(), hosts)
+    }
+    for (const { faults } of hosts) faults.slow = 0
+    this.#startMs = cluster.clock.nowMs()
     this.#steps.clear()
     const first = 1 + random.below(STEPS_PER_HOST * hosts.length)
     this.#faultSteps = [
@@ -81,7 +88,7 @@ class DeployRun {
 
   async #waitForJobs(): Promise<void> {
     const { jobs, cluster } = this.#fleet
-    while (jobs.some(job => job.lives()) && cluster.clock.nowMs() < 10 * SETTLE_MS)
+    while (jobs.some(job => job.lives()) && cluster.clock.nowMs() < this.#startMs + 10 * SETTLE_MS)
       await cluster.run(5_000)
   }
 
@@ -124,10 +131,11 @@ class DeployRun {
 
   async #expectDeploy(release: string, hosts: readonly Host[]): Promise<void> {
     const { cluster, problems } = this.#fleet
+    const limitMs = hosts.some(({ faults }) => faults.slow) ? 5 * SETTLE_MS : SETTLE_MS
     let outcome: string | undefined
     this.#log(`deploy of ${release} without faults`)
     void new Laptop(this.#fleet).deploy(release, hosts).then(text => (outcome = text))
-    for (let ms = 0; outcome === undefined && ms < SETTLE_MS; ms += 1_000) await cluster.run(1_000)
+    for (let ms = 0; outcome === undefined && ms < limitMs; ms += 1_000) await cluster.run(1_000)
     await cluster.run(5_000)
     const runsIt = ({ services, agent }: Host) =>
       services['web']?.release === release &&

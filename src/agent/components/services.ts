@@ -32,15 +32,17 @@ export function manageServices(
     containers,
     scheduler,
     overrides,
+    applications,
   }: {
     balancing: Balancing | undefined
     containers: ContainerWatcher | undefined
     scheduler: Scheduler
     overrides: Overrides
+    applications: Applications
   },
 ): HostServices {
   const { config, clock, supervisor, components } = node
-  const services = new HostServices({ ...node, scheduler, overrides })
+  const services = new HostServices({ ...node, scheduler, overrides, applications })
   const killedStops = followKilledStops(node)
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({

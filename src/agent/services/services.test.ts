@@ -134,7 +134,8 @@ async function host(
     ...parts,
     allowed: parts.serf,
     overrides: { get: () => undefined },
-    scheduler: { localReplicasOf: () => undefined } as never,
+    applications: { isTried: () => false },
+    scheduler: { localReplicasOf: () => undefined, trialOf: () => undefined } as never,
   })
   host.allowReplacing()
   return { host, supervisor: started, tags }

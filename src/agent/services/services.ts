@@ -28,6 +28,7 @@ import {
   AutomaticRollback,
   withCurrentEnvFiles,
 } from '../../replicas/deploy/index.ts'
+import type { Applications } from '../../replicas/applications/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
@@ -116,6 +117,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly overrides: Pick<Overrides, 'get'>
   readonly eventLog: EventLog
   readonly scheduler: Scheduler
+  readonly applications: Pick<Applications, 'isTried'>
 }
 
 /**
@@ -372,6 +374,7 @@ export class HostServices {
         instances,
         alert,
         course: this.#leavingServices.courses.get(name),
+        isTried: this.#deps.applications.isTried(service),
       })
     }
     // A failure comes first, because the other replicas wait for it. No balancer is asked while one is not ready.

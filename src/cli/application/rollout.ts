@@ -244,10 +244,6 @@ function printEvent(
       return terminal.say('does not answer; the deploy goes on without it', labelOf(event.node))
     case 'judged':
       return judgedLines(event).forEach(line => terminal.say(line))
-    case 'not-tried':
-      return terminal.say(
-        `warning: no replica of ${withShortNames(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.application)}`,
-      )
     case 'going-back':
       return terminal.say('going back')
     case 'pre-deploy-begun':

@@ -23,6 +23,7 @@ export {
   readinessOf,
   replicaNumber,
   replicasOf,
+  saysWhenReady,
   specOf,
   variablesOf,
   startsFirst,

@@ -1,5 +1,7 @@
+import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import { deferred } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import { Application, type ApplicationDeps } from './application.ts'
 import type { Layer } from './layer.ts'
@@ -24,7 +26,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     ...deps,
   })
   const next = { number: 2, release: 'b'.repeat(12), user: 'ann', atMs: clock.wallMs() }
-  return { application, host, next }
+  return { application, host, next, clock }
 }
 
 test('workers start after a boot, also if a member has filled the shared state', async () => {
@@ -50,4 +52,23 @@ test('a host that is about to complete a deploy has not missed it', async () => 
   expect(application.report().isOutdated).toBe(false)
   inCluster = { ...next, number: 3 }
   expect(application.report().isOutdated).toBe(true)
+})
+
+test('a host that is slow to switch says so, keeps its lease, and reports a late failure', async () => {
+  const reload = deferred()
+  const { application, next, clock } = booted({
+    apply: layer => (layer?.tried ? reload.promise : Promise.resolve()),
+  })
+  await application.offer(next)
+  const request = { ...next, application: 'shop', job: 'lb', stage: 'servers' } as const
+  for (let seconds = 0; seconds < 60; seconds++) {
+    const response = application.follow(request)
+    await setImmediate()
+    clock.step(clock.nowMs() + 1_000)
+    expect(await response).toBe(false)
+  }
+  reload.reject(new Error('HAProxy refuses it'))
+  await application.pass().catch(() => undefined)
+  expect(application.hasLease).toBe(true)
+  await expect(application.follow(request)).rejects.toThrow('HAProxy refuses it')
 })

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { type Clock, isPlausibleTime, JobQueue, messageOf } from '../../base/tools/index.ts'
+import { type Clock, deferred, isPlausibleTime, JobQueue, messageOf } from '../../base/tools/index.ts'
 import {
   type ApplicationReport,
   RefusedError,
@@ -15,6 +15,8 @@ export type DeployId = Pick<Deploy, 'number' | 'release'>
 
 /** A lease ends if its job has not renewed it for this long. So no lock is ever left. */
 export const LEASE_MS = 30_000
+/** After this time, a request is answered although its step still runs. A reload of HAProxy can take 18 s. */
+const RESPONSE_MS = 1_000
 /** No lease begins with an offer that is older than this. */
 const OFFER_MS = 3_600_000
 const OFFERS_MAX = 8
@@ -44,6 +46,7 @@ export interface ApplicationDeps {
 interface Lease {
   readonly deploy: Deploy
   readonly stage: Stage
+  readonly tries: readonly string[]
   /** The host that runs the job. */
   readonly node: string
   readonly untilMs: number
@@ -58,6 +61,8 @@ export class Application {
   readonly name: string
   readonly #deps: ApplicationDeps
   readonly #queue = new JobQueue()
+  /** The step that runs for each stage. A failed one stays until a request has got its error. */
+  readonly #steps = new Map<string, { readonly request: LeaseRequest; readonly end: Promise<void> }>()
   readonly #startedAtMs: number
   #saved: SavedApplication
   /** It is not saved, so a new agent begins with the complete release. */
@@ -89,6 +94,11 @@ export class Application {
 
   get hasLease(): boolean {
     return this.#lease !== undefined
+  }
+
+  /** The services that this host tries for an open deploy. */
+  get tries(): readonly string[] {
+    return this.#active?.tried?.tries ?? []
   }
 
   report(): ApplicationReport {
@@ -127,30 +137,53 @@ export class Application {
 
   /**
    * Opens, renews, advances or ends a lease. Each request says all that the job wants, so requests can be
-   * lost, repeated or late.
+   * lost, repeated or late. A renewal does not wait for other work.
+   * @returns false if the host still works on it. The job then repeats the request
    * @throws RefusedError if root has not offered the deploy, or another one is open; the errors of `pass`
    */
-  follow(request: LeaseRequest): Promise<void> {
-    return this.#queue.run(async () => {
-      const { number, release, stage } = request
-      this.#endExpiredLease()
-      const offer = this.#offerOf({ number, release })
-      if (stage === 'closed') await this.#withdraw(offer)
-      else if (this.#saved.complete[0]?.number !== number) {
-        if (offer === undefined) throw new RefusedError(`deploy ${number} is not offered here`)
-        if (stage === 'complete') await this.#complete(offer)
-        else await this.#try(offer, stage, request.job)
-      }
-      // A saved completion is final, so the job must not take it for a failure. Later passes try again.
-      await this.#pass().catch(failure => {
-        if (stage !== 'complete') throw failure
-      })
-    })
+  async follow(request: LeaseRequest): Promise<boolean> {
+    const { clock } = this.#deps
+    const { number, stage } = request
+    if (this.#lease?.deploy.number === number)
+      this.#lease = { ...this.#lease, untilMs: clock.nowMs() + LEASE_MS }
+    const running = this.#steps.get(stage)
+    const step =
+      running !== undefined && isDeepStrictEqual(running.request, request)
+        ? running
+        : { request, end: this.#queue.run(() => this.#follow(request)) }
+    this.#steps.set(stage, step)
+    const forget = () => this.#steps.get(stage) === step && this.#steps.delete(stage)
+    const late = deferred<boolean>()
+    const timer = clock.after(RESPONSE_MS, () => late.resolve(false))
+    try {
+      return await Promise.race([step.end.then(forget).then(() => true), late.promise])
+    } catch (failure) {
+      forget()
+      throw failure
+    } finally {
+      timer.cancel()
+    }
   }
 
   /** Makes the host follow the rule. Call it each second. @throws if the layer or the state cannot be changed */
   pass(): Promise<void> {
     return this.#queue.run(() => this.#pass())
+  }
+
+  async #follow(request: LeaseRequest): Promise<void> {
+    const { number, release, stage } = request
+    this.#endExpiredLease()
+    const offer = this.#offerOf({ number, release })
+    if (stage === 'closed') await this.#withdraw(offer)
+    else if (this.#saved.complete[0]?.number !== number) {
+      if (offer === undefined) throw new RefusedError(`deploy ${number} is not offered here`)
+      if (stage === 'complete') await this.#complete(offer)
+      else await this.#try(offer, stage, request)
+    }
+    // A saved completion is final, so the job must not take it for a failure. Later passes try again.
+    await this.#pass().catch(failure => {
+      if (stage !== 'complete') throw failure
+    })
   }
 
   async #pass(): Promise<void> {
@@ -177,7 +210,11 @@ export class Application {
     }
   }
 
-  async #try(deploy: Deploy, wanted: Stage, node: string): Promise<void> {
+  async #try(
+    deploy: Deploy,
+    wanted: Stage,
+    { job: node, tries: asked = [] }: LeaseRequest,
+  ): Promise<void> {
     const { clock } = this.#deps
     const open = this.#lease
     if (open !== undefined && open.deploy.number !== deploy.number)
@@ -186,7 +223,9 @@ export class Application {
       throw new RefusedError(`the offer of deploy ${deploy.number} is older than an hour`)
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
     if (hasReached(stage, 'prepared')) await this.#save(this.#databasesAfter(deploy))
-    this.#lease = { deploy, stage, node, untilMs: clock.nowMs() + LEASE_MS }
+    // The list of a job only grows, so a shorter one is late.
+    const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
+    this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS }
     this.#hasCheckedCluster = true // the job has come through the cluster
   }
 
@@ -224,8 +263,9 @@ export class Application {
 
   #wantedLayer(): Layer | undefined {
     const { complete, databases } = this.#saved
-    const { deploy, stage } = this.#lease ?? {}
-    const tried = deploy && stage && stage !== 'open' ? { release: deploy.release, stage } : undefined
+    const { deploy, stage, tries = [] } = this.#lease ?? {}
+    const tried =
+      deploy && stage && stage !== 'open' ? { release: deploy.release, stage, tries } : undefined
     if (complete[0] === undefined && tried === undefined) return undefined
     const hasWorkers = stage === 'all' || this.#mayRunWorkers()
     return { complete: complete[0]?.release, tried, databases, hasWorkers }

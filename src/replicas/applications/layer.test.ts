@@ -24,10 +24,10 @@ const settings = (layer: Partial<Layer>) =>
   )
 
 test('an open deploy switches servers before workers, removes nothing, and moves no domain', () => {
-  const { services, balancer } = settings({ tried: { release: 'next', stage: 'servers' } })
+  const { services, balancer } = settings({ tried: { release: 'next', stage: 'servers', tries: [] } })
   expect(services).toMatchObject({ web: { v: 2 }, jobs: { v: 1 }, gone: { v: 1 } })
   expect(balancer?.pools).toEqual({ web: { domains: ['1.org'], allow_servers: ['a', 'b'] } })
-  expect(settings({ tried: { release: 'next', stage: 'all' } }).services).toMatchObject({
+  expect(settings({ tried: { release: 'next', stage: 'all', tries: [] } }).services).toMatchObject({
     jobs: { v: 2 },
   })
   expect(Object.keys(settings({ complete: 'next' }).services)).not.toContain('gone')
@@ -41,7 +41,7 @@ test('a renamed service gets its domain in the last stage, while the old one sti
   }
   const at = (stage: 'all' | 'domains') =>
     settingsOf(
-      { complete: 'old', tried: { release: 'renamed', stage }, hasWorkers: true },
+      { complete: 'old', tried: { release: 'renamed', stage, tries: [] }, hasWorkers: true },
       id => RELEASES[id] ?? renamed,
     )
   expect(at('all').balancer?.pools).toMatchObject({
@@ -53,6 +53,27 @@ test('a renamed service gets its domain in the last stage, while the old one sti
     front: { domains: ['1.org'] },
   })
   expect(Object.keys(at('domains').services)).toEqual(expect.arrayContaining(['web', 'front']))
+})
+
+test('a host that tries a worker switches it before its servers', () => {
+  const { services } = settings({ tried: { release: 'next', stage: 'prepared', tries: ['jobs'] } })
+  expect(services).toMatchObject({ web: { v: 1 }, jobs: { v: 2 } })
+})
+
+test.each([
+  [undefined, { min: 3, max: 6 }],
+  [{ per_host: 2 }, 3],
+  [3, undefined],
+])('a change of scale from %j to %j waits until all hosts switch together', (before, after) => {
+  const read = (id: string) =>
+    releaseOf(1, 'a', { web: { pool: 'web', id, scale: id === 'old' ? before : after } })
+  const webAt = (stage: 'servers' | 'all') =>
+    settingsOf(
+      { complete: 'old', tried: { release: 'next', stage, tries: [] }, hasWorkers: true },
+      read,
+    ).services['web']
+  expect(webAt('servers')).toEqual({ pool: 'web', id: 'next', scale: before })
+  expect(webAt('all')).toEqual({ pool: 'web', id: 'next', scale: after })
 })
 
 test('a changed database stays when the rest goes back, and the old hosts still reach it', () => {

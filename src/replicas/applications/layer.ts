@@ -8,8 +8,10 @@ import type { Release } from './schema.ts'
 export interface Layer {
   /** The id of the last complete release. Undefined during the first deploy. */
   readonly complete?: string | undefined
-  /** The release of an open lease. `stage` says which of its services run. */
-  readonly tried?: { readonly release: string; readonly stage: Stage } | undefined
+  /** The release of an open lease. The services of `stage` run, and so do those in `tries`. */
+  readonly tried?:
+    | { readonly release: string; readonly stage: Stage; readonly tries: readonly string[] }
+    | undefined
   /** The id of the release whose databases run. */
   readonly databases?: string | undefined
   /** False while this host may have missed a deploy. */
@@ -31,12 +33,14 @@ export function settingsOf(layer: Layer, read: (id: string) => Release): Setting
     id === undefined ? NO_RELEASE : read(id),
   ) as [Release, Release, Release]
   const services = { ...old.settings.services }
+  const { stage, tries = [] } = layer.tried ?? {}
   for (const [name, service] of Object.entries(next.settings.services))
-    if (hasReached(layer.tried?.stage, stageOf(name, next, old))) services[name] = service
+    if (hasReached(stage, stageOf(name, next, old)) || tries.includes(name))
+      services[name] = hasReached(stage, 'all') ? service : withFormerSharing(service, services[name])
   for (const name of databases.databases)
     services[name] = withBoth('allow_from', databases.settings.services[name], services[name])
   const running = Object.entries(services).filter(
-    ([, service]) => layer.hasWorkers || !isWorker(service),
+    ([name, service]) => layer.hasWorkers || tries.includes(name) || !isWorker(service),
   )
   const balancer = balancerOf(old, next, hasReached(layer.tried?.stage, 'domains'))
   return {
@@ -59,7 +63,11 @@ export function splitWritableLayers(settings: Settings) {
 }
 
 /** Lists the services of a release, and says when a deploy switches each of them. */
-export function servicesOf(next: Release, old: Release = NO_RELEASE): LeaseReport['services'] {
+export function servicesOf(
+  next: Release,
+  old: Release | undefined = NO_RELEASE,
+  replicasOf: (service: string) => number,
+): LeaseReport['services'] {
   return Object.entries(next.settings.services).map(([name, service]) => ({
     name,
     pool: typeof service['pool'] === 'string' ? service['pool'] : undefined,
@@ -67,6 +75,7 @@ export function servicesOf(next: Release, old: Release = NO_RELEASE): LeaseRepor
     hasPreDeploy: service['pre_deploy'] !== undefined,
     isNew: !Object.hasOwn(old.settings.services, name),
     isChanged: !isSame(service, old.settings.services[name]),
+    replicas: replicasOf(name),
   }))
 }
 
@@ -92,7 +101,7 @@ export function hasReached(stage: Stage | undefined, wanted: Stage): boolean {
   return stage !== undefined && STAGES.indexOf(stage) >= STAGES.indexOf(wanted)
 }
 
-/** The migration may need a database, or a new cache. Workers come last, because traffic cannot judge them. */
+/** The migration may need a database, or a new cache. Workers come last, because traffic cannot judge them. One host tries each of them earlier. */
 function stageOf(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
   if (service['pool'] !== undefined) return 'servers'
@@ -109,8 +118,24 @@ function isPulled({ image }: Service): boolean {
 
 /** Balancers keep outdated servers out of traffic, and placement stops outdated replicas. Nobody else stops a worker. */
 function isWorker(service: Service): boolean {
-  const isPlaced = service['scale'] !== undefined && perHostOf(service) === undefined
-  return service['pool'] === undefined && !isPlaced && !isPulled(service)
+  return service['pool'] === undefined && sharedMaxOf(service) === undefined && !isPulled(service)
+}
+
+/**
+ * Hosts begin or cease to share replicas all at once, in the stage `all`. A host that shared them alone would
+ * start them all. The former `scale` may not fit another port, and one of 0 would try nothing.
+ */
+function withFormerSharing(service: Service, old: Service | undefined): Service {
+  const [max, oldMax] = [sharedMaxOf(service), sharedMaxOf(old ?? {})]
+  const fits = max !== 0 && oldMax !== 0 && (old ?? service)['port'] === service['port']
+  if ((max === undefined) === (oldMax === undefined) || !fits) return service
+  const { scale: _, ...others } = service
+  return old?.['scale'] === undefined ? others : { ...others, scale: old['scale'] }
+}
+
+/** Returns the most replicas that the hosts share. Undefined if each host has its own. */
+function sharedMaxOf({ scale }: Service): unknown {
+  return typeof scale === 'object' ? (scale as { readonly max?: unknown } | null)?.max : scale
 }
 
 function perHostOf({ scale }: Service): unknown {

@@ -33,6 +33,7 @@ const Domain = z.object({
 export type Domain = Infer<typeof Domain>
 
 export const LeaseReport = z.object({
+  isWorking: boolean, // the host has not reached the stage yet, and works on it
   /** The services of the tried release on this host. Empty after the stage `open`. */
   services: z
     .array(
@@ -43,6 +44,7 @@ export const LeaseReport = z.object({
         hasPreDeploy: boolean, // it has a command `pre_deploy`
         isNew: boolean,
         isChanged: boolean, // it is new, or differs from the complete release of this host
+        replicas: integer, // the number that this host runs now
       }),
     )
     .max(100),

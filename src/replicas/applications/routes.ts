@@ -36,6 +36,11 @@ export const APPLICATION_ROUTES = {
       release,
       job: z.string().regex(/^[\w.-]{1,128}$/), // the host that runs the job
       stage: z.enum([...STAGES, 'complete', 'closed']), // `closed`: the host goes back
+      // The services that this host tries for all: it switches them now, and runs at least one replica of each.
+      tries: z
+        .string()
+        .transform(names => names.split(',').filter(name => name !== ''))
+        .optional(),
     }),
     response: async () => (await responses()).LeaseReport,
     isIdempotent: true,

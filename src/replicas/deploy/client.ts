@@ -42,7 +42,8 @@ export function askThrough(socket: string, node: string | undefined): DeployTarg
 
 /** A wait times out if the agent does not answer, or a rollout stays in `WAITING`, for this long. */
 const STALL_TIMEOUT_MS = 60_000
-const ROLLOUT_POLL_MS = 500
+/** The pause between two looks at a rollout is a tenth of the wait so far. A look can cost a query to all balancers. */
+const ROLLOUT_POLL = { share: 1 / 10, minMs: 100, maxMs: 500 }
 const PRE_DEPLOY_POLL_MS = 250
 
 /**
@@ -50,7 +51,7 @@ const PRE_DEPLOY_POLL_MS = 250
  * waits for another server to come back, for balancers to confirm the new instance, or for missing
  * replicas in the cluster. Or its agent does not answer.
  */
-const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent']
+const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'rollout-waking', 'silent']
 
 /**
  * Waits until a service's new instance takes traffic, or has failed. The host's agent may restart
@@ -64,6 +65,8 @@ export async function waitForRollout(
   onProgress: (sentence: string) => void = () => undefined,
 ): Promise<RolloutOutcome> {
   const { clock } = target
+  const { share, minMs, maxMs } = ROLLOUT_POLL
+  const startMs = clock.nowMs()
   let last = ''
   let deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
   for (;;) {
@@ -73,7 +76,8 @@ export async function waitForRollout(
     if (clock.nowMs() > deadlineMs) return { ...report, state: 'stuck' }
     if (report.sentence !== last) onProgress(report.sentence)
     last = report.sentence
-    await sleep(clock, ROLLOUT_POLL_MS, signal).catch(() => undefined)
+    const pauseMs = Math.min(maxMs, Math.max(minMs, (clock.nowMs() - startMs) * share))
+    await sleep(clock, pauseMs, signal).catch(() => undefined)
   }
 }
 

@@ -5,18 +5,26 @@ import type { DeployEvent } from './responses.ts'
 import { DeployRecord } from './record.ts'
 import { ReleaseDeploy } from './release-deploy.ts'
 
-/** @param running for each host, the services of which it runs a replica */
+const STAGE_OF = { web: 'servers', api: 'servers', jobs: 'all' }
+
+/** @param running for each host, the service of each replica that it runs */
 async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): Promise<DeployEvent[]> {
   const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
   const state = { id: 'id', service: 'shop', user: 'ann', since: '' }
   const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [] })
-  const ask = async (node: string, endpoint: string, { service }: { service: string }) => {
-    const services = ['web', 'api'].map(name => ({
+  const tried = new Map<string, string[]>()
+  const ask = async (node: string, endpoint: string, asked: { service: string; tries: string[] }) => {
+    const { service, tries } = asked
+    const own = running[node] ?? []
+    const services = Object.entries(STAGE_OF).map(([name, stage]) => ({
       name,
-      stage: 'servers',
+      stage,
       isChanged: node !== unchangedHost,
+      replicas: own.filter(replica => replica === name).length,
     }))
-    const code = running[node]?.includes(service) ? 'rollout-ready' : 'rollout-no-replica'
+    if (endpoint === 'POST /internal/lease') tried.set(node, tries)
+    const runs = own.includes(service) || tried.get(node)?.includes(service)
+    const code = runs ? 'rollout-ready' : 'rollout-no-replica'
     return endpoint === 'POST /internal/lease'
       ? { services }
       : { service, state: 'done', why: { code }, output: [] }
@@ -43,16 +51,26 @@ async function watchedHosts(running: Record<string, string[]>): Promise<string[]
   return (await eventsOf(running)).flatMap(event => (event.code === 'host-watched' ? event.node : []))
 }
 
-test('a deploy names each service of which no replica has tried the release', async () => {
-  const events = await eventsOf({ a: [], b: ['web'] })
-  expect(events.filter(({ code }) => code === 'not-tried')).toEqual([
-    { code: 'not-tried', service: 'api' },
-  ])
+/** Returns the replicas that have run the release, in their order. */
+async function switchesOf(...args: Parameters<typeof eventsOf>): Promise<string[]> {
+  return (await eventsOf(...args)).flatMap(event =>
+    event.code === 'host-ended' && event.host.why.code !== 'rollout-no-replica'
+      ? `${event.host.node} ${event.host.service}`
+      : [],
+  )
+}
+
+test('a deploy wakes one replica of each service that sleeps', async () => {
+  expect(await switchesOf({ a: [], b: ['web', 'jobs'] })).toEqual(['b jobs', 'a api', 'b web'])
 })
 
-test('a deploy that only adds a host does not call the running version untried', async () => {
-  const events = await eventsOf({ a: ['web', 'api'], b: [] }, 'a')
-  expect(events.filter(({ code }) => code === 'not-tried')).toEqual([])
+test('the host with the fewest replicas tries a worker before any server, and the others come last', async () => {
+  const switches = await switchesOf({ a: ['web', 'api', 'jobs', 'jobs'], b: [], c: ['jobs'] })
+  expect(switches).toEqual(['c jobs', 'a web', 'a api', 'a jobs'])
+})
+
+test('a deploy that only adds a host wakes nothing', async () => {
+  expect(await switchesOf({ a: [], b: [] }, 'a')).toEqual([])
 })
 
 test('each server is watched on the first host that runs it', async () => {

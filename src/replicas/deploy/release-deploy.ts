@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events'
-import { type Clock, messageOf, poll } from '../../base/tools/index.ts'
-import type { RequestOf, Stage } from '../../cluster/api/index.ts'
+import { assert, type Clock, formatAge, messageOf, poll } from '../../base/tools/index.ts'
+import type { AskOptions, RequestOf, Stage } from '../../cluster/api/index.ts'
 import type { DeployEnd, HostOutcome, RolloutOutcome } from './responses.ts'
 import type { LeaseReport } from '../applications/responses.ts'
 import { hasReached, LEASE_MS } from '../applications/index.ts'
@@ -35,14 +35,31 @@ interface Host {
   /** Aborted by the loss, and when the leases end. */
   readonly signal: AbortSignal
   stage: Stage
+  /** The services that this host tries for all hosts. */
+  tries: readonly string[]
   servers: JudgedHost['servers']
   services: LeaseReport['services']
   domains: JudgedHost['domains']
-  answeredAtMs: number
+  /** The renewals since the host's last response. Undefined before the first request. */
+  unanswered?: number
+  /** Why the last request has got no response. */
+  silence?: string | undefined
 }
 
+/** Hosts that switch at the same time. */
+interface Group {
+  readonly hosts: readonly Host[]
+  /** `workers`: the hosts keep their stage, and switch only the workers that they try. */
+  readonly stage: Stage | 'workers'
+}
+
+type Wish = RequestOf<'POST /internal/lease'>['stage']
+
 const RENEW_MS = LEASE_MS / 10
-const SILENCE_MS = LEASE_MS / 2
+/** The job counts this time in renewals, so a pause of its own host is not the silence of another. */
+const SILENCE_MS = 6 * RENEW_MS
+/** A step that takes longer hangs. Without a limit, it would block all later deploys. */
+const STEP_MS_MAX = 300_000
 const ASK_MS = 5_000
 const LOOK_MS = 500
 /**
@@ -63,8 +80,8 @@ export class ReleaseDeploy {
   readonly #hosts: readonly Host[]
   /** Aborted by the first failure, and when the leases end. */
   readonly #over = new AbortController()
-  /** Aborted when the leases end. After a failure they stay open until the migration has ended. */
-  readonly #closing = new AbortController()
+  /** Aborted when all hosts have completed the deploy, or gone back. The leases are renewed until then. */
+  readonly #ended = new AbortController()
   readonly #signal: AbortSignal
   /** Undefined until the migration has run, and if the operator ignores errors. */
   #judgement: Judgement | undefined
@@ -78,7 +95,7 @@ export class ReleaseDeploy {
     this.#deploy = deploy
     this.#deps = deps
     this.#signal = AbortSignal.any([this.#over.signal, deps.interrupt, deps.agentStop])
-    setMaxListeners(0, this.#signal, this.#closing.signal)
+    setMaxListeners(0, this.#signal, this.#ended.signal)
     this.#hosts = request.hosts.toSorted().map(node => {
       const loss = new AbortController()
       const signal = AbortSignal.any([this.#signal, loss.signal])
@@ -88,10 +105,10 @@ export class ReleaseDeploy {
         loss,
         signal,
         stage: 'open',
+        tries: [],
         servers: 'not-begun',
         services: [],
         domains: [],
-        answeredAtMs: 0,
       }
     })
   }
@@ -109,8 +126,8 @@ export class ReleaseDeploy {
     )
     const end = isComplete ? 'done' : this.#end()
     this.#over.abort()
-    this.#closing.abort()
     await (isComplete ? this.#spread() : this.#goBack())
+    this.#ended.abort()
     // A command that sees the end must find it in the history, too.
     await reporter.report(progressOf({ ...record.state, end }))
     record.update({ end, stoppedBy: reporter.stoppedBy })
@@ -119,7 +136,6 @@ export class ReleaseDeploy {
 
   /** Resolves when this host has saved that the deploy is complete. From then on there is no way back. */
   async #try(): Promise<void> {
-    const { node } = this.#deps
     for (const host of this.#hosts) await this.#open(host)
     await this.#advance(this.#hosts, 'prepared')
     await this.#migrate()
@@ -128,8 +144,13 @@ export class ReleaseDeploy {
       const seenBefore = this.#seenRunning.size
       await this.#advance(hosts, stage)
       await this.#judgement?.askDomains()
-      if (this.#seenRunning.size > seenBefore) await this.#watch(hosts)
+      // Workers are watched together with the servers, if any have changed.
+      const isWatched = stage === 'servers' || this.#hosts.every(host => !changedOn(host, 'servers')[0])
+      if (this.#seenRunning.size > seenBefore && isWatched) await this.#watch(hosts)
     }
+    for (const host of this.#hosts)
+      for (const { name } of this.#trialsOn(host))
+        if (!this.#seenRunning.has(name)) throw new Error(`${name} has not run: ${host.node} was lost`)
     this.#isProved = true
     await this.#advance(this.#hosts, 'all')
     await this.#judgement?.askDomains()
@@ -137,60 +158,63 @@ export class ReleaseDeploy {
     await Promise.all(this.#hosts.map(host => this.#waitFor(host, changedOn(host))))
     await this.#judge()
     this.#signal.throwIfAborted()
-    this.#recordEvidence()
-    await this.#ask(node, 'complete', Number.POSITIVE_INFINITY)
-  }
-
-  /** Records how many requests have tested the release, and which services have not run at all. */
-  #recordEvidence(): void {
-    const { record } = this.#deps
-    const all = this.#hosts.flatMap(host => host.services)
-    for (const service of new Set(all.map(({ name }) => name))) {
-      // A new host gets a version that the other hosts have already.
-      const isKnown = all.some(({ name, isChanged }) => name === service && !isChanged)
-      if (!this.#seenRunning.has(service) && !isKnown) record.add({ code: 'not-tried', service })
-    }
-    if (this.#judgement !== undefined) record.add(this.#judgement.evidence())
+    if (this.#judgement !== undefined) this.#deps.record.add(this.#judgement.evidence())
+    const own = this.#hosts.find(({ node }) => node === this.#deps.node)
+    assert(own !== undefined, 'the host of a job is one of its hosts')
+    await this.#reach(own, 'complete', undefined, Number.POSITIVE_INFINITY)
   }
 
   async #open(host: Host): Promise<void> {
     this.#signal.throwIfAborted()
-    const { services, domains = [] } = await this.#ask(host.node, 'open').catch((cause: unknown) => {
-      throw new Error(`${host.node}: ${messageOf(cause)}`, { cause })
-    })
+    const { services, domains = [] } = await this.#reach(host, 'open', host.signal).catch(
+      (cause: unknown) => {
+        throw new Error(`${host.node}: ${messageOf(cause)}`, { cause })
+      },
+    )
     host.services = services
     host.domains = domains
-    host.answeredAtMs = this.#deps.clock.nowMs()
-    void this.#repeat(RENEW_MS, () => this.#tell(host))
   }
 
   /**
-   * Returns the hosts in the order of their switch. The first host switches alone, unless nothing old
-   * runs. If no server has changed, the first host's workers switch alone.
+   * Returns the hosts in the order of their switch. The trials of workers come first, so that no visitor sees a
+   * release whose worker crashes. A rollback has run before, and its servers are urgent. The servers of
+   * the first host switch alone, unless no old ones run.
    */
-  #groups(): { readonly hosts: readonly Host[]; readonly stage: Stage }[] {
-    const replacing = (stage: Stage) =>
-      this.#hosts.filter(host => changedOn(host, stage).some(({ isNew }) => !isNew))
-    const [canary] = replacing('servers')
-    if (canary === undefined) {
-      const workers = replacing('all').slice(0, 1)
-      return [
-        workers.length > 0
-          ? { hosts: workers, stage: 'all' }
-          : { hosts: this.#hosts, stage: 'servers' },
-      ]
-    }
+  #groups(): Group[] {
+    const workers = this.#hosts.filter(host => this.#trialsOn(host, 'all').length > 0)
+    const canary = this.#hosts.find(host => changedOn(host, 'servers').some(({ isNew }) => !isNew))
     const others = this.#hosts.filter(host => host !== canary)
     const { atOnce = 1 } = this.#request
-    const groups = others.flatMap((_, index) =>
+    const batches = others.flatMap((_, index) =>
       index % atOnce === 0 ? [others.slice(index, index + atOnce)] : [],
     )
-    return [[canary], ...groups].map(hosts => ({ hosts, stage: 'servers' }))
+    const servers = (canary === undefined ? [this.#hosts] : [[canary], ...batches]).map(
+      (hosts): Group => ({ hosts, stage: 'servers' }),
+    )
+    const trials: Group[] = workers.length > 0 ? [{ hosts: workers, stage: 'workers' }] : []
+    return this.#deploy.keepsDatabases ? [...servers, ...trials] : [...trials, ...servers]
+  }
+
+  /**
+   * Returns the services that a host tries for all hosts. That is the first host that runs the service, or else
+   * the first one that has it. For a worker, it is the host with the fewest replicas, because they take real jobs.
+   */
+  #trialsOn(host: Host, ...stages: readonly Stage[]): Host['services'] {
+    return changedOn(host, ...stages).filter(({ name, stage }) => {
+      const places = this.#hosts.flatMap(other =>
+        other.services.flatMap(service => (service.name === name ? { ...service, other } : [])),
+      )
+      // A new host gets a version that the other hosts have already.
+      if (stage === 'prepared' || places.some(({ isChanged }) => !isChanged)) return false
+      const running = places.filter(({ replicas }) => replicas > 0)
+      if (stage === 'all') running.sort((a, b) => a.replicas - b.replicas)
+      return (running[0] ?? places[0])?.other === host
+    })
   }
 
   /** Brings hosts to a stage, and waits until their changed services work. @throws after any failure */
-  async #advance(hosts: readonly Host[], stage: Stage): Promise<void> {
-    const { record, reporter, clock } = this.#deps
+  async #advance(hosts: readonly Host[], stage: Group['stage']): Promise<void> {
+    const { record, reporter } = this.#deps
     await reporter.report(
       progressOf(
         record.state,
@@ -200,13 +224,19 @@ export class ReleaseDeploy {
     if (reporter.stoppedBy !== undefined) this.#over.abort()
     this.#signal.throwIfAborted()
     const advance = async (host: Host) => {
-      const passed = [...new Set([host.stage === 'prepared' ? 'servers' : stage, stage] as const)]
-      const services = host.stage === stage ? [] : passed.flatMap(each => changedOn(host, each))
-      host.stage = stage
-      if (stage !== 'prepared' && host.servers === 'not-begun') host.servers = 'begun'
-      await poll(() => this.#tell(host), { pauseMs: LOOK_MS, clock, signal: host.signal })
+      if (host.signal.aborted) return
+      const before = switchedOn(host)
+      const trials = this.#trialsOn(host, stage === 'workers' ? 'all' : stage)
+      host.tries = [...new Set([...host.tries, ...trials.map(({ name }) => name)])]
+      if (stage !== 'workers') host.stage = stage
+      const hasServers = hasReached(host.stage, 'servers')
+      if (hasServers && host.servers === 'not-begun') host.servers = 'begun'
+      await this.#reach(host, host.stage, host.signal).catch((failure: unknown) => {
+        if (!host.signal.aborted) this.#fail(`${host.node}: ${messageOf(failure)}`)
+      })
+      const services = switchedOn(host).filter(service => !before.includes(service))
       await this.#waitFor(host, services, { reports: true })
-      if (stage === 'prepared' || host.signal.aborted) return
+      if (!hasServers || host.signal.aborted) return
       host.servers = 'done'
       this.#noteHost({ ...outcomeOf(this.#request.application), node: host.node })
     }
@@ -318,35 +348,82 @@ export class ReleaseDeploy {
     await Promise.all(services.map(waitForOne))
   }
 
-  /** Sends a host its stage, which also renews its lease. @returns true if the host has answered */
-  async #tell(host: Host): Promise<boolean> {
+  /**
+   * Repeats a request until the host has done it. The host may be slow, and its agent may restart.
+   * @throws the host's error, or an error after `signal` has aborted or `timeoutMs` has passed
+   */
+  async #reach(
+    host: Host,
+    wish: Wish,
+    signal: AbortSignal | undefined,
+    timeoutMs = STEP_MS_MAX,
+  ): Promise<LeaseReport> {
     const { clock, record } = this.#deps
-    if (host.loss.signal.aborted) return false
+    if (host.unanswered === undefined)
+      void this.#repeat(RENEW_MS, async () => this.#renew(host), this.#ended.signal)
+    host.unanswered ??= 0
+    let slowResponses = 0
+    const attempt = async () => {
+      const report = await this.#tell(host, wish, signal)
+      if (report?.isWorking !== true) return report
+      if (++slowResponses === 2)
+        record.add({ code: 'host-progress', node: host.node, sentence: 'is slow, but works on it' })
+      return undefined
+    }
+    const report = await poll(attempt, {
+      pauseMs: LOOK_MS,
+      timeoutMs,
+      clock,
+      ...(signal && { signal }),
+    })
+    if (report !== undefined) return report
+    throw new Error(
+      signal?.aborted
+        ? silenceOf(host)
+        : `its agent has worked on one step for ${formatAge(timeoutMs)}`,
+    )
+  }
+
+  /** Renews a host's lease, without a wait for earlier requests. Gives the host up if none of them is answered. */
+  #renew(host: Host): void {
+    const { node, loss, unanswered = 0 } = host
+    if (loss.signal.aborted) return
+    if (unanswered < SILENCE_MS / RENEW_MS || node === this.#deps.node) {
+      host.unanswered = unanswered + 1
+      this.#tell(host, host.stage, this.#ended.signal).catch((failure: unknown) =>
+        this.#fail(`${node}: ${messageOf(failure)}`),
+      )
+      return
+    }
+    // A version that is not proved may be what has killed the host.
+    if (!this.#isProved) this.#fail(`${node}: ${silenceOf(host)}`)
+    else if (!this.#signal.aborted) this.#deps.record.add({ code: 'host-lost', node })
+    loss.abort()
+  }
+
+  /** Sends one request. @returns undefined if the host does not answer */
+  async #tell(host: Host, wish: Wish, signal: AbortSignal | undefined) {
     try {
-      await this.#ask(host.node, host.stage)
-      host.answeredAtMs = clock.nowMs()
-      return true
+      const report = await this.#ask(host, wish, { timeoutMs: SILENCE_MS, signal })
+      Object.assign(host, { unanswered: 0, silence: undefined })
+      return report
     } catch (failure) {
-      const problem = `${host.node}: ${messageOf(failure)}`
-      if (!isSilence(failure)) this.#fail(problem)
-      else if (clock.nowMs() > host.answeredAtMs + SILENCE_MS && !host.signal.aborted) {
-        // A version that is not proved may be what has killed the host.
-        if (!this.#isProved) this.#fail(problem)
-        else record.add({ code: 'host-lost', node: host.node })
-        host.loss.abort()
-      }
-      return false
+      if (!isSilence(failure)) throw failure
+      if (!signal?.aborted) host.silence = messageOf(failure)
+      return undefined
     }
   }
 
   /** Tells the other hosts that the deploy is complete. A host that is silent now learns it from the shared state. */
   async #spread(): Promise<void> {
-    const tell = async ({ node, loss }: Host) => {
-      if (loss.signal.aborted) this.#noteMissed(node, 'it was lost during the deploy')
+    const tell = async (host: Host) => {
+      if (host.loss.signal.aborted) this.#noteMissed(host.node, 'it was lost during the deploy')
       else
-        await this.#ask(node, 'complete').catch(failure => this.#noteMissed(node, messageOf(failure)))
+        await this.#finish(host, 'complete').catch(failure =>
+          this.#noteMissed(host.node, messageOf(failure)),
+        )
     }
-    await Promise.all(this.#hosts.map(tell))
+    await Promise.all(this.#hosts.filter(({ node }) => node !== this.#deps.node).map(tell))
   }
 
   /** Closes all leases, and waits until the former release serves again. The disruption budget gives the hosts their turns. */
@@ -355,11 +432,11 @@ export class ReleaseDeploy {
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
     // The domains return first, so that no request waits for a server that stops.
     const moved = this.#hosts.filter(({ stage }) => stage === 'domains')
-    await Promise.allSettled(moved.map(({ node }) => this.#ask(node, 'closed')))
+    await Promise.allSettled(moved.map(host => this.#finish(host, 'closed')))
     const goBack = async (host: Host) => {
-      await this.#ask(host.node, 'closed')
-      const switched = switchedOn(host)
-      for (const { name } of switched.filter(({ isNew }) => !isNew)) {
+      await this.#finish(host, 'closed')
+      const replaced = switchedOn(host).filter(({ isNew, stage }) => !isNew && stage !== 'prepared')
+      for (const { name } of replaced) {
         const { state, sentence } = await waitForRollout(this.#target(host, name), agentStop)
         if (state !== 'done') throw new Error(`${name}: ${sentence}`)
       }
@@ -373,16 +450,19 @@ export class ReleaseDeploy {
     )
   }
 
-  #ask(node: string, stage: RequestOf<'POST /internal/lease'>['stage'], timeoutMs = ASK_MS) {
+  /** Ends a host's lease. It asks only once if the host is lost, or if this agent is stopping. */
+  async #finish(host: Host, wish: 'complete' | 'closed'): Promise<void> {
+    const signal = AbortSignal.any([host.loss.signal, this.#deps.agentStop])
+    await (signal.aborted
+      ? this.#ask(host, wish, { timeoutMs: ASK_MS })
+      : this.#reach(host, wish, signal))
+  }
+
+  #ask({ node, tries }: Host, stage: Wish, options: AskOptions) {
     const { number, release } = this.#deploy
-    const request = {
-      application: this.#request.application,
-      number,
-      release,
-      job: this.#deps.node,
-      stage,
-    }
-    return this.#deps.hosts.ask(node, 'POST /internal/lease', request, { timeoutMs })
+    const { application } = this.#request
+    const request = { application, number, release, job: this.#deps.node, stage, tries: [...tries] }
+    return this.#deps.hosts.ask(node, 'POST /internal/lease', request, options)
   }
 
   /** Keeps the first reason. Later failures follow from it. */
@@ -413,17 +493,16 @@ export class ReleaseDeploy {
     record.update({ missed: [...record.state.missed, { node, problem }] })
   }
 
-  /** Repeats a step until the leases end. */
-  async #repeat(pauseMs: number, step: () => Promise<unknown>): Promise<void> {
+  /** Repeats a step until `signal` aborts. */
+  async #repeat(pauseMs: number, step: () => Promise<unknown>, signal = this.#signal): Promise<void> {
     const { clock } = this.#deps
-    const { signal } = this.#closing
     await poll(() => step().then(() => false), { firstPauseMs: pauseMs, pauseMs, clock, signal })
   }
 
   #target({ node }: Host, service: string): DeployTarget {
     const { hosts, clock } = this.#deps
     const ask: DeployTarget['ask'] = (endpoint, request, signal) =>
-      hosts.ask(node, endpoint, request, { signal })
+      hosts.ask(node, endpoint, request, { signal, timeoutMs: SILENCE_MS })
     return { ask, clock, service }
   }
 }
@@ -435,9 +514,15 @@ function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['servi
   )
 }
 
-/** Returns the changed servers and workers that a host has been told to switch. */
+/** Returns the changed services that a host has been told to switch. */
 function switchedOn(host: Host): Host['services'] {
-  return changedOn(host, 'servers', 'all').filter(({ stage }) => hasReached(host.stage, stage))
+  return changedOn(host).filter(
+    ({ name, stage }) => hasReached(host.stage, stage) || host.tries.includes(name),
+  )
+}
+
+function silenceOf({ silence }: Host): string {
+  return silence ?? 'its agent does not answer'
 }
 
 function outcomeOf(service: string): RolloutOutcome {

@@ -71,7 +71,6 @@ const DeployEvent = z.discriminatedUnion('code', [
   z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
   z.object({ code: z.literal('host-ended'), host: HostOutcome }),
   Judged,
-  z.object({ code: z.literal('not-tried'), service: text }),
   z.object({ code: z.literal('going-back') }),
 ])
 export type DeployEvent = Infer<typeof DeployEvent>

@@ -10,7 +10,7 @@ import { type Rollout, toSentence } from './sentences.ts'
 interface RestartsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly supervisor: Supervisor
-  readonly scheduler: Pick<Scheduler, 'localReplicasOf'>
+  readonly scheduler: Pick<Scheduler, 'localReplicasOf' | 'trialOf'>
 }
 
 interface Pull {
@@ -67,10 +67,16 @@ export class Restarts {
     const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
     if (own?.isOutdated === true && isSettled)
       return report('done', { code: 'rollout-outdated', application: applicationOf(service) })
-    if (instances.length > 0 || scale === undefined) return undefined
-    return own === undefined || mayStartOne(own, this.#otherHosts(service))
-      ? report('running', { code: 'rollout-placing' })
-      : report('done', { code: 'rollout-no-replica' })
+    if (scale === undefined) return undefined
+    const trial = scheduler.trialOf(service)
+    const placing = report('running', { code: 'rollout-placing' })
+    const isShort = own === undefined || mayStartOne(own, this.#otherHosts(service))
+    // A deploy must not be complete while a new service lacks replicas.
+    if (instances.length > 0) return trial === 'on' && isSettled && isShort ? placing : undefined
+    if (trial === 'off') return report('done', { code: 'rollout-scaled-to-zero' })
+    if (trial === 'on')
+      return report('running', { code: 'rollout-waking', unschedulable: own?.unschedulable })
+    return isShort ? placing : report('done', { code: 'rollout-no-replica' })
   }
 
   async #pull(template: ServiceSpec): Promise<void> {
@@ -104,7 +110,7 @@ export class Restarts {
 
 /** True while the cluster has too few replicas, and the next one may go to this host. */
 function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
-  const staying = others.filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
+  const staying = [own, ...others].filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
   // Without capacity and without an unschedulable reason, the host still asks its engine for the image.
   return counted < own.desired && own.unschedulable === undefined && !own.isDrained

@@ -2,7 +2,7 @@ import type { RolloutReport } from '../../cluster/api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
 import type { DrainAlert } from '../../balancer/drain/sentences.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import type { ServiceStatus } from '../../host/supervisor/index.ts'
+import { readinessOf, saysWhenReady, type ServiceStatus } from '../../host/supervisor/index.ts'
 import { type DrainCourse, POOL_CALL } from '../../balancer/drain/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
@@ -19,6 +19,8 @@ interface RolloutDeps {
   /** Why the outdated instance cannot stop yet. */
   readonly alert: DrainAlert | undefined
   readonly course: DrainCourse | undefined
+  /** True if a deploy tries the service on this host, before it switches the others. */
+  readonly isTried: boolean
 }
 
 /** Returns the progress of replacing a service's old instances on this host. Changes nothing. */
@@ -63,13 +65,19 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
       output: lastLines,
     }
   // Without a port, a service counts as ready once it runs. It must also survive its start.
-  const isNew = spec.port === undefined && deps.clock.wallMs() - since < STARTUP_MS
+  // Nothing tells when that is over, so a trial lasts as long as the restart policy calls a run short.
+  const hasNoCheck = readinessOf(spec) === undefined && !saysWhenReady(spec)
+  const startupMs = hasNoCheck && deps.isTried ? spec.restart.stable : STARTUP_MS
+  const isNew = spec.port === undefined && deps.clock.wallMs() - since < startupMs
   if (state !== 'ready' || isNew) {
     const problem = reason?.code === 'probe-failed' ? reason.problem : reason && toSentence(reason)
     const also = reason?.code === 'probe-failed' ? reason.also : undefined
     return report({ code: 'rollout-starting', problem, also })
   }
-  const inTrafficReport = await inTraffic(successor, deps, report)
+  const inTrafficReport =
+    hasNoCheck && spec.application !== undefined
+      ? report({ code: 'rollout-running', forMs: startupMs }, { state: 'done' })
+      : await inTraffic(successor, deps, report)
   // A deploy must not be complete while an old replica still gets requests.
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
   if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)

@@ -38,6 +38,11 @@ export type Rollout =
    * `rollout-placing`: the cluster has too few replicas, and this host may start one.
    */
   | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
+  /** A deploy tries the service on this host, which runs no replica yet. */
+  | { readonly code: 'rollout-waking'; readonly unschedulable: string | undefined }
+  | { readonly code: 'rollout-scaled-to-zero' }
+  /** The new instance has no readiness check, and has not ended in its first `forMs`. */
+  | { readonly code: 'rollout-running'; readonly forMs: number }
   /** The new settings are active, but the host has missed a deploy. */
   | { readonly code: 'rollout-outdated'; readonly application: string }
   /** This host gets the image for the replicas that it may start later. */
@@ -74,6 +79,10 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-no-replica':
     'no replica runs on this host now, which is no fault; the next one here starts with the new version',
   'rollout-placing': 'waiting until the hosts have started the missing replicas',
+  'rollout-waking': ({ unschedulable }) =>
+    say`waiting until this host starts a replica${ifKnown`; now it cannot (${unschedulable})`}`,
+  'rollout-scaled-to-zero': 'stays scaled to 0, so its new version has not run',
+  'rollout-running': ({ forMs }) => say`has run for ${age(forMs)}`,
   'rollout-outdated': ({ application }) =>
     say`this host has missed a deploy. ${deployAgain(application)}`,
   'rollout-pulling': 'getting the image',

@@ -97,8 +97,10 @@ export class ServicePlacement {
         next.starting = Math.min(next.starting + 1, HOST_REPLICAS_MAX)
       }
     }
+    const countHere = () => next.serving + next.starting + next.failed
     const stop = (use: 'serving' | 'starting' | 'failed', count: number, cause: ReplicaCause) => {
-      for (const replica of replicas[use].slice(0, Math.max(0, count))) {
+      const stopsMax = own.keepsOne ? countHere() - 1 : count
+      for (const replica of replicas[use].slice(0, Math.max(0, Math.min(count, stopsMax)))) {
         pass.effects.push({ kind: 'stop', service: own.name, replica, cause })
         next[use]--
       }
@@ -108,6 +110,7 @@ export class ServicePlacement {
     const isAlone = this.#wasAlone && view.hosts.length === 1 && local.serving === 0
     if (!situation.isSettling || isAlone)
       start(this.#shortage.startsDue(view), this.#shortage.cause(view))
+    if (own.keepsOne && countHere() === 0) start(1, { code: 'deploy' })
     if (situation.isSettling) return next
 
     this.#isMoving &&= local.starting > 0 && leaveRankOf(local) === 0

@@ -34,6 +34,8 @@ export interface OwnService
    * not move then, because a move could replace a good version by an unproved version.
    */
   readonly isDeploying?: boolean
+  /** True while a deploy tries the service on this host. One replica then runs here, needed or not. */
+  readonly keepsOne?: boolean
   /** The replica count from `muster scale`. It takes priority over `min`, `max` and the traffic. */
   readonly override: number | undefined
   /** The time limit for a replica's start. A replica that takes longer counts as failed. */
@@ -59,7 +61,7 @@ export interface World {
 export type ReplicaCause =
   | { readonly code: 'too-few' | 'too-many'; readonly desired: number }
   | { readonly code: 'host-lost' | 'host-drained' | 'host-outdated'; readonly host: string }
-  | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
+  | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' | 'deploy' }
 
 export type PlacementEffect =
   /** Starts a replica. The next `World` must have it, in the state `starting`. */

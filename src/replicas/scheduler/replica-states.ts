@@ -48,8 +48,12 @@ export class ReplicaStates {
   /** True if a replica is ready, but counts as failed because the balancers cannot reach it. */
   isUnreachable = false
 
-  constructor(deps: StatesDeps) {
+  /** @param running the instances from before the service had `scale`. The ready ones serve already */
+  constructor(deps: StatesDeps, running: readonly ServiceStatus[] = []) {
     this.#deps = deps
+    for (const { state, instance } of running)
+      if (state === 'ready' && instance !== undefined)
+        this.#ready.set(instance.id, { sinceMs: deps.clock.nowMs(), isInTraffic: true })
   }
 
   /**

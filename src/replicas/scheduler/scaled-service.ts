@@ -27,7 +27,7 @@ interface ServiceDeps {
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly drains: Drains
-  readonly applications: Pick<Applications, 'versionOf'>
+  readonly applications: Pick<Applications, 'versionOf' | 'isTried'>
   readonly onChange: () => void
 }
 
@@ -72,7 +72,7 @@ export class ScaledService {
     this.template = template
     this.#measuredBytes = saved?.bytes
     this.#deps = deps
-    this.#states = new ReplicaStates(deps)
+    this.#states = new ReplicaStates(deps, this.instances())
     this.#image = new ImagePuller(template, deps)
   }
 
@@ -113,6 +113,15 @@ export class ScaledService {
     if (template.image === this.#image.image) return
     this.#image.stop()
     this.#image = new ImagePuller(template, this.#deps)
+  }
+
+  /**
+   * Says whether a deploy tries the service on this host. `off`: it would, but the operator has set the number
+   * to 0. That is obeyed, because a worker may have been stopped to prevent harm.
+   */
+  trial(override: number | undefined): 'on' | 'off' | undefined {
+    if (!this.#deps.applications.isTried(this.name)) return undefined
+    return (override ?? this.template.scale.max) === 0 ? 'off' : 'on'
   }
 
   instances(): ServiceStatus[] {
@@ -163,6 +172,7 @@ export class ScaledService {
       min: scale.min,
       max: scale.max,
       override,
+      keepsOne: this.trial(override) === 'on',
       startMsMax: this.startMsMax,
       replicas,
       ...capacity,

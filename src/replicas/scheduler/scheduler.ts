@@ -51,7 +51,7 @@ interface SchedulerDeps {
   readonly tags: NodeTags
   readonly eventLog: Pick<EventLog, 'append'>
   readonly memory: HostMemory
-  readonly applications: Pick<Applications, 'versionOf' | 'onChange'>
+  readonly applications: Pick<Applications, 'versionOf' | 'isTried' | 'onChange'>
   /** The numbers from `muster scale`. */
   readonly overrides: {
     get(service: string): number | undefined
@@ -192,6 +192,11 @@ export class Scheduler {
 
   localReplicasOf(service: string): LocalReplicas | undefined {
     return this.#locals.get(service)
+  }
+
+  /** See `ScaledService.trial`. */
+  trialOf(service: string): 'on' | 'off' | undefined {
+    return this.#services.get(service)?.trial(this.#deps.overrides.get(service))
   }
 
   /**

@@ -46,6 +46,8 @@ function placementCause(cause: ReplicaCause | undefined): string | undefined {
       return 'a replica fails again and again'
     case 'not-needed':
       return 'the cluster has enough without it'
+    case 'deploy':
+      return 'a deploy tries its release'
     default:
       return undefined
   }

@@ -7,8 +7,15 @@ import { responseOf } from './response.ts'
 
 /** Time limit for a response. The parameter `wait` of a request must be shorter. */
 const RESPONSE_MS_MAX = 10_000
-/** `POST /v1/apply` responds when HAProxy has checked and loaded its file. On a busy host, that takes long. */
-const RELOAD_MS_MAX = 60_000
+/** These wait until HAProxy has checked or loaded its file, or they are steps of a deploy, which waits for a busy host. */
+const SLOW_ENDPOINTS: readonly string[] = [
+  'POST /v1/apply',
+  'GET /internal/application',
+  'POST /internal/offer',
+  'POST /internal/application-deploy',
+  'POST /internal/deploy-interrupt',
+]
+const SLOW_MS_MAX = 60_000
 /** Maximum length of a path with parameters. The agent accepts 8 KiB, including headers. */
 const PATH_BYTES_MAX = 7_000
 
@@ -32,7 +39,7 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
   if (path.length > PATH_BYTES_MAX) {
     throw new ApiResponseError(414, 'the parameters are too long for the agent; nothing was sent')
   }
-  const timeout = endpoint === 'POST /v1/apply' ? RELOAD_MS_MAX : RESPONSE_MS_MAX
+  const timeout = SLOW_ENDPOINTS.includes(endpoint) ? SLOW_MS_MAX : RESPONSE_MS_MAX
   const options = { socketPath, method, path, agent: false, timeout, signal }
   const response = await responseOf(request(options), body).catch((cause: unknown) => {
     throw new AgentUnreachableError(socketPath, { cause })

@@ -33,7 +33,7 @@ export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
  * - `open`: no other deploy of the application can begin.
  * - `prepared`: new pools, databases and other pulled images are added.
  * - `servers`: the services with a pool run the new release.
- * - `all`: so do the workers.
+ * - `all`: so do all workers. One host has tried each of them before.
  * - `domains`: each domain leads to its pool in the new release. Only balancers get this stage, if a domain moves.
  */
 export const STAGES = ['open', 'prepared', 'servers', 'all', 'domains'] as const

@@ -43,7 +43,7 @@ interface ApplicationsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
   readonly tags: Pick<NodeTags, 'setScaleTags'>
-  readonly supervisor: Pick<Supervisor, 'services' | 'migrating'>
+  readonly supervisor: Pick<Supervisor, 'services' | 'migrating' | 'replicasOf'>
   readonly eventLog: Pick<EventLog, 'append'>
 }
 
@@ -138,6 +138,11 @@ export class Applications {
     return { took, deploy, isOutdated: took < deploy, isDeploying: hasLease }
   }
 
+  /** True while this host tries a service for an open deploy. */
+  isTried(service: string): boolean {
+    return this.#all.get(applicationOf(service))?.tries.includes(service) === true
+  }
+
   reports(): ApplicationReport[] {
     return [...this.#all.values()].map(application => application.report())
   }
@@ -187,12 +192,14 @@ export class Applications {
     const { application: name, stage, release } = request
     const application = this.#all.get(name) // a member must not invent applications
     if (application === undefined) throw new NotFoundError(`${name} was never deployed here`)
-    await application.follow(request)
+    const isWorking = !(await application.follow(request))
     this.#changes.notify()
-    if (stage !== 'open') return { services: [] }
+    if (stage !== 'open') return { isWorking, services: [] }
     const [old] = application.saved.complete
+    const replicasOf = (service: string) =>
+      this.#deps.supervisor.replicasOf(service).filter(({ isSurplus }) => !isSurplus).length
     const releases = [this.#read(name, release), old && this.#read(name, old.release)] as const
-    return { services: servicesOf(...releases), domains: domainsOf(...releases) }
+    return { isWorking, services: servicesOf(...releases, replicasOf), domains: domainsOf(...releases) }
   }
 
   /** Waits until only the wanted instances run, because an old one may need its children until its end. */
