@@ -197,7 +197,7 @@ asRoot(
     await using fleet = await openShop([1, 2, 3])
     await deploy(fleet)
     const hosts = [1, 2, 3]
-    const begin = async (version: string, line = 'watching it') => {
+    const begin = async (version: string, line = 'watching the new release') => {
       fleet.commit('shop', version)
       const command = fleet.start('shop', ['deploy', '--watch-for', '5s'], { SHOP_SECRET: SECRET })
       await until(() => command.output.includes(line))

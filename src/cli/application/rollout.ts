@@ -205,7 +205,8 @@ async function runJob(
   const later = isDone
     ? 'It switches by itself when it is back'
     : 'If it has not gone back yet, it does so within a minute'
-  for (const { node, problem } of report.missed) terminal.say(`${problem}. ${later}`, labelOf(node))
+  for (const { node, problem } of report.missed)
+    terminal.say(`${withShortNames(problem, work)}. ${later}`, labelOf(node))
   if (isDone) return report.missed.length === 0 ? 'complete' : 'incomplete'
   const stop =
     report.end === 'agent-stopped'
@@ -215,7 +216,9 @@ async function runJob(
     failedService &&
     shell`. To see more: muster logs ${withShortNames(failedService, work)} --since 10m` +
       fileOptionOf(application)
-  terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
+  terminal.say(
+    `the deploy has failed: ${withShortNames(report.error?.message ?? stop, work)}${hint ?? ''}`,
+  )
   if (report.preDeploy !== undefined)
     terminal.say(
       `the migration (pre_deploy) ${report.preDeploy === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,
@@ -237,7 +240,7 @@ function printEvent(
       return terminal.say(outcomeText(event.host, work), labelOf(event.host.node))
     case 'host-watched':
       return terminal.say(
-        `watching it${event.forMs > 0 ? ` for ${event.forMs / 1_000} s` : ''}`,
+        `watching the new release here${event.forMs > 0 ? ` for ${event.forMs / 1_000} s` : ''}`,
         labelOf(event.node),
       )
     case 'host-lost':
@@ -250,14 +253,17 @@ function printEvent(
     case 'pre-deploy-output':
     case 'pre-deploy-stopping':
     case 'pre-deploy-ended':
-      return terminal.say(preDeployLines(event).join('\n'), labelOf(report.preDeployHost ?? ''))
+      return terminal.say(
+        preDeployLines(event, service => withShortNames(service, work)).join('\n'),
+        labelOf(report.preDeployHost ?? ''),
+      )
     default:
       return undefined
   }
 }
 
 function outcomeText({ service, state, sentence, output }: RolloutOutcome, work: HostWork): string {
-  const head = `${withShortNames(service, work)}${state === 'done' ? '' : ' has failed'}: ${sentence}`
+  const head = `${withShortNames(service, work)}${state === 'done' ? '' : ' has failed'}: ${withShortNames(sentence, work)}`
   return [head, ...(state === 'done' ? [] : output.map(line => `  ${line}`))].join('\n')
 }
 

@@ -23,8 +23,9 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
 }
 
 /** Returns the lines to print for one event of a `pre_deploy` command. */
-export function preDeployLines(event: PreDeployEvent): string[] {
-  const name = 'the migration (pre_deploy)'
+export function preDeployLines(event: PreDeployEvent, nameOf: (service: string) => string): string[] {
+  const name =
+    'service' in event ? `${printable(nameOf(event.service))}: its migration (pre_deploy)` : ''
   switch (event.code) {
     case 'pre-deploy-begun':
       return [`${name} runs`]

@@ -267,7 +267,7 @@ export class Application {
     const tried =
       deploy && stage && stage !== 'open' ? { release: deploy.release, stage, tries } : undefined
     if (complete[0] === undefined && tried === undefined) return undefined
-    const hasWorkers = stage === 'all' || this.#mayRunWorkers()
+    const hasWorkers = hasReached(stage, 'all') || this.#mayRunWorkers()
     return { complete: complete[0]?.release, tried, databases, hasWorkers }
   }
 

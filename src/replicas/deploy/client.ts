@@ -116,15 +116,15 @@ export async function runPreDeploy(
   const { service } = target
   const { begin, onEvent } = options
   const { id } = await begin()
-  onEvent({ code: 'pre-deploy-begun' })
+  onEvent({ code: 'pre-deploy-begun', service })
   try {
     const report = await followPreDeploy(target, id, options)
     const state = report.state === 'done' ? 'done' : 'failed'
-    onEvent({ code: 'pre-deploy-ended', state, sentence: report.sentence ?? '' })
+    onEvent({ code: 'pre-deploy-ended', service, state, sentence: report.sentence ?? '' })
     return state
   } catch (failure) {
     const sentence = `${messageOf(failure)}. It may still run; to see its output: ${shell`muster logs ${service}`}`
-    onEvent({ code: 'pre-deploy-ended', state: 'unknown', sentence })
+    onEvent({ code: 'pre-deploy-ended', service, state: 'unknown', sentence })
     return 'unknown'
   }
 }

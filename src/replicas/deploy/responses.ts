@@ -41,11 +41,12 @@ const MissedHost = z.object({
 })
 
 const preDeployEvents = [
-  z.object({ code: z.literal('pre-deploy-begun') }),
+  z.object({ code: z.literal('pre-deploy-begun'), service: text }),
   z.object({ code: z.literal('pre-deploy-output'), missing: integer, lines: texts }),
   z.object({ code: z.literal('pre-deploy-stopping') }),
   z.object({
     code: z.literal('pre-deploy-ended'),
+    service: text,
     state: z.enum(['done', 'failed', 'unknown']),
     sentence: text,
   }),
