@@ -4,6 +4,7 @@
  */
 import { spawn } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, realpathSync, renameSync, chmodSync } from 'node:fs'
+import { systemProgram } from '../../base/tools/index.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { remove } from './disk.ts'
 import { run } from './programs.ts'
@@ -37,7 +38,12 @@ export async function addToLayer(
   const spec = makeServiceSpec('assets', unpack, { user, cwd: '/', writableLayer: layer })
   const { file, args, options } = commandFor(spec)
   try {
-    await run([file, ...args], { env: options.env, input: pack.stdout, failure: 'tar has failed:' })
+    // The application can stop a process of its user.
+    await run([systemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
+      env: options.env,
+      input: pack.stdout,
+      failure: 'tar has failed:',
+    })
   } finally {
     pack.kill()
   }

@@ -3,12 +3,14 @@ import { chownSync, existsSync, mkdirSync, statSync, writeFileSync } from 'node:
 import {
   type Account,
   commandAs,
+  poll,
   shellQuote,
   systemClock,
   waitForLock,
 } from '../../base/tools/index.ts'
 import type { BuildCommand } from '../../config/application.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
+import { killProcessesOf } from '../../replicas/applications/index.ts'
 import { type Disk, remove } from './disk.ts'
 import { ProgramError, run, type RunOptions } from './programs.ts'
 
@@ -23,6 +25,7 @@ export interface BuildOptions extends Pick<RunOptions, 'onLine'> {
 const LOCK_WAIT_MS = 3_600_000
 /** The caches in HOME never shrink by themselves, so HOME begins anew after this time. */
 const HOME_MS = 30 * 86_400_000
+const KILL_MS = 60_000
 const KILLED = [137, null]
 /**
  * All that serves comes first, for memory and for the CPU. Linux shares the CPU among control groups, then
@@ -77,9 +80,35 @@ export async function runBuild<T>(
   }
 }
 
-/** Kills all processes of a user at once, so that none escapes by a fork. */
+/**
+ * Kills all processes of a user. His own `kill -1` reaches them all at once, so none escapes by a fork. But they
+ * can kill it first. So root also kills them one by one, until both have found nothing.
+ * @throws if they keep coming
+ */
 export async function killAll(user: Account): Promise<void> {
-  await run([...commandAs(user), 'sh', '-c', 'kill -KILL -1 2>/dev/null; :'])
+  const attempt = async () => {
+    killProcessesOf(user.uid)
+    const hasRun = await run(killCommandOf(user)).then(
+      () => true,
+      () => false,
+    )
+    return killProcessesOf(user.uid) === 0 && hasRun
+  }
+  if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
+    throw new Error(`processes of the user ${user.name} do not end. Reboot this host`)
+}
+
+function killCommandOf(user: Account): string[] {
+  return [
+    'timeout',
+    '-s',
+    'KILL',
+    '5',
+    ...commandAs(user),
+    '/bin/sh',
+    '-c',
+    'kill -KILL -1 2>/dev/null; :',
+  ]
 }
 
 async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOptions): Promise<void> {
@@ -93,7 +122,7 @@ async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOpt
   const script = `${LOW_PRIORITY}
 nice -n 10 ${words([file, ...args])}
 status=$?
-${words([...commandAs(user), 'sh', '-c', 'kill -KILL -1'])} 2>/dev/null
+${words(killCommandOf(user))}
 exit $status`
   writeFileSync(`${layer}/build.sh`, script)
   const scope = await run([...IN_SCOPE, 'true']).then(

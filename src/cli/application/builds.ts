@@ -10,6 +10,7 @@ import {
   saltedHash,
 } from '../../config/application.ts'
 import type { Member } from './application-hosts.ts'
+import type { History } from './history.ts'
 import { type HostWork, onEach } from './hosts.ts'
 import { buildImage, type Source } from './source.ts'
 import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from './tree.ts'
@@ -27,8 +28,9 @@ export interface Recipe {
   readonly application: ApplicationSpec
   readonly source: Source
   readonly salt: string
-  /** The trees of the complete releases. */
-  readonly released: readonly string[]
+  /** True if no cache may be used. */
+  readonly isClean: boolean
+  readonly history: History
 }
 
 const UPLOADS_AT_ONCE = 4
@@ -63,8 +65,11 @@ export class Builds {
     const { code, secrets } = recipe.source
     if (prefix === undefined)
       return { tree: this.#offer(need.part, secrets.get(need.part) ?? code), exists: true }
+    // A balancer may have missed the deploy. The host that would build decides the result anyway.
+    const vouching = need.part === 'app' ? [builderFor(need, recipe.application)] : need.hosts
     const tree =
-      recipe.released.find(name => name.startsWith(prefix) && this.has(name)) ?? this.#built.get(prefix)
+      recipe.history.trees(vouching).find(name => name.startsWith(prefix) && this.has(name)) ??
+      this.#built.get(prefix)
     return { tree: tree ?? `${prefix}.${'0'.repeat(32)}`, exists: tree !== undefined }
   }
 
@@ -139,7 +144,7 @@ export class Builds {
   async #buildImage(
     { part, kind }: Need,
     prefix: string,
-    { application, source }: Recipe,
+    { application, source, isClean }: Recipe,
   ): Promise<string> {
     const { terminal, signal } = this.#work
     // Two builds of the same sources differ, so each has a tag of its own.
@@ -148,7 +153,7 @@ export class Builds {
       ...dockerBuildOf(application, part),
       name: imageNameOf(application.name, `${start}.`),
     }
-    const place = { source, platform: `linux/${kind}`, folder: join(this.#work.folder, start) }
+    const place = { source, isClean, platform: `linux/${kind}`, folder: join(this.#work.folder, start) }
     terminal.say(`building the image of ${image.builtAs} for ${place.platform}`)
     await buildImage(image as Parameters<typeof buildImage>[0], place, {
       signal,

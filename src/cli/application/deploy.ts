@@ -36,6 +36,7 @@ import {
   type Outcome,
   rollOut,
   type RolloutOptions,
+  storeOn,
   withShortNames,
 } from './rollout.ts'
 import { Session } from './session.ts'
@@ -195,9 +196,7 @@ function planOf(
 ): Plan {
   const file = fileOptionOf(application)
   if (source !== undefined) {
-    const note = force
-      ? undefined
-      : targets.history.checkCode({ ...source, digest: source.code.digest })
+    const note = force ? undefined : targets.history.checkCode(source.code.digest, source.commit)
     if (note !== undefined) terminal.say(`note: ${note}`)
     const command = `muster deploy${file}`
     return { preview: () => targets.preview(source), make: () => targets.build(source), command }
@@ -252,7 +251,7 @@ async function stopAndClean(
   work: HostWork,
 ): Promise<void> {
   const { application, terminal, signal } = work
-  await onEach(hosts.members, next.bring) // the pause is shorter then
+  await storeOn(hosts.members, next, how, work) // a refusal must come before the stop
   terminal.say(
     `stopping ${application.name} on all hosts; it does not answer until the new release is ready`,
   )

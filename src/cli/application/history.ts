@@ -1,50 +1,73 @@
 /** Reads the hosts' earlier releases, and chooses the target of a rollback. */
 import { joinNames, shell } from '../../base/tools/index.ts'
 import type { ApplicationReport } from '../../cluster/api/index.ts'
-import { labelOf, saltedHash } from '../../config/application.ts'
+import { type ApplicationSpec, labelOf, saltedHash } from '../../config/application.ts'
 import { type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { UsageError } from '../output/usage-error.ts'
 import type { Member } from './application-hosts.ts'
+import { fileOptionOf } from './files.ts'
 
 /** A complete release, as one host has it. */
 export interface PastRelease {
   readonly name: string
   readonly deploy: ApplicationReport['complete'][number]
   readonly origin: Origin
+  /** The addresses of its hosts, by the names that they had in the file. */
+  readonly ips: Readonly<Record<string, string>>
   readonly host: Member
+  readonly isTrusted: boolean
 }
 
 /**
- * Any host could invent a release, and so run its own code on the others. So a balancer's word counts
- * first, and what the other hosts give must have the hash that it names.
+ * Any host could invent a release, and so run its own code on the others. So only the word of a balancer
+ * counts, and what the other hosts give must have the hash that it names. Any host can also claim to be a
+ * balancer. So unless the file names them, only the first one is trusted.
  */
 export class History {
+  readonly #members: readonly Member[]
+  readonly #application: ApplicationSpec
+  /** The trusted entries come first, and among them the newest. */
   readonly #all: readonly PastRelease[]
   /** The name of the release that runs. Undefined if none does. */
   readonly #running: string | undefined
-  readonly #fileOption: string
 
-  /** @param fileOption the end of each command in a hint */
-  constructor(members: readonly Member[], fileOption: string) {
+  constructor(members: readonly Member[], application: ApplicationSpec) {
+    this.#members = members
+    this.#application = application
+    const trusted = members
+      .filter(({ agent }) => agent.isBalancer)
+      .slice(0, application.balancers?.length ?? 1)
     const all = members.flatMap(host =>
       host.agent.application.complete.map((deploy, index) => {
-        const origin = host.agent.releases[index]?.origin
-        return { name: releaseNameOf(deploy.release), deploy, origin, host }
+        const { origin, hosts: ips = {} } = host.agent.releases[index] ?? {}
+        const isTrusted = trusted.includes(host)
+        return { name: releaseNameOf(deploy.release), deploy, origin, ips, host, isTrusted }
       }),
     )
     all.sort((a, b) => b.deploy.number - a.deploy.number)
-    this.#running = all[0]?.name
+    const current = all.find(({ isTrusted, host }) => isTrusted && !host.agent.application.isOutdated)
+    this.#running = (current ?? all[0])?.name
     this.#all = all
       .filter((past): past is PastRelease => past.origin !== undefined)
-      .sort((a, b) => Number(b.host.agent.isBalancer) - Number(a.host.agent.isBalancer))
-    this.#fileOption = fileOption
+      .sort((a, b) => Number(b.isTrusted) - Number(a.isTrusted))
   }
 
-  /** Lists each release once, newest first. */
+  /** Lists each release once. */
   get releases(): PastRelease[] {
     return this.#all.filter(
       (past, index) => this.#all.findIndex(({ name }) => name === past.name) === index,
     )
+  }
+
+  /** Returns the trees of the complete releases that a trusted host names, or each of these hosts. */
+  trees(hosts: readonly Member[] = []): string[] {
+    const treesOf = (all: readonly PastRelease[]) =>
+      all.flatMap(({ origin }) => Object.values(origin.trees))
+    const named = hosts.map(({ label }) =>
+      treesOf(this.#all.filter(({ host }) => host.label === label)),
+    )
+    const agreed = (named[0] ?? []).filter(tree => named.every(own => own.includes(tree)))
+    return [...treesOf(this.#all.filter(({ isTrusted }) => isTrusted)), ...agreed]
   }
 
   /**
@@ -60,52 +83,62 @@ export class History {
         : name.startsWith(wanted) ||
           (commit && (commit.startsWith(wanted) || wanted.startsWith(commit))),
     )
-    const list = releases.map(past => `${describe(past)}${this.#stateOf(past)}`).join(', ')
+    const list = releases.map(past => `${describe(past)}${this.#stateOf(past)}`).join('; ')
     if (found === undefined)
       throw new UsageError(
         `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list && `. The hosts have ${list}`}`,
       )
-    if (wanted === undefined && !found.host.agent.isBalancer && releases[0]?.host.agent.isBalancer)
+    if (!found.isTrusted && wanted !== found.name)
       throw new UsageError(
-        `no balancer has an earlier release. ${found.host.label} has ${describe(found)}. If you trust that host: ${shell`muster rollback ${found.name}`}${this.#fileOption}`,
+        `${found.host.label} has ${describe(found)}, but no balancer confirms it. If you trust that host: ${shell`muster rollback ${found.name}`}${fileOptionOf(this.#application)}`,
       )
     return found
   }
 
   /**
    * Returns a release's origin with the settings of its services, placed where they run today.
-   * @param reached the labels of the hosts that get it
-   * @param skipped the labels of the other hosts of the file
    * @throws UsageError if a service has no host, or no host has its settings
    */
-  originToday(target: PastRelease, reached: readonly string[], skipped: readonly string[]): Origin {
+  originToday(target: PastRelease): Origin {
     const { origin } = target
-    const today = this.releases.find(({ name }) => name === this.#running)?.origin
+    const reached = this.#members.map(({ label }) => label)
+    const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
+    const today = this.#all.find(
+      ({ name, isTrusted, host }) => name === this.#running && (isTrusted || host === target.host),
+    )
     const copies = this.#all.filter(({ name }) => name === target.name)
+    // The file may call a host by another name now.
+    const labelsIn = ({ ips }: PastRelease, labels: readonly string[] | undefined) =>
+      labels?.map(old =>
+        inFile.includes(old)
+          ? old
+          : (this.#members.find(({ agent }) => agent.ip === ips[old])?.label ?? old),
+      )
     const services = origin.services.map(service => {
-      const { hosts } = today?.services.find(({ name }) => name === service.name) ?? service
+      const running = today?.origin.services.find(({ name }) => name === service.name)
+      const hosts = today && running ? labelsIn(today, running.hosts) : labelsIn(target, service.hosts)
       const written = copies
         .flatMap(copy => copy.origin.services.map(other => other.written))
         .find(other => saltedHash(origin.salt, other) === service.digest)
       const runsOn = (labels: readonly string[]) => labels.some(label => hosts?.includes(label) ?? true)
-      if (runsOn(reached) ? written === undefined : !runsOn(skipped))
+      if (runsOn(reached) ? written === undefined : !runsOn(inFile))
         throw this.lacking(
           target,
-          `${service.name} ran on ${joinNames((service.hosts ?? []).map(labelOf)) || 'other hosts'}, and no host of today has it`,
+          `${service.name} ran on ${joinNames(service.hosts ?? []) || 'other hosts'}, and no host of today has it`,
         )
       return { ...service, hosts, written: written ?? service.written }
     })
     // A host that is no balancer has not kept the balancer's sections.
     const sections = target.host.agent.isBalancer
       ? origin.sections
-      : { ...today?.sections, ...origin.sections }
+      : { ...today?.origin.sections, ...origin.sections }
     return { ...origin, sections, services }
   }
 
   /** Returns the error for a release that cannot be put together. */
   lacking(target: PastRelease, reason: string): UsageError {
     return new UsageError(
-      `${describe(target)} is not complete: ${reason}. To build it again, revert the later commits, and run: muster deploy${this.#fileOption}`,
+      `${describe(target)} is not complete: ${reason}. To build it again, revert the later commits, and run: muster deploy${fileOptionOf(this.#application)}`,
     )
   }
 
@@ -114,15 +147,11 @@ export class History {
    * @returns a note if the code is another one, but may contain the bad one
    * @throws UsageError
    */
-  checkCode({
-    digest,
-    commit,
-  }: {
-    readonly digest: string
-    readonly commit: string
-  }): string | undefined {
-    const left = this.releases.filter(({ name }) => this.#isLeft(name))
-    const good = this.releases.find(past => !left.includes(past) && !this.#isLeft(past.name))
+  checkCode(digest: string, commit: string): string | undefined {
+    const { releases } = this
+    const left = releases.filter(({ name }) => this.#isLeft(name))
+    const good =
+      releases.find(({ name }) => name === this.#running) ?? releases.find(past => !left.includes(past))
     const same = left.find(
       ({ origin, deploy }) =>
         (origin.code === digest && digest !== good?.origin.code) ||
@@ -130,7 +159,7 @@ export class History {
     )
     if (same !== undefined)
       throw new UsageError(
-        `a rollback has left ${describe(same)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${this.#fileOption}`,
+        `a rollback has left ${describe(same)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${fileOptionOf(this.#application)}`,
       )
     const [last] = left
     if (last === undefined || !good?.deploy.keepsDatabases || digest === good.origin.code)

@@ -42,6 +42,7 @@ export class HostFiles {
   readonly #receivers = new Map<string, TreeReceiver>()
   readonly #loads = new JobQueue()
   #account: Account | undefined
+  #mustPrune = false
 
   constructor(stateDir: string, application: string) {
     this.paths = pathsOf(stateDir, application)
@@ -57,6 +58,7 @@ export class HostFiles {
   /** Makes the application's user and folders. Only root and that user can enter them. */
   async prepare(salt: string | undefined): Promise<void> {
     const { folder, data, current, releases, trees, layers } = this.paths
+    this.#mustPrune = true
     if (salt !== undefined && existsSync(folder)) await writeFileAtomic(this.paths.salt, salt)
     this.#account ??= await this.#addUser(userOf(this.#application))
     if (existsSync(layers)) return await this.trees.removeUnfinished()
@@ -133,6 +135,7 @@ export class HostFiles {
       return undefined
     const folders = assets.map(({ folder }) => folder)
     try {
+      this.#layers.keep(running.writableLayer)
       return this.#layers.findData(running.writableLayer, this.trees.open(appOf(running)), folders)
     } catch {
       return undefined // a damaged release must not block its successor
@@ -160,8 +163,15 @@ export class HostFiles {
     await remove(this.paths.layer('build'))
   }
 
+  /** Removes what a deploy has left that has failed, or whose laptop is gone. */
+  async close(): Promise<void> {
+    await this.trees.removeUnfinished()
+    if (this.#mustPrune) await this.prune()
+  }
+
   /** Deletes the releases, layers, trees and images that the agent no longer names. */
   async prune(): Promise<void> {
+    this.#mustPrune = false
     const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
     const { releases } = this.paths
     const files = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])

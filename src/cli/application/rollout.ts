@@ -39,7 +39,7 @@ export async function rollOut(
   options: RolloutOptions,
   work: HostWork,
 ): Promise<Outcome> {
-  const { application, terminal, signal } = work
+  const { application, signal } = work
   const { members } = hosts
   const active = activeDeployOn(members)
   const isActive = active?.release === target.id
@@ -47,8 +47,40 @@ export async function rollOut(
     ({ agent }) => !isActive || agent.application.complete[0]?.number !== active.number,
   )
   if (lacking.length === 0) return 'unchanged'
+  await storeOn(lacking, target, options, work)
+  // The build may have taken minutes, in which another deploy has come.
+  await hosts.refresh()
+  if (activeDeployOn(hosts.members)?.number !== active?.number) return 'overtaken'
+  const number = isActive ? active.number : nextNumber(hosts.members)
+  const offer = {
+    release: target.id,
+    number,
+    commit: target.commit,
+    user: deployer(),
+    keepsDatabases: options.isBack,
+  }
+  try {
+    await onEach(lacking, ({ connection }) =>
+      connection.stage(application.name, 'offer', offer, { signal }),
+    )
+  } catch (failure) {
+    // The agents have checked the release before. So a refusal now is about its number.
+    if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
+    throw failure
+  }
+  return isActive ? await catchUp(lacking, target, work) : await runJob(hosts, number, options, work)
+}
+
+/** Brings a release to some hosts, and lets them check it. Nothing that runs changes. @throws UsageError for a database */
+export async function storeOn(
+  hosts: readonly Member[],
+  target: Target,
+  options: RolloutOptions,
+  work: HostWork,
+): Promise<void> {
+  const { application, terminal, signal } = work
   const keepsDatabases = options.isBack
-  const stored = await onEach(lacking, async host => {
+  const stored = await onEach(hosts, async host => {
     const assets = await target.bring(host)
     const request = { id: target.id, release: target.releaseOf(host), assets, keepsDatabases }
     const { databases, data } = await host.connection.stage(application.name, 'store', request, {
@@ -64,23 +96,8 @@ export async function rollOut(
   const refused = touched.filter(name => !options.mayRestart(name))
   if (refused.length > 0)
     throw new UsageError(
-      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it: muster deploy${refused.map(name => shell` --restart ${name}`).join('')}${fileOptionOf(application)}`,
+      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it, add${refused.map(name => shell` --restart ${name}`).join('')}`,
     )
-  // The build may have taken minutes, in which another deploy has come.
-  await hosts.refresh()
-  if (activeDeployOn(hosts.members)?.number !== active?.number) return 'overtaken'
-  const number = isActive ? active.number : nextNumber(hosts.members)
-  const offer = { release: target.id, number, commit: target.commit, user: deployer(), keepsDatabases }
-  try {
-    await onEach(lacking, ({ connection }) =>
-      connection.stage(application.name, 'offer', offer, { signal }),
-    )
-  } catch (failure) {
-    // The agents have checked the release before. So a refusal now is about its number.
-    if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
-    throw failure
-  }
-  return isActive ? await catchUp(lacking, target, work) : await runJob(hosts, number, options, work)
 }
 
 function dataWarning({

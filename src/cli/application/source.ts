@@ -193,7 +193,12 @@ export async function buildImage(
     target,
     args,
   }: NonNullable<ReturnType<typeof dockerBuildOf>> & { name: string },
-  { source, platform, folder }: { source: Source; platform: string; folder: string },
+  {
+    source,
+    platform,
+    folder,
+    isClean,
+  }: { source: Source; platform: string; folder: string; isClean: boolean },
   options: Pick<RunOptions, 'onLine' | 'signal'>,
 ): Promise<void> {
   const latest = name.replace(/:\w+$/, `:${platform.replace('/', '-')}`)
@@ -208,6 +213,7 @@ export async function buildImage(
     latest,
     '--file',
     dockerfile,
+    ...(isClean ? ['--no-cache'] : []),
     ...(target === undefined ? [] : ['--target', target]),
     ...Object.entries(args).flatMap(([key, value]) => ['--build-arg', `${key}=${value}`]),
     context,

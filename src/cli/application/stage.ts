@@ -53,7 +53,7 @@ export class StageHost {
   }
 
   async close(): Promise<void> {
-    await this.#files?.trees.removeUnfinished()
+    await this.#files?.close()
   }
 }
 

@@ -6,7 +6,6 @@ import {
   applicationFrom,
   type AssetsPlan,
   assetsOf,
-  labelOf,
   originFor,
   originOf,
   type PlacedHost,
@@ -16,7 +15,6 @@ import {
 import { EMPTY_RELEASE, type Origin, type Release } from '../../replicas/applications/schema.ts'
 import type { ApplicationHosts, Member } from './application-hosts.ts'
 import { builderFor, Builds, kindOf, type Need, type Recipe } from './builds.ts'
-import { fileOptionOf } from './files.ts'
 import { History } from './history.ts'
 import { type HostWork, onEach } from './hosts.ts'
 import type { Source } from './source.ts'
@@ -48,7 +46,7 @@ export class Targets {
   }
 
   get history(): History {
-    return new History(this.#hosts.members, fileOptionOf(this.#work.application))
+    return new History(this.#hosts.members, this.#work.application)
   }
 
   /** Returns the release of the application's file and its code, and says what it would build. Changes nothing. */
@@ -83,13 +81,7 @@ export class Targets {
   earlier(wanted: string | undefined): Target & { readonly application: ApplicationSpec } {
     const { history } = this
     const past = history.target(wanted)
-    const reached = this.#hosts.members.map(({ label }) => label)
-    const all = this.#work.application.hosts.map(({ destination }) => labelOf(destination))
-    const origin = history.originToday(
-      past,
-      reached,
-      all.filter(label => !reached.includes(label)),
-    )
+    const origin = history.originToday(past)
     const application = applicationFrom(origin, this.#work.application)
     const trees = { ...origin.trees }
     for (const need of this.#needsOf(application)) {
@@ -156,6 +148,7 @@ export class Targets {
       const plans = assetsOf(application, host.destination).map(({ part, folder }) => {
         const tree = treeIn(origin.trees, part, host) ?? ''
         const earlier = this.history.releases
+          .filter(({ isTrusted }) => isTrusted)
           .map(past => treeIn(past.origin.trees, part, host))
           .find(other => other !== undefined && other !== tree && this.#builds.has(other))
         return { folder, tree, earlier: this.#isClean ? undefined : earlier }
@@ -196,12 +189,18 @@ export class Targets {
   }
 
   #recipeOf(source: Source): Recipe {
-    const { releases } = this.history
+    const { history } = this
+    const { releases } = history
     const known =
       releases[0]?.origin.salt ?? this.#hosts.members.find(({ agent }) => agent.salt)?.agent.salt
     this.#salt = (this.#isClean ? this.#salt : (known ?? this.#salt)) ?? randomBytes(32).toString('hex')
-    const released = releases.flatMap(({ origin }) => Object.values(origin.trees))
-    return { application: this.#work.application, source, salt: this.#salt, released }
+    return {
+      application: this.#work.application,
+      source,
+      salt: this.#salt,
+      isClean: this.#isClean,
+      history,
+    }
   }
 
   #prepare({ label, connection }: Member): Promise<unknown> {

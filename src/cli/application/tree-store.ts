@@ -90,7 +90,8 @@ export class TreeStore {
           donors.map(donor => this.open(donor)),
         )
         this.#disk.assertRoom(missing.reduce((sum, index) => sum + blocksOf(entries[index]), 0))
-        for (const index of missing) writeFileSync(`${folder}/files/${entries[index]?.path}`, '')
+        for (const index of missing)
+          writeFileSync(`${folder}/files/${entries[index]?.path}`, '', { flag: 'wx' })
         return batchesOf(missing, entries)
       },
       write: async (ranges, data) => {

@@ -58,6 +58,7 @@ test('a tree arrives whole, without setuid bits, and the next one sends only its
 const link = { type: 'link', content: '/tmp', bytes: 0, mtime: 0 } as const
 test.for<[string, Entry[]]>([
   ['a path that leaves it', [{ ...link, path: '../x' }]],
+  ['a name that the disk would spell like another', [{ ...link, path: 'x\ud800' }]],
   ['an absolute path', [{ ...link, path: '/x' }]],
   [
     'a path through a link',

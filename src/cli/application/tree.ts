@@ -17,7 +17,8 @@ export const BATCH_BYTES = 4 * 2 ** 20
 const BATCHES_AT_ONCE = 3
 
 const Entry = z.object({
-  path: z.string().regex(/^(?!(.*\/)?\.{0,2}(\/|$))[^\0]+$/s),
+  // Two names with half a surrogate pair would be one name on disk.
+  path: z.string().regex(/^(?!(.*\/)?\.{0,2}(\/|$))[^\0\p{Surrogate}]+$/su),
   type: z.enum(['folder', 'file', 'program', 'link']),
   /** The SHA-256 of a file, or the target of a link. */
   content: z.string(),

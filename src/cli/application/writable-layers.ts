@@ -66,6 +66,11 @@ export class WritableLayers {
     }
   }
 
+  /** Notes that a layer has run a complete release. It then stays for as long as the host keeps that release. */
+  keep(id: string): void {
+    mkdirSync(`${this.#paths.layer(id)}/complete`, { recursive: true })
+  }
+
   /**
    * Looks for databases and uploads that the application has written beside its code.
    * @param assets folders into which a deploy writes
@@ -114,9 +119,9 @@ export class WritableLayers {
       if (id === undefined) continue
       const [layer, link] = [this.#paths.layer(name), this.#paths.layer(id)]
       const isLinked = existsSync(link) && basename(realpathSync(link)) === name
-      const group = kept.includes(id) ? id : ''
-      counts.set(group, (counts.get(group) ?? 0) + 1)
+      const group = kept.includes(id) && existsSync(`${layer}/complete`) ? id : ''
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
+      counts.set(group, (counts.get(group) ?? 0) + 1)
       if ((counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))) {
         // Another deploy may have made it a moment ago.
         if (group !== '') await unmount(layer)

@@ -1,6 +1,6 @@
 /** Finds the processes of writable layers by their group, which a process cannot leave. */
 import { readFileSync, statSync } from 'node:fs'
-import { identify, processIds, readProc, signalProcess } from '../../../base/tools/index.ts'
+import { processIds, readProc } from '../../../base/tools/index.ts'
 
 /** The groups of writable layers. They have no names. Neither Debian nor systemd gives these ids away. */
 export const LAYER_GIDS = { first: 60_578, last: 61_183 }
@@ -36,9 +36,19 @@ export function killLeftovers(data: string, layers: readonly string[]): void {
   for (const [pid, found] of all) {
     const { uid, gid } = found
     const isOfLayer = uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last
-    const identity = isOfLayer && !kept.includes(gid) && !isWaitedFor(found) && identify(pid)
-    if (identity) signalProcess(identity, 'SIGKILL')
+    if (isOfLayer && !kept.includes(gid) && !isWaitedFor(found)) kill(pid)
   }
+}
+
+/** Kills the processes of a user that one look finds. @returns their number */
+export function killProcessesOf(user: number): number {
+  const own = [...allProcesses()].filter(([, { uid }]) => uid === user)
+  for (const [pid] of own) kill(pid)
+  return own.length
+}
+
+function kill(pid: number): void {
+  readProc(false, () => process.kill(pid, 'SIGKILL'))
 }
 
 function allProcesses(): Map<number, Credentials> {
@@ -46,7 +56,9 @@ function allProcesses(): Map<number, Credentials> {
   for (const pid of processIds()) {
     const status = readProc('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
     const field = (name: string) => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(status)?.[1])
-    if (status !== '') all.set(pid, { parent: field('PPid'), uid: field('Uid'), gid: field('Gid') })
+    // A process whose first thread has ended looks like a zombie.
+    const isAlive = status !== '' && (!/^State:\s+[ZX]/m.test(status) || field('Threads') > 1)
+    if (isAlive) all.set(pid, { parent: field('PPid'), uid: field('Uid'), gid: field('Gid') })
   }
   return all
 }
