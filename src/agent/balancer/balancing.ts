@@ -27,7 +27,12 @@ import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
 import { BalancerDrains, type BalancerForDrains } from '../../balancer/drain/index.ts'
-import { concurrenciesIn, localReplicasIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
+import {
+  concurrenciesIn,
+  deployingPoolsIn,
+  localReplicasIn,
+  unreadyPoolsIn,
+} from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
@@ -124,7 +129,15 @@ export class Balancing implements BalancerForDrains {
       if (!members.has(name)) members.set(name, 'left')
     this.#invalidTagCount = cluster?.invalidTagCount ?? 0
     const concurrencies = concurrenciesIn(this.#deps.allowed.members())
-    const options = { members, lists, causes, concurrencies, joinedAtMs: cluster?.joinedAtMs }
+    const deployingPools = deployingPoolsIn(this.#deps.allowed.members())
+    const options = {
+      members,
+      lists,
+      causes,
+      concurrencies,
+      deployingPools,
+      joinedAtMs: cluster?.joinedAtMs,
+    }
     const admitted = this.#routes.admitServers(servers, this.balancer.frontendTest())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
     this.#routes.rememberUsedPools(admitted, () =>

@@ -1,6 +1,12 @@
 /** Interprets the backends and addresses in HAProxy's file. Pure. */
 import { type Address, formatAddress } from '../../base/tools/index.ts'
-import { DASHBOARD_BACKEND, OWN_REQUESTS, STREAMS_TABLE, VISITORS_TABLE } from './config/config.ts'
+import {
+  AFFINITY_TABLE,
+  DASHBOARD_BACKEND,
+  OWN_REQUESTS,
+  STREAMS_TABLE,
+  VISITORS_TABLE,
+} from './config/config.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { bindAddresses } from './file/config-structure.ts'
 import { isStatisticsPage } from './file/retries.ts'
@@ -17,7 +23,8 @@ type Loaded = HaproxyControl['loaded']
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)
-  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE, OWN_REQUESTS].includes(name)) return undefined
+  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE, AFFINITY_TABLE, OWN_REQUESTS].includes(name))
+    return undefined
   if (layout.hasPool(name)) return name
   const pool = layout.staticServers()?.poolOf(backend)
   if (pool !== undefined) return pool

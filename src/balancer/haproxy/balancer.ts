@@ -44,6 +44,8 @@ interface ServerListOptions {
   readonly lists?: ReadonlyMap<string, PoolLists>
   /** Maps a pool to the number of requests that one replica of its service can work on at once. */
   readonly concurrencies?: ReadonlyMap<string, number>
+  /** The pools that may have servers of two releases. There, the requests of a page go to its server. */
+  readonly deployingPools?: ReadonlySet<string>
   /** The events that may have changed the list of servers. The next receipt names them. */
   readonly causes?: readonly PassCause[]
 }
@@ -93,6 +95,7 @@ export class Balancer implements AsyncDisposable {
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
     reconciler.decisions.table.lists = options.lists ?? new Map()
     reconciler.limits.concurrencies = options.concurrencies ?? new Map()
+    reconciler.decisions.deployingPools = options.deployingPools ?? new Set()
     const valid = this.#filter.valid(servers)
     this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)

@@ -11,7 +11,15 @@
  * If a member has both forms, only Muster's form is read. The plain tags are left to other software.
  */
 import { isMetadataAddress, quote } from '../../base/tools/index.ts'
-import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
+import {
+  applicationOf,
+  hasLease,
+  isPlainBackend,
+  isPoolName,
+  poolsIn,
+  poolTag,
+  type Tags,
+} from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
 /** One server of a member. Ports are 1 to 65535, weights 0 to 256. */
@@ -87,6 +95,14 @@ export function namedServers(members: readonly SerfMember[]) {
     const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
     return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))
   })
+}
+
+/** Returns the pools in which an alive member tries a new release, or still goes back from one. */
+export function deployingPoolsIn(members: readonly SerfMember[]): Set<string> {
+  const alive = members.filter(({ status }) => status === 'alive')
+  return new Set(
+    alive.flatMap(({ tags }) => poolsIn(tags).filter(pool => hasLease(tags, applicationOf(pool)))),
+  )
 }
 
 /** Returns the member's name, with the port if the member has several servers in the pool. */

@@ -2,6 +2,7 @@
 export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
 export { type OrchestratorCaller, callersOf, callerTags } from './callers.ts'
 export {
+  deployingPoolsIn,
   type Endpoint,
   isServerAddress,
   namedServers,

@@ -143,7 +143,7 @@ export function completeNumberIn(tags: Tags, application: string): number | unde
   return deployNumbersIn(tags, application)[0]
 }
 
-/** True while a host tries a new release of an application. */
+/** True while a host tries a new release of an application, and until its servers have gone back. */
 export function hasLease(tags: Tags, application: string): boolean {
   return deployNumbersIn(tags, application).length > 1
 }

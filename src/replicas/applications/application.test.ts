@@ -72,3 +72,15 @@ test('a host that is slow to switch says so, keeps its lease, and reports a late
   expect(application.hasLease).toBe(true)
   await expect(application.follow(request)).rejects.toThrow('HAProxy refuses it')
 })
+
+test('a host that goes back announces the failed deploy until its servers are out', async () => {
+  let hasOldServers = true
+  const { application, next } = booted({ hasOldServers: () => hasOldServers })
+  await application.offer(next)
+  for (const stage of ['servers', 'closed'] as const)
+    await application.follow({ ...next, application: 'shop', job: 'web-1', stage })
+  expect(application.announced).toBe(next.number)
+  hasOldServers = false
+  await application.pass()
+  expect(application.announced).toBe(OLD.number)
+})

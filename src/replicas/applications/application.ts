@@ -284,13 +284,18 @@ export class Application {
     return (this.#saved.complete[0]?.number ?? 0) < (this.#deps.completeInCluster()?.number ?? 0)
   }
 
-  /** A host that catches up keeps its old number until its old servers are out. Otherwise they would get requests. */
+  /**
+   * A host that catches up keeps its old number until its old servers are out. Otherwise they would get requests.
+   * So does a host that goes back, because the balancers must know that two releases serve.
+   */
   #announce(): void {
     const { completeInCluster, hasOldServers, announce } = this.#deps
     const tried = hasReached(this.#lease?.stage, 'servers') ? this.#lease?.deploy : undefined
     const numbers = [this.#saved.complete[0]?.number, tried?.number] as const
-    const isCatchingUp = this.announced < (completeInCluster()?.number ?? 0) && hasOldServers()
-    if (isDeepStrictEqual(numbers, this.#announced) || isCatchingUp) return
+    const isCatchingUp = this.announced < (completeInCluster()?.number ?? 0)
+    const isGoingBack = this.announced > (numbers[1] ?? numbers[0] ?? 0)
+    if (isDeepStrictEqual(numbers, this.#announced)) return
+    if ((isCatchingUp || isGoingBack) && hasOldServers()) return
     this.#announced = numbers
     announce(...numbers)
   }

@@ -75,6 +75,8 @@ export class Decisions {
   readonly retries = new Map<string, number>()
   /** The time at which this node first joined the cluster, in ms of the clock. */
   joinedAtMs: number | undefined
+  /** The pools that may have servers of two releases. */
+  deployingPools: ReadonlySet<string> = new Set()
   readonly #deps: DecisionDeps
   readonly #prober: Prober
   /** Probes silent and ejected servers for outlier detection, to see whether they still answer. */
@@ -164,7 +166,8 @@ export class Decisions {
     const checking = new Set<string>()
     for (const [key, server] of observed ?? [])
       if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
-    const settingsOf = (pool: string) => detectionSettingsOf(this.#layout.config.pools[pool])
+    const settingsOf = (pool: string) =>
+      detectionSettingsOf(this.#layout.config.pools[pool], this.deployingPools.has(pool))
     table.outlierDetection.sample(
       table.all(),
       { traffic, checking },
@@ -396,10 +399,13 @@ function addressToProbe(server: Readonly<Server>) {
   return server.liveness === 'failed' ? server.uncheckedAddress : undefined
 }
 
-function detectionSettingsOf(settings: PoolSettings | undefined): DetectionSettings | undefined {
+function detectionSettingsOf(
+  settings: PoolSettings | undefined,
+  isDeploying: boolean,
+): DetectionSettings | undefined {
   if (settings?.outliers !== true) return undefined
   const { mode, check, timeouts, sticky } = settings
-  const canVisitorsChoose = sticky !== null || hashes(settings)
+  const canVisitorsChoose = sticky !== null || hashes(settings) || isDeploying
   const outliers = { checkMs: check.timeout, serverMs: timeouts.server, canVisitorsChoose }
   return { outliers: mode === 'http' ? outliers : undefined }
 }

@@ -16,6 +16,7 @@ import {
   UnknownReplyError,
 } from '../config/errors.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
+import { affinityCommands } from '../file/affinity.ts'
 import type { Structure } from '../file/config-structure.ts'
 import { structuralDifferences } from '../file/structural-differences.ts'
 import {
@@ -156,6 +157,7 @@ export class Reconciler {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
     this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined) // the same
+    this.#renewAffinity().catch(() => undefined) // the same
     return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
   }
 
@@ -197,6 +199,7 @@ export class Reconciler {
     if (this.#isAllApplied && !this.decisions.isDue && isSameHaproxy(previous, observed)) return NEVER
     const decided = this.#decide(observed)
     if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
+    if (observed.workerPid !== undefined) await this.#renewAffinity() // before a new server makes its first page
     const planned = planFor(observed, decided, this.layout)
     const countBefore = this.commandCount
     const postponedUntilMs = await this.#apply(planned, observed, previous, signal)
@@ -220,6 +223,17 @@ export class Reconciler {
       this.limits.forgetSent()
       throw failure
     })
+  }
+
+  /** Keeps pages on their servers in the pools that have a deploy. The entries expire, so they get no receipts. */
+  async #renewAffinity(): Promise<void> {
+    const { deployingPools, table } = this.decisions
+    if (deployingPools.size === 0) return
+    const lines = table.all().flatMap(server => {
+      const slot = this.layout.slotOf(server)
+      return slot && deployingPools.has(server.wanted.pool) ? affinityCommands(server, slot) : []
+    })
+    await this.#deps.control.renewAffinity(lines)
   }
 
   /** @param rereadsFiles whether to read maps, ACLs and certificates from the disk again */

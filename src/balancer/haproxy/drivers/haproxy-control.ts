@@ -153,6 +153,16 @@ export class HaproxyControl {
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
+  /**
+   * Sends the lines of `affinityCommands`. A user's template may lack their table, so the replies are ignored.
+   * Can be called at any time.
+   * @throws RuntimeSocketError
+   */
+  async renewAffinity(lines: readonly string[]): Promise<void> {
+    if (lines.length === 0) return
+    await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
+  }
+
   /** Asks the worker what it has loaded from these files. @throws RuntimeSocketError */
   async attachments(references: readonly Reference[]): Promise<Attachments> {
     const found = new Map<string, Attachment>()

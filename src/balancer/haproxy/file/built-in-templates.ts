@@ -185,6 +185,11 @@ const EXTRA_LINES = `
     {{this}}
 {{/each}}`
 
+const AFFINITY_LINES = `
+{{#each affinityLines}}
+    {{this}}
+{{/each}}`
+
 /** Settings for both backends of a pool. */
 const BACKEND = `
     balance {{balance}}
@@ -421,14 +426,15 @@ frontend {{name}}
  */
 function templateOf(list: 'slots' | 'servers'): string {
   const options = '{{../serverOptions}} check weight {{weight}}{{disabledOption}}{{comment}}'
+  const affinity = list === 'slots' ? AFFINITY_LINES : ''
   return `${HEAD}{{#each pools}}
 {{#unless tcp}}
-backend {{name}}${BACKEND}${RETRYABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
+backend {{name}}${BACKEND}${RETRYABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${affinity}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}} tcp-ut 3s${options}
 {{/each}}${QUEUE_SERVER}
 
-backend {{name}}.unsafe${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${MARK_WHOLE}${WAIT_RULES}${EXTRA_LINES}
+backend {{name}}.unsafe${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${MARK_WHOLE}${WAIT_RULES}${affinity}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}}{{../serverOptions}} track {{../name}}/{{server}} weight {{weight}}
 {{/each}}${QUEUE_SERVER}

@@ -23,6 +23,7 @@ import {
 } from '../config/config.ts'
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
+import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
 import { luaLines, markVariable, watchLines } from './lua.ts'
 import { peersLines } from './peers.ts'
 import { forwardedLines, limitLines, streamLimitLines, TABLE_LINES, targetLines } from './visitors.ts'
@@ -106,8 +107,8 @@ export function templateData(
       workerLines: workerLines(config),
       /** Lines for `global`. They load the actions that `watchLines` use. */
       luaLines: luaLines(config),
-      /** Sections with the stick tables of `limitLines`. */
-      tableLines: TABLE_LINES,
+      /** Sections with the stick tables of `limitLines` and `affinityLines`. */
+      tableLines: [...TABLE_LINES, ...AFFINITY_TABLE_LINES],
       /** The section in which requests wait while the agent is replaced. */
       tarpitLines: tarpitLines(config, maxconn),
       /** The section through which a deploy sends its own requests. */
@@ -341,6 +342,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     cookieKey: sticky?.key ?? name,
     /** `stickOn` and `stickType`, for a table that keeps clients on their server. */
     ...stickTable(sticky),
+    /** Lines that keep a page on its server during a deploy. They need `slots` and `settings.tableLines`. */
+    affinityLines: affinityLines(name, pool),
     retries: retriesOf(pool),
     /** The values of `retry-on`, for methods that may be retried and for all others. */
     retryOn: retryOnOf(pool, attempts),
