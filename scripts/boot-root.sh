@@ -37,7 +37,7 @@ shift 2
 
 size=900m calls=
 if [ "${BOOT_CONTAINERS:-}" = yes ]; then
-  size=3g calls='@keyring bpf'
+  size=5g calls='@keyring bpf'
   export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 # the hierarchies of version 1 would be read-only
 fi
 

@@ -60,6 +60,7 @@ const SUITES = {
     'daemons',
     'by-hand',
     'deploy',
+    'nextjs',
     'tutorial',
     'second-balancer',
     'applications',

@@ -1,6 +1,7 @@
 #!/bin/sh
 # sh test/package/deploy.sh [code] [image]        (npm run test:package -- deploy)
 # sh test/package/deploy.sh -- COMMAND…
+# sh test/package/deploy.sh --as-root COMMAND…      runs it in the repository, without the images, beside the laptop
 #
 # Boots the bare Debian 12 hosts lb-1, web-1 and web-2, which have only sshd and a user with sudo, behind a bastion. An
 # ordinary user then runs test/package/deploy/scenarios.sh, or the command. Needs to be root.
@@ -69,6 +70,12 @@ for machine in lb-1 web-1 web-2 bastion; do
   jobs="$jobs $!"
 done
 for job in $jobs; do wait "$job"; done
+
+if [ "${1:-}" = --as-root ]; then
+  shift
+  "$@"
+  exit
+fi
 
 # Makes an image in the laptop's engine from a Debian package, because no registry can be reached.
 make_image() { # make_image NAME PACKAGE OPTIONS

@@ -1,0 +1,9 @@
+#!/bin/sh
+# sh test/package/nextjs.sh        (npm run test:package -- nextjs)
+#
+# Runs test/package/nextjs.ts on the machines of deploy.sh. Needs to be root.
+set -eu
+cd "$(dirname "$0")/../.."
+
+node --import tsx -e 'import("./lab/harness/next-app.ts").then(app => app.downloadNextApp())'
+DOWNLOADS=npm exec sh test/package/deploy.sh --as-root node --import tsx test/package/nextjs.ts
