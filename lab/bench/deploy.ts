@@ -1,8 +1,12 @@
-/** A changed line reaches two hosts under load: by `muster deploy`, and by Capistrano with `muster restart`. */
+/**
+ * A changed line reaches two hosts under load: by `muster deploy`, and by Capistrano with `muster restart`.
+ * Then Next.js reaches three hosts, for the cost of its builds.
+ */
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { copyNextApp, nextService, setNextVersion } from '../harness/next-app.ts'
 import { programPath } from '../harness/programs.ts'
 import { DeployTier } from '../harness/deploy-tier.ts'
 import { TestProcess } from '../harness/test-process.ts'
@@ -11,6 +15,7 @@ import type { Bench } from './bench.ts'
 import { head, row } from './table.ts'
 
 const HOSTS = [1, 2]
+const NEXT_HOSTS = [1, 2, 3]
 const ROUNDS = 5
 /** `muster deploy` watches the first host for this time, and it is taken off. */
 const WATCH_S = 3
@@ -39,6 +44,57 @@ export async function deployTable(bench: Bench): Promise<void> {
   console.log(head(`a changed line on two hosts (n=${ROUNDS})`, 'capistrano'))
   console.log(rowOf('seconds, without the watch', 'seconds'))
   console.log(rowOf('kB by SSH to one host', 'kilobytes'))
+  bench.note('Next.js')
+  await nextRows()
+}
+
+/** Prints the builds and the bytes of the first deploy, and of a changed line. */
+async function nextRows(): Promise<void> {
+  await using fleet = await DeployTier.open(NEXT_HOSTS)
+  const folder = fleet.folderOf('shop')
+  const npmCache = join(fleet.tier.directory, 'npm')
+  copyNextApp(folder, npmCache)
+  const { build, env, ...web } = nextService(npmCache)
+  // `times` prints the user and system time of the shell, and in a second line those of its children.
+  const timed = `${build} && times >>"$MIGRATIONS"`
+  fleet.configure('shop', NEXT_HOSTS, {
+    web: { ...web, build: timed, env: { ...env, ...fleet.env }, domains: '*' },
+  })
+  const counters = await Promise.all(NEXT_HOSTS.map(host => countSsh(fleet, host, ['input', 'output'])))
+  const bytes = async () => sum(await Promise.all(counters.map(read => read())))
+  console.log(head('Next.js on three hosts (n=1)', ''))
+  for (const name of ['first deploy', 'changed line']) {
+    setNextVersion(folder, name)
+    fleet.commit('shop', 'next')
+    const [bytesBefore, linesBefore] = [await bytes(), fleet.migrations().length]
+    const { status, output } = await fleet.muster('shop', ['deploy'])
+    if (status !== 0) throw new Error(output)
+    const lines = fleet.migrations().slice(linesBefore)
+    const times = [...lines.join().matchAll(/(\d+)m([\d.]+)s/g)]
+    const seconds = sum(times.map(time => 60 * Number(time[1]) + Number(time[2])))
+    console.log(row(`${name}: builds`, [lines.length / 2], []))
+    console.log(row(`${name}: CPU seconds of all builds`, [seconds], []))
+    console.log(row(`${name}: MB by SSH, all hosts`, [((await bytes()) - bytesBefore) / 1e6], [], 1))
+  }
+}
+
+/** Begins to count the bytes of a host's SSH connections. @returns a function that reads the count */
+async function countSsh(fleet: DeployTier, host: number, hooks: readonly ('input' | 'output')[]) {
+  const nft = (command: string) => fleet.machines.network.exec(host, 'nft', command)
+  for (const hook of hooks) {
+    const rule = `tcp ${hook === 'input' ? 'dport' : 'sport'} 22 counter`
+    await nft(
+      `add table inet bench { chain ${hook} { type filter hook ${hook} priority 0; ${rule}; }; }`,
+    )
+  }
+  return async () => {
+    const counts = (await nft('list table inet bench')).matchAll(/bytes (\d+)/g)
+    return sum([...counts].map(count => Number(count[1])))
+  }
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
 }
 
 /** @param prepare makes the first deploy, and returns the function for the next ones */
@@ -47,11 +103,7 @@ async function roundsOf(
   watchS = 0,
 ): Promise<Round[]> {
   await using fleet = await DeployTier.open(HOSTS)
-  const nft = (...words: string[]) => fleet.machines.network.exec(2, 'nft', ...words)
-  await nft(
-    'add table inet bench { chain in { type filter hook input priority 0; tcp dport 22 counter; }; }',
-  )
-  const bytes = async () => Number(/bytes (\d+)/.exec(await nft('list table inet bench'))?.[1])
+  const bytes = await countSsh(fleet, 2, ['input'])
   fleet.commit('shop', 'v0')
   const deploy = await prepare(fleet)
   await using _load = loadOn(fleet.tier)

@@ -9,6 +9,7 @@ import { mkdirSync } from 'node:fs'
 import { cpus, loadavg, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { downloadNextApp } from '../harness/next-app.ts'
 import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
 import { addressTable } from './address.ts'
@@ -52,7 +53,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: 'Consul and Nomad: new servers and a rolling update, beside Traefik',
     table: registriesTable,
   },
-  deploy: { what: 'a changed line on two hosts, beside Capistrano', table: deployTable },
+  deploy: {
+    what: 'a changed line on two hosts, beside Capistrano; Next.js on three',
+    table: deployTable,
+  },
   idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
@@ -168,6 +172,7 @@ if ('text' in options) {
   else if (options.record) record(ratios)
 } else {
   packagedNode() // downloads it: the enclosure has no network
+  if (options.tables.includes('deploy')) downloadNextApp()
   const self = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]
   process.exitCode = await enclosed(self, INSIDE, DEADLINE_S + 70 * options.minutes)
 }
