@@ -70,6 +70,8 @@ for machine in lb-1 web-1 web-2 bastion; do
   jobs="$jobs $!"
 done
 for job in $jobs; do wait "$job"; done
+# So web-1 can mount writable layers, and the other hosts make copies.
+"$on" web-1 'mkdir /var/lib/muster && mount -t tmpfs -o mode=755 tmpfs /var/lib/muster'
 
 if [ "${1:-}" = --as-root ]; then
   shift

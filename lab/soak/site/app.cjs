@@ -17,12 +17,14 @@ else {
   process.on('SIGUSR2', () => (hangs = true))
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
     const id = request.url.slice(1)
+    // The soak's visitor has one address, which alone fails no release. So Muster's own request must get the error, too.
+    const isDeploy = request.headers['user-agent'] === 'muster-deploy'
+    if (version.endsWith('errors') && (isDeploy || id !== '')) response.statusCode = 500
     if (id === '') return void response.end()
     // A deploy repeats failed GETs. The ledger is about the requests of visitors.
-    if (request.headers['user-agent'] !== 'muster-deploy')
+    if (!isDeploy)
       writeSync(ledger, `${JSON.stringify({ id, host: hostname(), pid: process.pid, version })}\n`)
     console.log(`working on /${id}`)
-    if (version.endsWith('errors')) response.statusCode = 500
     if (!hangs) setTimeout(() => response.end(id), WORK_MS)
   })
   server.listen(Number(process.env.PORT))

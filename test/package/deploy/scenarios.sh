@@ -82,6 +82,12 @@ for application in ${*:-code image}; do
 
   commit 2
   under_load 'version 2' 0 2
+  if [ "$application" = code ]; then # as after a boot, the agent must mount the layer from inside of its unit
+    muster run web --host web-1 -- touch note
+    ssh web-1 'grep -o "/var/lib/muster/[^ ]*/current/app" /proc/1/mounts | xargs sudo umount --lazy && sudo pkill -KILL -u muster-code'
+    timeout 120 sh -c "until ssh web-1 \"pgrep -fx '$worker'\" >/dev/null; do sleep 1; done" || fail 'the worker is NOT back'
+    ssh web-1 'grep -q current/app /proc/1/mounts' && muster run web --host web-1 -- test -e note || fail 'the layer is NOT back'
+  fi
   commit 3-crash
   under_load 'a version that does not start' 1 2
   commit 4-errors
@@ -91,7 +97,7 @@ for application in ${*:-code image}; do
   if [ "$application" = code ]; then
     muster rollback
     muster deploy 2>&1 | grep 'would bring it back' || fail 'a deploy has brought the bad commit BACK'
-    muster rollback
+    muster rollback "$(git rev-parse --short HEAD)"
   fi
   SECRET="a new \"secret\", with 'ü', \$HOME, \\ and
 a second line"
@@ -102,6 +108,9 @@ a second line"
   under_load 'a rollback' 0 5 rollback
   sed -i 's/^hosts: .*/hosts: [lb-1, web-1, web-2]/' muster.yaml
   under_load 'a third host' 0 5
+  name=$(muster deploy -o json | node -p 'JSON.parse(fs.readFileSync(0)).release')
+  under_load 'a rollback on the third host' 0 2 rollback
+  under_load 'back to version 5' 0 5 rollback "$name"
   echo "// another build, for $application" >>~/muster/dist/main.js
   # web-2 is as after a power loss in its last upgrade.
   ssh web-2 "sudo sed -i '/^Package: muster$/ { n; s/ok installed/reinstreq half-installed/ }' /var/lib/dpkg/status
