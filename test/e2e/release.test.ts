@@ -115,11 +115,11 @@ asRoot.for(['an overlay', 'a copy'])(
   'what an application writes into %s lasts over a boot, but reaches no deploy and no rollback',
   LONG,
   async kind => {
-    await using fleet = await DeployTier.open([1])
+    await using fleet = await DeployTier.open([1, 2])
     const host = (script: string) => fleet.machines.processes(1).exec('sh', '-c', script)
     const isIntruderAlive = async () => (await host('pgrep -c -f "intruder[.]sh" || :')).trim() !== '0'
     const planted = 'cat version; ls assets/planted.js ~/.npmrc "$TMPDIR/x" 2>/dev/null'
-    configure(fleet, [1])
+    configure(fleet, [1, 2])
     await deploy(fleet, 'v0')
     // An overlay cannot lie on another one, as in a container.
     const nest = `cd /run/state && mkdir -p up work && mount -t overlay overlay apps/shop/layers \
@@ -162,6 +162,7 @@ asRoot.for(['an overlay', 'a copy'])(
     })
     expect(readFileSync(folderOn(fleet, 1, 'data/loot'), 'utf8')).not.toContain('third')
     expect(await muster(fleet, ['deploy'], 0, 'third-secret')).toContain('nothing to do')
+    expect(await muster(fleet, ['rollback'], 2)).toContain('from before the clean start')
   },
 )
 

@@ -256,10 +256,20 @@ async function stopAndClean(
     `stopping ${application.name} on all hosts; it does not answer until the new release is ready`,
   )
   onStop()
-  const outcome = await rollOut(hosts, targets.stopped(), { ...how, isBack: true }, work)
+  const outcome = await rollOut(
+    hosts,
+    targets.stopped(),
+    { ...how, isBack: true, ignoresErrors: true },
+    work,
+  )
   if (outcome !== 'complete') throw new Error(`${application.name} has not stopped on all hosts`)
   await onEach(hosts.members, async ({ connection, label }) => {
-    await connection.stage(application.name, 'clean', {}, { signal })
+    await connection.stage(
+      application.name,
+      'clean',
+      {},
+      { signal, onLine: line => terminal.progress(line, label) },
+    )
     terminal.say('no process of it runs any more', label)
   })
   terminal.say(

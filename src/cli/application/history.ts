@@ -92,6 +92,17 @@ export class History {
       throw new UsageError(
         `${found.host.label} has ${describe(found)}, but no balancer confirms it. If you trust that host: ${shell`muster rollback ${found.name}`}${fileOptionOf(this.#application)}`,
       )
+    const running = releases.find(({ name }) => name === this.#running)
+    // Only a clean start changes the salt.
+    if (
+      running &&
+      running.origin.salt !== found.origin.salt &&
+      wanted !== found.name &&
+      found.deploy.number < running.deploy.number
+    )
+      throw new UsageError(
+        `${describe(found)} is from before the clean start, so it has the old secrets, and perhaps the hole. To go back anyway: ${shell`muster rollback ${found.name}`}${fileOptionOf(this.#application)}`,
+      )
     return found
   }
 

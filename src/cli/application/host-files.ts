@@ -30,7 +30,14 @@ type Step = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
 const ROOT = { uid: 0, gid: 0 }
 /** The folders in which every user can write. */
-const SHARED_FOLDERS = ['/tmp', '/var/tmp', '/dev/shm', '/run/lock', '/var/spool/cron/atjobs']
+const SHARED_FOLDERS = [
+  '/tmp',
+  '/var/tmp',
+  '/dev/shm',
+  '/dev/mqueue',
+  '/run/lock',
+  '/var/spool/cron/atjobs',
+]
 
 export class HostFiles {
   readonly paths: ReturnType<typeof pathsOf>
@@ -262,6 +269,9 @@ export class HostFiles {
     const account = known ?? findAccount(name)
     if (account === undefined || account.uid === 0)
       throw new Error(`${name} is no user for an application`)
+    // A user's own systemd would start processes outside of each layer, and with new privileges, as for crontab.
+    if (existsSync('/run/systemd/system') && known === undefined)
+      await run(['systemctl', 'mask', '--no-reload', `user@${account.uid}.service`])
     return account
   }
 }

@@ -58,6 +58,8 @@ export class StageHost {
 }
 
 const FOLLOW_WAIT_MS = 5_000
+/** An intruder can draw a stop out. After this time, his processes are killed. */
+const CLEAN_STOP_MS = 15_000
 const AGENT_WAIT_MS = 60_000
 
 export const OPERATIONS = {
@@ -183,7 +185,7 @@ export const OPERATIONS = {
     return { ...report, data: await files.activate(release, assets, host.application, context) }
   },
 
-  /** Waits until only the databases run. Then ends and deletes all else that the application has here. */
+  /** Ends and deletes all that the application has here, except its data. Its services must be stopping. */
   async clean(_: object, context: StageContext) {
     const { application, socket, signal } = context
     const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
@@ -194,9 +196,12 @@ export const OPERATIONS = {
         ({ name }) => applicationOf(name) !== application || databases.includes(name),
       )
     }
-    await poll(hasStopped, { pauseMs: 200, signal })
+    await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS, signal })
     signal.throwIfAborted()
     await files.clean()
+    context.onLine('waiting until its containers have stopped')
+    await poll(hasStopped, { pauseMs: 200, signal })
+    signal.throwIfAborted()
     return {}
   },
 

@@ -107,7 +107,17 @@ export class Targets {
   stopped(): Target {
     const releaseOf = ({ agent }: Member) => {
       const { hosts, settings } = agent.releases[0] ?? {}
-      return { ...(hosts && { hosts }), databases: [], settings: { ...settings, services: {} } }
+      // Otherwise the last server of a pool would wait for the others to come back.
+      const pools = Object.entries(settings?.balancer?.pools ?? {}).map(([name, pool]) => [
+        name,
+        { ...pool, min_servers: 0 },
+      ])
+      const balancer = settings?.balancer && { ...settings.balancer, pools: Object.fromEntries(pools) }
+      return {
+        ...(hosts && { hosts }),
+        databases: [],
+        settings: { ...settings, ...(balancer && { balancer }), services: {} },
+      }
     }
     return { ...this.empty(), id: EMPTY_RELEASE + randomBytes(4).toString('hex'), releaseOf }
   }

@@ -22,6 +22,12 @@ test('the tag of a pool is empty until an endpoint is ready', () => {
   expect(tagsWith('ready').all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
 })
 
+test('a node leaves the pool of a removed service as soon as that has ended', () => {
+  const status = { name: 'web', state: 'stopped', difference: 'gone', endpoint } as ServiceStatus
+  const supervisor = { services: () => [status] }
+  expect(new NodeTags({}, [], { log: silentLog, supervisor, file: undefined }).all()).toEqual({})
+})
+
 test('a node announces only the drained instance as draining, and stops announcing a withdrawn one', () => {
   const tags = tagsWith('stopping')
   tags.drain('web', 'a')

@@ -82,8 +82,9 @@ export class NodeTags {
   all(): Record<string, string> {
     const configured = endpointsOf(this.#specs)
     const running = this.#deps.supervisor.services().flatMap((status): OwnEndpoint[] => {
-      const { endpoint } = status
-      if (endpoint === undefined) return []
+      const { endpoint, difference, instance } = status
+      // The empty tag of a removed service would make the pool's last server wait for it.
+      if (endpoint === undefined || (difference === 'gone' && instance === undefined)) return []
       const isSame = (other: ServiceEndpoint) =>
         other.pool === endpoint.pool && other.port === endpoint.port
       const { weight } = configured.find(isSame) ?? endpoint // a new weight needs no restart

@@ -124,7 +124,12 @@ a second line"
   [ "$(muster run web -- cat version)" = 5 ] || fail 'muster run does NOT work'
   servers=$(muster status | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
   for server in ${servers:?}; do is_closed "$server"; done
+  SECRET=after-the-break-in
+  sh -c "$deploy" sh deploy --clean
+  expect 0 5
+  SECRET=first-secret
   [ "$application" = code ] || continue
+  ! ssh web-1 'sudo systemctl start user@$(id -u muster-code)' 2>/dev/null || fail 'the application can have a systemd of its OWN'
   is_closed 10.0.0.2:5432
   echo 'SELECT count(*) FROM django_migrations' |
     muster run db -- sh -c 'PGPASSWORD=$POSTGRES_PASSWORD psql -At -h 10.0.0.2' | grep -x 1 || fail 'muster run does NOT reach the database'
