@@ -12,7 +12,7 @@ services:
     command: venv/bin/gunicorn --bind 0.0.0.0:$PORT --workers 3 --worker-class gthread --threads 16 mysite.wsgi
     pre_deploy: venv/bin/python manage.py migrate --noinput
     domains: [example.org]
-    assets: staticfiles # WhiteNoise needs WHITENOISE_AUTOREFRESH = True to find the files of the next release
+    assets: staticfiles
     env: &env
       SECRET_KEY: ${MYSITE_SECRET_KEY}
       DATABASE_URL: postgres://postgres:${MYSITE_DB_PASSWORD}@10.0.0.2/postgres

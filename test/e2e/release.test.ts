@@ -57,7 +57,7 @@ asRoot(
     await using fleet = await DeployTier.open([1, 2, 3])
     const buildIds = async (...hosts: number[]) =>
       new Set(await Promise.all(hosts.map(host => asApplication(fleet, host, 'cat BUILD_ID'))))
-    configure(fleet, [1, 2])
+    configure(fleet, [1, 2], { assets: undefined })
     const first = await deploy(fleet, 'v1')
     expect(first.match(/^\S+ +built in/gm)).toEqual([`${fleet.tier.ip(2)}  built in`])
     const firstIds = await buildIds(1, 2)
@@ -66,7 +66,9 @@ asRoot(
 
     await using load = loadOn(fleet.tier)
     expect(first).toMatch(/sent [\d.]+ MiB/)
+    configure(fleet, [1, 2])
     expect(await deploy(fleet, 'v2')).not.toMatch(/sent [\d.]+ MiB/)
+    expect(await asApplication(fleet, 1, 'ls assets')).toBe('v1.js\nv2.js')
     await deploy(fleet, 'v3-crash', 1)
     await deploy(fleet, 'v4')
     configure(fleet, [1, 2, 3])
