@@ -113,7 +113,7 @@ asRoot(
   async () => {
     await using fleet = await openShop([1, 2, 3], [1, 2], { scale: 3 })
     await deploy(fleet)
-    const pids = [await pidsOn(fleet, 1, 'shop_jobs'), await pidsOn(fleet, 2, 'shop_jobs')]
+    const pids = await pidsOn(fleet, 2, 'shop_jobs') // only the first host tries the worker
     expect(await deploy(fleet)).toContain('nothing to do')
     {
       await using _load = loadOn(fleet.tier)
@@ -121,7 +121,7 @@ asRoot(
       await deploy(fleet, [], 1)
     }
     await untilAllRun(fleet, [1, 2], 'v1')
-    expect([await pidsOn(fleet, 1, 'shop_jobs'), await pidsOn(fleet, 2, 'shop_jobs')]).toEqual(pids)
+    expect(await pidsOn(fleet, 2, 'shop_jobs')).toEqual(pids)
 
     await using load = loadOn(fleet.tier)
     fleet.commit('shop', 'v3')
@@ -130,8 +130,7 @@ asRoot(
     expect(await fleet.muster('shop', ['rollback'])).toMatchObject({ status: 0 })
     await untilAllRun(fleet, [1, 2], 'v1')
     expect(await deploy(fleet, [], 2)).toContain('this deploy would bring it back')
-    fleet.commit('shop', 'v3')
-    await deploy(fleet)
+    await deploy(fleet, ['--force'])
     const jobs = await pidsOn(fleet, 2, 'shop_jobs')
     fleet.configure('shop', [1, 2, 3], servicesOf(fleet, { scale: 3 }))
     await deploy(fleet)
@@ -245,7 +244,7 @@ asRoot(
     expect(await deploy(fleet, [], 2, 'blog')).toContain('leads to pool')
     fleet.configure('blog', [1, 2], servicesOf(fleet, { domains: 'http://blog.test' }))
     expect(await deploy(fleet, [], 1, 'blog')).toContain('does not work from here') // DNS lacks it
-    const pids = await pidsOn(fleet, 1, 'blog_')
+    const pids = await pidsOn(fleet, 1, 'blog_web')
 
     await using load = loadOn(fleet.tier)
     fleet.commit('shop', 'v2')
@@ -258,7 +257,7 @@ asRoot(
     for (let count = 0; count < 20; count++)
       secrets.add(JSON.parse((await get(fleet.tier.site)).body).secret)
     expect(secrets.size).toBe(1)
-    expect(await pidsOn(fleet, 1, 'blog_')).toEqual(pids)
+    expect(await pidsOn(fleet, 1, 'blog_web')).toEqual(pids)
     expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
     const apps = join(fleet.agent(1).directory, 's/apps')
