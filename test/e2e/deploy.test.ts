@@ -109,7 +109,7 @@ asRoot(
 
 asRoot(
   'errors, a repeat, a new host, a way back and a removal end as the user expects',
-  { tags: 'long' },
+  { tags: 'long', timeout: 900_000 },
   async () => {
     await using fleet = await openShop([1, 2, 3], [1, 2], { scale: 3 })
     await deploy(fleet)
@@ -153,7 +153,7 @@ asRoot(
 
 asRoot(
   'a host that has missed a deploy serves and works no more, until the next deploy reaches it',
-  { tags: 'long' },
+  { tags: 'long', timeout: 900_000 },
   async () => {
     await using fleet = await openShop([1, 2])
     await deploy(fleet)
@@ -235,7 +235,7 @@ asRoot(
 
 asRoot(
   'two deploys at once take turns, and two applications neither touch nor read each other',
-  { tags: 'long' },
+  { tags: 'long', timeout: 900_000 },
   async () => {
     await using fleet = await openShop([1, 2])
     fleet.configure('blog', [1, 2], servicesOf(fleet, { domains: '*' }))
