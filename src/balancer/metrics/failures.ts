@@ -3,6 +3,7 @@
  * limits.
  */
 import * as z from 'zod'
+import { ipToBytes, unmappedIp } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 
@@ -123,6 +124,11 @@ export function failureOf(request: AccessRecord, count = 1): RequestFailure | un
     count,
     lastMs: atMs,
   }
+}
+
+/** Returns a key for the visitor at an address. An IPv6 visitor has a whole /64 network. */
+export function visitorOf(client: string): string {
+  return ipToBytes(unmappedIp(client))?.slice(0, 8).join('.') ?? ''
 }
 
 /** Returns the method and the path without the parts that may be secret. */

@@ -12,6 +12,7 @@ export {
   isFailedCall,
   mergeFailures,
   shownRequest,
+  visitorOf,
 } from './failures.ts'
 export {
   addTo,

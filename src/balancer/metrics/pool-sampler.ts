@@ -1,7 +1,14 @@
 import { groupBy, sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
-import { failureOf, isAbandoned, isFailedCall, mergeFailures, shownRequest } from './failures.ts'
+import {
+  failureOf,
+  isAbandoned,
+  isFailedCall,
+  mergeFailures,
+  shownRequest,
+  visitorOf,
+} from './failures.ts'
 import { bucketOf } from './histogram.ts'
 import { NO_REQUESTS, type PoolSample, type Sample, type TimedResponse } from './sample.ts'
 import { SLOW_MS } from './slow-paths.ts'
@@ -42,6 +49,7 @@ export class PoolSampler {
     const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
     const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => pool)
     const failuresOf = logged && failuresIn(logged, this.#poolOf)
+    const byVisitor = failedByVisitor(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
     for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
@@ -49,6 +57,7 @@ export class PoolSampler {
         waiting: now,
         hasWaited: now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0),
         failures: failuresOf?.(pool) ?? [],
+        failedByVisitor: byVisitor.get(pool) ?? NO_REQUESTS.failedByVisitor,
         ...sumOfBackends(rows),
         ...failedIn(rows, logged && (earlyEnds.get(pool) ?? [])),
       })
@@ -174,6 +183,20 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
       byPool.flatMap(group => (group.pool === pool ? group.failures : [])),
       FAILURES_MAX,
     )
+}
+
+/** Counts the failed requests of the log for each pool and visitor. */
+function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
+  const pools = new Map<string | undefined, Map<string, number>>()
+  const add = (request: AccessRecord, weight: number) => {
+    if (failureOf(request) === undefined) return
+    const [pool, visitor] = [poolOf(request.pool), visitorOf(request.client)]
+    const counts = pools.get(pool) ?? new Map<string, number>()
+    pools.set(pool, counts.set(visitor, (counts.get(visitor) ?? 0) + weight))
+  }
+  for (const request of logged?.earlyEnds ?? []) add(request, 1)
+  for (const request of logged?.errors.requests ?? []) add(request, logged?.errors.weight ?? 1)
+  return pools
 }
 
 /**

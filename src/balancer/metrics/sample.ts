@@ -45,6 +45,8 @@ export interface PoolSample {
   readonly failed: number
   /** The part of `failed` whose clients have given up. */
   readonly abandoned: number
+  /** The failed requests of each visitor, from the access log. Empty without that log. */
+  readonly failedByVisitor: ReadonlyMap<string, number>
   /** Status, path and server of failed requests, the most frequent first. They can come a sample late. */
   readonly failures: readonly RequestFailure[]
   /** Requests and tunnels that are open now, also requests that wait. */
@@ -70,6 +72,7 @@ export const NO_REQUESTS: PoolSample = {
   clientAborts: 0,
   failed: 0,
   abandoned: 0,
+  failedByVisitor: new Map(),
   failures: [],
   open: 0,
   openInOldWorkers: 0,

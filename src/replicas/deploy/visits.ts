@@ -1,7 +1,6 @@
 /** Sums up requests by visitor and page. Visitors are hostile, so each of them has a bounded share. Pure. */
-import { ipToBytes, unmappedIp } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
-import { shownRequest } from '../../balancer/metrics/index.ts'
+import { shownRequest, visitorOf } from '../../balancer/metrics/index.ts'
 import { HOST_NAME, PATH } from './constants.ts'
 import type { Visit } from './responses.ts'
 
@@ -61,9 +60,4 @@ export function visitsIn(requests: readonly AccessRecord[]): Visit[] {
     })
   }
   return visits.all()
-}
-
-/** An IPv6 visitor has a whole /64 network. */
-function visitorOf(client: string): string {
-  return ipToBytes(unmappedIp(client))?.slice(0, 8).join('.') ?? ''
 }

@@ -265,9 +265,27 @@ export const TrafficMetrics = z.object({
 })
 export type TrafficMetrics = Infer<typeof TrafficMetrics>
 
+export const RequestCounts = z.object({
+  requests: integer.describe('All requests, the failed ones included.'),
+  failed: integer.describe('Requests that got a 5xx, a broken response, or none.'),
+  clientErrors: integer.describe('Requests that got a 4xx. They have not failed.'),
+  times: ResponseTimes.optional(),
+})
+export type RequestCounts = Infer<typeof RequestCounts>
+
+export const RecentCounts = z
+  .object({
+    total: RequestCounts.describe('Also has the requests and connections that reached no pool.'),
+    pools: z.record(text, RequestCounts).describe('A pool without a request can be absent.'),
+    missing: z.array(MissingBalancer).optional().describe('Absent if all balancers are counted.'),
+  })
+  .describe('The requests of the last 5 minutes, on all balancers.')
+export type RecentCounts = Infer<typeof RecentCounts>
+
 export const TrafficSample = z
   .object({
     atMs: number,
+    recent: RecentCounts.optional(),
     total: TrafficMetrics,
     pools: z.record(text, TrafficMetrics),
     servers: z
