@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type AgentStatus, apiRequest, type ServerReport } from '../../src/cluster/api/index.ts'
-import { isAtLeast, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { alertText, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
 import { classicTemplate } from './classic-template.ts'
 import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
@@ -457,7 +457,7 @@ export function siteTemplate(tier: Tier, more = ''): string {
   return classicTemplate({ bind: `${tier.ip(1)}:8080`, backends: `backend web\n  ${more}\n${servers}` })
 }
 
-/** Returns the sentences of the alerts that `muster status` prints. */
+/** Returns the sentences of the alerts in a status, also of the pending ones. */
 export function sentencesIn({ alerts = [] }: AgentStatus): string[] {
-  return alerts.filter(alert => isAtLeast('notice', alert)).map(({ sentence }) => sentence)
+  return alerts.map(alertText)
 }

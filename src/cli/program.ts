@@ -91,6 +91,11 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       description: 'say what is wrong, and what to do; exit status 1 if anything is wrong',
       load: () => import('./commands/doctor.ts'),
     },
+    {
+      usage: 'notify',
+      description: 'with --test, send a test message by the setting notify',
+      load: () => import('./commands/notify.ts'),
+    },
   ],
   'Changing the configuration': [
     {

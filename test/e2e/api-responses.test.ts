@@ -109,6 +109,7 @@ async function drain(lb: string): Promise<void> {
   await ask(lb, 'GET /v1/why', { what: server })
   await ask(lb, 'GET /v1/summary')
   await ask(lb, 'GET /internal/view', {})
+  await ask(lb, 'GET /internal/cluster-view')
   await ask(lb, 'GET /internal/facts', { what: server, probe: true })
   await ask(lb, 'DELETE /v1/drain', { server })
   await ask(lb, 'POST /internal/leave-check', { force: true, reason: 'new disk' })

@@ -2,14 +2,20 @@
  * Facts about a cluster without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
  * lb-1 gives the response.
  */
-import type { DrainReport, HistoryRecord } from '../../src/cluster/api/index.ts'
+import {
+  type Alert,
+  type DrainReport,
+  type HistoryRecord,
+  whyLines,
+} from '../../src/cluster/api/index.ts'
 import type {
   Facts,
   MemberFacts,
   ServerFacts,
   ServiceFacts,
 } from '../../src/operator/diagnostics/alerts/facts.ts'
-import { ALERT_TYPES } from '../../src/operator/diagnostics/alerts/types/table.ts'
+import { ALERT_TYPES } from '../../src/operator/diagnostics/alerts/rules/table.ts'
+import { answerFrom } from '../../src/operator/diagnostics/alerts/states.ts'
 import { SENTENCES } from '../../src/operator/diagnostics/alerts/to-sentence.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
@@ -88,6 +94,8 @@ export const CLUSTER = {
   failedTogether: 0,
   left: 0,
   balancers: ['lb-1'],
+  applications: [],
+  routedApplications: [],
   isAlone: false,
 }
 export const BALANCER = {
@@ -159,6 +167,25 @@ export const balancer = (more: object) => node({ balancer: { ...BALANCER, ...mor
 export const raised = (...alerts: Facts['raised']) => node({ raised: alerts })
 export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
+/** Returns the sentences of `muster why`. */
+export const linesOf = (facts: Facts) => whyLines(answerFrom(facts)).map(({ text }) => text)
+
+/** Returns for example `check-fails warning` for each alert. */
+export const codesOf = (alerts: readonly Alert[]) =>
+  alerts.map(({ code, severity }) => `${code} ${severity}`)
+
+/** Makes a warning about the pool `web`. */
+export const alertWith = (id: string, more: Partial<Alert> = {}): Alert => ({
+  id,
+  code: 'crashed',
+  severity: 'warning',
+  labels: { subject: id, pools: ['web'], applications: [] },
+  summary: `${id} has crashed`,
+  description: `${id} ended 2 s ago`,
+  next: { advice: 'To read its log', command: `muster logs ${id}` },
+  ...more,
+})
+
 /** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
   const tables: Record<string, unknown>[] = Object.values(SENTENCES)
@@ -166,7 +193,9 @@ export async function withRandomSentences<T>(work: () => T | Promise<T>): Promis
   const randomWord = () => Math.random().toString(36).slice(2)
   for (const table of tables) for (const code of Object.keys(table)) table[code] = randomWord
   for (const [code, row] of Object.entries(ALERT_TYPES))
-    Object.assign(ALERT_TYPES, { [code]: { ...row, sentence: randomWord } })
+    Object.assign(ALERT_TYPES, {
+      [code]: { ...row, summary: randomWord, description: randomWord, next: randomWord },
+    })
   try {
     return await work()
   } finally {

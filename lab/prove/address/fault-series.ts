@@ -143,7 +143,7 @@ async function untilNamed(
   let warning = ''
   await stage.untilNo(async () => {
     const { alerts = [] } = await agent.status()
-    warning = alerts.find(({ code }) => code === 'vip-two-active')?.sentence ?? ''
+    warning = alerts.find(({ code }) => code === 'vip-two-active')?.description ?? ''
     const named = allActive.filter(active => warning.includes(active))
     return named.length >= 2 ? undefined : `the status of ${name} does not name two active balancers`
   })

@@ -1,7 +1,11 @@
 /** Describes the certificates of this balancer, for `muster status`, `why` and `doctor`. */
 import { join } from 'node:path'
 import type { Certificates, CertificateStatus } from '../../balancer/acme/index.ts'
-import type { CertificateAlert, CertificateMessage } from '../../balancer/acme/sentences.ts'
+import {
+  type CertificateAlert,
+  type CertificateMessage,
+  isCertificateFault,
+} from '../../balancer/acme/sentences.ts'
 import type { CertificateReport } from '../../cluster/api/index.ts'
 import { type Clock, temporaryStorageOf } from '../../base/tools/index.ts'
 import { reasonFields } from '../../operator/diagnostics/index.ts'
@@ -64,9 +68,7 @@ export function certificateMessages({
 
 export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
   const { canShare, certificates, serf, stateDir } = deps
-  const alerts: CertificateAlert[] = certificateMessages(deps).filter(
-    ({ code }) => code !== 'certificate-valid',
-  )
+  const alerts: CertificateAlert[] = certificateMessages(deps).filter(isCertificateFault)
   const hasHosts = (certificates?.status().length ?? 0) > 0
   if (hasHosts && !canShare && otherBalancers(serf).length > 0)
     alerts.push({ code: 'certificates-without-key' })

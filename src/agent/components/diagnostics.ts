@@ -60,7 +60,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   }
   components.add({
     api: {
-      'GET /v1/summary': async () => ({ summary: await (reporter?.summary() ?? askForSummary(node)) }),
+      'GET /v1/summary': () => reporter?.summary() ?? askForSummary(node),
       'GET /internal/facts': answerFacts(sources),
       'GET /v1/status': () => statusOf({ ...node, ...parts, sources }),
       'GET /v1/history': request => historyOf(eventLog, request, reporter?.past),
@@ -110,7 +110,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
 }
 
 async function startReport(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
-  const { config, clock, serf, peers, supervisor, eventLog, scope, components } = node
+  const { config, clock, serf, peers, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
   const { Hosts, Reporter, ClusterTraffic, TrafficStore } = await loadReport()
@@ -129,7 +129,6 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     sources,
     balancing,
     traffic,
-    supervisor,
     eventLog,
     config: () => configuring.active,
     peers,
@@ -146,6 +145,11 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     api: {
       'GET /v1/report': ({ at }) => reporter.moment(at),
       'GET /internal/view': ({ changed }, sender) => reporter.view(changed, sender),
+      'GET /internal/cluster-view': (_, sender) => reporter.clusterView(sender),
+      'POST /internal/notify-test': async () => ({
+        node: node.node,
+        problem: await reporter.notifier.test(),
+      }),
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
@@ -153,8 +157,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /internal/own-metrics': query => traffic.ownMetrics(query),
       'GET /internal/own-traffic': query => traffic.ownTraffic(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
-      'GET /metrics': () =>
-        metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool), reporter.alerts()),
+      'GET /metrics': () => metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool)),
     },
     alerts: () => reporter.raised(),
     // The dashboard's streams end before HAProxy, which would wait for those that pass through it.

@@ -1,4 +1,11 @@
-import type { HistoryPage, HistoryPools, RequestOf, Summary } from '../../cluster/api/index.ts'
+import {
+  type HealthReport,
+  type HistoryPage,
+  type HistoryPools,
+  type HistoryRecord,
+  type RequestOf,
+  summaryOf,
+} from '../../cluster/api/index.ts'
 import type { EventLog, EventLogQuery, PoolServer } from '../../base/event-log/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../balancer/pool/index.ts'
 
@@ -9,10 +16,13 @@ const TIME_MS_MAX = 8.64e15
 export async function historyOf(
   eventLog: EventLog,
   { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
-  past?: { summaryAt(atMs: number): Promise<Summary | undefined> },
+  past?: { alertsAt(atMs: number): Promise<Pick<HealthReport, 'status' | 'alerts'> | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
-  if (at !== undefined)
-    return { ...(await poolsOf(eventLog, at, subject)), summary: await past?.summaryAt(at) }
+  if (at !== undefined) {
+    const then = await past?.alertsAt(at)
+    const summary = then && summaryOf({ ...then, pools: [], routes: [], recent: undefined })
+    return { ...(await poolsOf(eventLog, at, subject)), summary, alerts: then?.alerts }
+  }
   const query = { ...page, sinceMs: since, untilMs: until, kinds: kind }
   if (subject === undefined) return await pageOf(eventLog, query)
   const servers = eventLog
@@ -23,7 +33,7 @@ export async function historyOf(
 
 async function pageOf(eventLog: EventLog, query: EventLogQuery): Promise<HistoryPage> {
   const page = await eventLog.read(query)
-  const records = page.records.map(record => ({ ...record, at: isoOf(record.at) }))
+  const records = page.records.map(record => ({ ...record, at: isoOf(record.at) }) as HistoryRecord)
   return { ...page, records, begins: beginsOf(eventLog), problem: eventLog.problem }
 }
 

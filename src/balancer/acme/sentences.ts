@@ -1,20 +1,20 @@
 /** The alerts about certificates, and the sentences that say why an order has failed. */
 import {
-  type Advice,
   age,
   type AlertTypes,
   ifKnown,
-  is,
+  type NextStep,
   say,
   sentenceMaker,
   type Sentences,
+  shell,
   type TemporaryStorage,
-  type Title,
   utc,
 } from '../../base/tools/index.ts'
+import { CANNOT_ASK, NO_KEY } from '../../cluster/node/sentences.ts'
 import type { CertificateStatus } from './index.ts'
 
-/** The state of a certificate. All codes except `certificate-valid` are errors, unless the name is new. */
+/** The state of a certificate. All codes except `certificate-valid` are alerts. */
 export interface CertificateMessage {
   readonly code: `certificate-${'valid' | 'missing' | 'not-renewed' | 'expires' | 'expired' | 'unused'}`
   /** The host name, or the path of the user's own file. */
@@ -37,9 +37,17 @@ export interface CertificateMessage {
     | undefined
 }
 
+export type CertificateFault = CertificateMessage & {
+  readonly code: Exclude<CertificateMessage['code'], 'certificate-valid'>
+}
+
+export function isCertificateFault(message: CertificateMessage): message is CertificateFault {
+  return message.code !== 'certificate-valid'
+}
+
 /** An alert about the state of a certificate, or about a fault that stops balancers from sharing it. */
 export type CertificateAlert =
-  | CertificateMessage
+  | CertificateFault
   /** A cluster key or balancer key is missing, so other balancers cannot copy this agent's certificates. */
   | { readonly code: 'certificates-without-key' }
   /** No other balancer has the certificates, and the state directory is on temporary storage. */
@@ -66,10 +74,9 @@ export type CertificateAlert =
     }
 
 const NOT_KEPT: Readonly<Record<string, string>> = {
-  memory: 'which is in memory, and lost at each boot. Move state_dir to a disk',
-  container: 'which is lost with this container. Mount a named volume there',
-  'anonymous-volume':
-    'a volume without a name, which a new container does not get. Mount a named volume there',
+  memory: 'which is in memory, and lost at each boot',
+  container: 'which is lost with this container',
+  'anonymous-volume': 'a volume without a name, which a new container does not get',
 }
 
 export const CERTIFICATE_SENTENCES: Sentences<
@@ -115,82 +122,80 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`HAProxy on ${by} has not loaded the newest certificates: ${detail}`,
 }
 
-const CERTIFICATE = {
-  topic: 'host',
-  level: 'error',
-  subject: ({ name }: CertificateMessage) => name,
-  name: ({ name }: CertificateMessage) => name.slice(name.lastIndexOf('/') + 1),
-  title: ({ code, also }: CertificateMessage): Title => {
-    const prefix = also?.code === 'certificate-own' ? 'The certificate' : 'The certificate for'
-    if (code === 'certificate-expired') return { prefix, present: 'has expired', past: 'had expired' }
-    if (code === 'certificate-missing') return { prefix, present: 'is missing', past: 'was missing' }
-    return { prefix, present: 'is not renewed', past: 'was not renewed' }
-  },
-  sentence: sentenceMaker<CertificateMessage>({ code: CERTIFICATE_SENTENCES }),
-  balancerNote: 'certificate trouble',
-  cause: ({ name, until, also }: CertificateMessage) =>
-    also?.code === 'certificate-own' ? say`The end date of ${name} is ${utc(until)}` : undefined,
-  advice: ({ node, also }: CertificateMessage & { readonly node: string }): Advice | undefined =>
-    also?.code === 'certificate-own'
-      ? [say`Renew the file on ${node}, then load it.`, 'muster apply']
-      : undefined,
-} as const
+const certificateSentence = sentenceMaker<CertificateMessage>({ code: CERTIFICATE_SENTENCES })
+
+/** Makes the type of an alert about one certificate. */
+function certificateAlert(code: 'certificate-missing' | 'certificate-expires', words: string) {
+  const isOwn = ({ also }: CertificateMessage) => also?.code === 'certificate-own'
+  return {
+    code,
+    topic: 'host',
+    severity: 'warning',
+    subject: ({ name }: CertificateMessage) => name,
+    summary: ({ name }: CertificateMessage) =>
+      say`The certificate ${name.slice(name.lastIndexOf('/') + 1)} ${words}`,
+    description: (message: CertificateMessage) =>
+      certificateSentence(isOwn(message) ? { ...message, also: undefined } : message),
+    next: (message: CertificateMessage): NextStep =>
+      isOwn(message)
+        ? ['Renew the file, then load it', 'muster apply']
+        : ['See docs/guides/https.md. To look again', shell`muster why ${message.name}`],
+  } as const
+}
 
 export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
-  'certificate-valid': { ...CERTIFICATE, level: 'ok' },
   'certificate-missing': {
-    ...CERTIFICATE,
-    level: ({ isNew, also }) => (isNew === true && also === undefined ? 'notice' : 'error'),
-    impact: 'no-certificate',
+    ...certificateAlert('certificate-missing', 'is missing'),
+    severity: ({ isNew, also }) => (isNew === true && also === undefined ? 'info' : 'warning'),
   },
-  'certificate-not-renewed': CERTIFICATE,
-  'certificate-expires': CERTIFICATE,
-  'certificate-expired': { ...CERTIFICATE, impact: 'expired' },
-  'certificate-unused': CERTIFICATE,
-  'certificates-without-key': {
+  'certificate-unused': certificateAlert('certificate-missing', 'is not used'),
+  'certificate-not-renewed': certificateAlert('certificate-expires', 'is not renewed'),
+  'certificate-expires': certificateAlert('certificate-expires', 'expires soon'),
+  'certificate-expired': {
+    ...certificateAlert('certificate-expires', 'has expired'),
+    severity: 'critical',
+  },
+  'certificate-stale': {
+    code: 'certificate-expires',
     topic: 'host',
-    level: 'error',
-    sentence:
-      'certificates stay on this balancer, and orders can fail, because balancers share them only with a cluster key and a balancer key. Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one: muster keygen',
+    severity: 'warning',
+    subject: ({ balancer }) => balancer,
+    summary: ({ balancer }) => say`${balancer} may show an expired certificate`,
+    description: ({ balancer, host, until }) =>
+      say`the last certificate that ${balancer} had for ${host} has expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still show that certificate`,
+    next: ({ balancer }) => say`Start the agent of ${balancer} again, or stop its HAProxy`,
+  },
+  'certificates-without-key': {
+    ...NO_KEY,
+    description:
+      'certificates stay on this balancer, and orders can fail, because balancers share them only with a cluster key and a balancer key',
+    next: [
+      'Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one',
+      'muster keygen',
+    ],
   },
   'certificates-not-kept': {
     topic: 'host',
-    level: 'error',
-    sentence: ({ stateDir, place }) =>
+    severity: 'warning',
+    summary: ({ node }) => say`${node} will lose its certificates`,
+    description: ({ stateDir, place }) =>
       say`the certificates are in ${stateDir}, ${NOT_KEPT[say`${place}`]}. Lost certificates are ordered again, and Let's Encrypt signs only five a week for one name`,
+    next: ({ place }) =>
+      place === 'memory' ? 'Move state_dir to a disk' : 'Mount a named volume there',
   },
   'certificates-unshared': {
-    topic: 'member',
-    level: 'error',
-    sentence: ({ silent }) =>
-      say`this balancer cannot copy certificates from ${silent}, and orders its own. Open port 7947 (api.peer_port) between the balancers, and give all of them the same cluster.balancer_key`,
-  },
-  'certificate-stale': {
-    topic: 'host',
-    level: 'error',
-    subject: ({ balancer }) => balancer,
-    impact: 'unsure',
-    title: {
-      present: 'may show an expired certificate',
-      past: 'may have shown an expired certificate',
-    },
-    advice: ({ balancer }) => [say`Start the agent of ${balancer} again, or stop its HAProxy.`],
-    sentence: ({ balancer, host, until }) =>
-      say`the last certificate that ${balancer} had for ${host} has expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still show that certificate`,
+    ...CANNOT_ASK,
+    description: ({ silent }) =>
+      say`this balancer cannot copy certificates from ${silent}, and orders its own`,
   },
   'clock-differs': {
     topic: 'host',
-    level: 'error',
+    severity: 'warning',
     subject: ({ ahead }) => ahead,
-    title: ({ behind, differenceMs }) => ({
-      ...is(say`${age(differenceMs)} ahead of that of ${behind}`),
-      prefix: 'The clock of',
-    }),
-    balancerNote: 'clocks differ',
-    cause: () => 'Muster judges certificates by the earlier clock',
-    advice: () => ['Compare both clocks with the real time, and set the wrong one.', 'timedatectl'],
-    sentence: ({ ahead, behind, differenceMs }) =>
-      say`the clock of ${ahead} is ${age(differenceMs)} ahead of that of ${behind}. Muster judges certificates by the earlier one. Set the wrong clock`,
+    summary: ({ ahead, behind }) => say`The clocks of ${ahead} and ${behind} differ`,
+    description: ({ ahead, behind, differenceMs }) =>
+      say`the clock of ${ahead} is ${age(differenceMs)} ahead of that of ${behind}. Muster judges certificates by the earlier one`,
+    next: ['Set the wrong clock', 'timedatectl'],
   },
 }
 

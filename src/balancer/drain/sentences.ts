@@ -1,7 +1,15 @@
 /**
  * The texts of this module: alerts while a service waits to stop, and the reason for refusing a drain.
  */
-import { type AlertTypes, count, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import {
+  type AlertTypes,
+  count,
+  say,
+  sentenceMaker,
+  type Sentences,
+  shell,
+  USUAL_START_MS,
+} from '../../base/tools/index.ts'
 import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
 
 /** The server counts of a pool that a drain would leave below `min_servers`. */
@@ -33,20 +41,28 @@ export type DrainAlert =
    */
   | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
+const STOP_WAITS = {
+  ...OF_SERVICE,
+  code: 'stop-waits',
+  forMs: USUAL_START_MS,
+  summary: ({ service, node }: { readonly service: string; readonly node: string }) =>
+    say`${service} cannot stop yet on ${node}`,
+} as const
+
 export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
   'stop-waits': {
-    ...OF_SERVICE,
-    level: 'error',
-    title: { present: 'cannot stop yet', past: 'could not stop' },
-    isSymptom: true,
-    sentence: ({ service, silent }) =>
+    ...STOP_WAITS,
+    severity: 'warning',
+    description: ({ service, silent }) =>
       say`${service} is being stopped and waits for a response from ${silent}`,
+    next: ({ silent }) => ['Look at that balancer', shell`muster why ${silent?.[0]}`],
   },
   'budget-waits': {
-    ...OF_SERVICE,
-    level: 'warning',
-    sentence: ({ service, member }) =>
+    ...STOP_WAITS,
+    severity: 'info',
+    description: ({ service, member }) =>
       say`${service} keeps running until ${member} takes traffic, because its pool would fall below min_servers`,
+    next: ({ member }) => ['If that lasts, look at it', shell`muster why ${member}`],
   },
 }
 

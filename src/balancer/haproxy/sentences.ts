@@ -1,12 +1,6 @@
 /** The alerts of a balancer, and the sentences about its template and about changes by hand. */
-import {
-  type Advice,
-  type AlertTypes,
-  is,
-  say,
-  type Sentences,
-  UNWRITABLE_DISK,
-} from '../../base/tools/index.ts'
+import { type AlertTypes, say, type Sentences, UNWRITABLE_DISK } from '../../base/tools/index.ts'
+import { CANNOT_ASK } from '../../cluster/node/sentences.ts'
 import type { DriftReport, HaproxyProblem, MissingSetting } from './index.ts'
 
 /** Why HAProxy does not have the newest pools or configuration. */
@@ -29,56 +23,56 @@ export type BalancerAlert =
   | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
 
 const INVALID_CONFIGURATION = {
+  code: 'config-invalid',
   topic: 'host',
-  level: 'error',
-  title: { prefix: 'The new configuration of', present: 'is invalid', past: 'was invalid' },
-  balancerNote: 'invalid configuration',
-  advice: ({ node }: { readonly node: string }): Advice => [
-    say`Correct the file on ${node}, then test it.`,
-    'muster plan',
-  ],
+  severity: 'warning',
+  summary: ({ node }: { readonly node: string }) => say`The new configuration of ${node} is invalid`,
+  next: ['Correct the file, then test it', 'muster plan'],
 } as const
 
 export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   template: {
     ...INVALID_CONFIGURATION,
-    sentence: ({ message }) => say`the template is invalid; the previous one stays active: ${message}`,
+    description: ({ message }) =>
+      say`the template is invalid; the previous one stays active: ${message}`,
   },
   'config-refused': {
     ...INVALID_CONFIGURATION,
-    sentence: ({ message }) =>
+    description: ({ message }) =>
       say`HAProxy refuses the newest configuration; the previous one stays active: ${message}`,
   },
   'config-invalid': {
     ...INVALID_CONFIGURATION,
-    sentence: ({ message }) =>
+    description: ({ message }) =>
       say`the configuration was not applied; the previous one stays active: ${message}`,
   },
   'balancer-problem': {
     topic: 'server',
-    level: 'error',
-    sentence: ({ message }) => say`HAProxy cannot be updated: ${message}`,
+    severity: 'warning',
+    summary: ({ node }) => say`HAProxy on ${node} cannot be updated`,
+    description: ({ message }) => say`HAProxy cannot be updated: ${message}`,
+    next: ['Read its log', 'muster logs haproxy'],
   },
   disk: {
     ...UNWRITABLE_DISK,
-    cause: ({ node, message }) => say`${node} cannot write files: ${message}`,
-    advice: ({ node }) => [say`Free some space on the disk of ${node}.`],
-    sentence: ({ message }) => say`HAProxy keeps running, but this node cannot write files: ${message}`,
+    description: ({ message }) =>
+      say`HAProxy keeps running, but this node cannot write files: ${message}`,
   },
   'stick-tables-unshared': {
-    topic: 'member',
-    level: 'error',
-    sentence: ({ silent }) =>
-      say`this balancer does not share its stick tables with ${silent}, so sticky clients can get another server there. Open port 7947 (api.peer_port) between the balancers, and give all of them the same cluster.encrypt, cluster.balancer_key and sticky pools`,
+    ...CANNOT_ASK,
+    description: ({ silent }) =>
+      say`this balancer does not share its stick tables with ${silent}, so sticky clients can get another server there`,
+    next: `${CANNOT_ASK.next}, and the same sticky pools`,
   },
   'template-server-down': {
+    code: 'check-fails',
     topic: 'server',
-    level: 'error',
+    severity: 'warning',
     subject: ({ server }) => server,
-    title: is('down'),
-    advice: () => ['Start it, or take its line out of the template.'],
-    sentence: ({ pool, server, address }) =>
-      say`${server} (${address}) fails HAProxy's health check, and gets no requests of pool ${pool}. Only the template lists it. If it is gone for good, remove its line, or add "disabled"`,
+    summary: ({ server }) => say`${server} fails its health check`,
+    description: ({ pool, server, address }) =>
+      say`${server} (${address}) fails HAProxy's health check, and gets no requests of pool ${pool}. Only the template lists it`,
+    next: 'Start it. If it is gone for good, remove its line, or add "disabled"',
   },
 }
 

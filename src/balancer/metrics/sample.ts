@@ -158,7 +158,7 @@ export interface TimedResponse {
 }
 
 /** Returns the requests per second of all pools together. */
-export function rateOf({ pools, spanMs }: Sample): number {
+export function rateOf({ pools, spanMs }: Pick<Sample, 'pools' | 'spanMs'>): number {
   return perSecond(sumOf([...pools.values()], 'requests'), spanMs)
 }
 

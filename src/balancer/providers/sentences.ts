@@ -1,15 +1,5 @@
 /** The alerts about lists of servers and about registries, with their texts. */
-import {
-  age,
-  type AlertTypes,
-  count,
-  has,
-  ifKnown,
-  is,
-  OF_POOL,
-  ofPool,
-  say,
-} from '../../base/tools/index.ts'
+import { age, type AlertTypes, count, ifKnown, OF_POOL, say } from '../../base/tools/index.ts'
 import type { RouteAlert } from '../routes/sentences.ts'
 import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
 
@@ -57,40 +47,45 @@ export type RegistryAlert =
 /** Any alert of a provider. The providers for containers and for the cluster also report route alerts. */
 export type ProviderAlert = RegistryAlert | RouteAlert
 
+const SERVER_LIST = { ...OF_POOL, code: 'server-list', severity: 'warning' } as const
+
 export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
   'register-fails': {
     ...OF_SERVICE,
-    level: 'error',
-    title: is('not registered'),
-    sentence: ({ service, place, problem, forMs }) =>
+    severity: 'warning',
+    summary: ({ service, node }) => say`${service} on ${node} is not registered`,
+    description: ({ service, place, problem, forMs }) =>
       say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
+    next: 'Check the registry, and the setting register',
   },
   'list-unknown': {
-    ...OF_POOL,
-    level: 'error',
-    title: ofPool(has('no usable list of servers')),
-    cause: ({ list, problem }) => say`Muster cannot use ${list}: ${problem}`,
-    sentence: ({ pool, list, problem, forMs, kept }) =>
-      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays active, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
+    ...SERVER_LIST,
+    summary: ({ pool }) => say`Pool ${pool} has no usable list of servers`,
+    description: ({ pool, list, problem, forMs, kept }) =>
+      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays active, with ${count(kept, 'server')}`}`,
+    next: ({ pool }) => say`Repair it, or change balancer.pools.${pool}.from`,
   },
   'list-shrunk': {
-    ...OF_POOL,
-    level: 'error',
-    title: ofPool(has('too few servers in its list')),
-    sentence: ({ pool, list, listed, kept, why }) =>
-      say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}. If they are meant to go, stop them, or use muster drain`}`,
+    ...SERVER_LIST,
+    summary: ({ pool }) => say`Pool ${pool} has too few servers in its list`,
+    description: ({ pool, list, listed, kept, why }) =>
+      say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}`}`,
+    next: ({ kept }) =>
+      kept === 0 ? 'Check the list' : 'If they are meant to go, stop them, or use muster drain',
   },
   'list-refused': {
-    ...OF_POOL,
-    level: 'error',
-    title: ofPool(has('unusable entries')),
-    sentence: ({ pool, list, entries }) =>
+    ...SERVER_LIST,
+    summary: ({ pool }) => say`Pool ${pool} has unusable entries`,
+    description: ({ pool, list, entries }) =>
       say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
+    next: 'Correct the list',
   },
   'list-ignored': {
-    ...OF_POOL,
-    level: 'intended',
-    sentence: ({ pool, list, entries }) =>
+    ...SERVER_LIST,
+    severity: 'info',
+    summary: ({ pool }) => say`Pool ${pool} ignores a part of its list`,
+    description: ({ pool, list, entries }) =>
       say`in ${list} of pool ${pool}, this has no effect: ${entries}`,
+    next: 'Remove it, unless another program needs it',
   },
 }

@@ -2,7 +2,6 @@
 import {
   type AlertTypes,
   ifKnown,
-  is,
   OF_POOL,
   quoteLine,
   say,
@@ -10,6 +9,7 @@ import {
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
+import { CANNOT_ASK, NO_KEY } from '../../cluster/node/sentences.ts'
 
 /**
  * Why a container with labels gets no requests. The container's host determines the reason, except for
@@ -113,100 +113,131 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-not-taken': 'it is ready, but this balancer has not taken it in yet',
 }
 
+const refusedName = (refusal: AdmissionRefusal) => ('route' in refusal ? refusal.route : refusal.server)
+
 const REFUSAL = {
+  code: 'refused',
   topic: 'container',
-  level: 'error',
-  subject: (refusal: AdmissionRefusal) => ('route' in refusal ? refusal.route : refusal.server),
-  title: is('refused by the balancer'),
+  severity: 'warning',
+  subject: refusedName,
+  summary: (refusal: AdmissionRefusal) => say`The balancer refuses ${refusedName(refusal)}`,
 } as const
+
+const LABELS = { code: 'container-labels', severity: 'info' } as const
 
 export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   'container-labels': {
+    ...LABELS,
     topic: 'container',
-    level: 'notice',
     subject: ({ container }) => container,
-    sentence: ({ container, problems }) => say`container ${container}: ${problems}`,
+    summary: ({ container }) => say`Container ${container} has labels without an effect`,
+    description: ({ container, problems }) => say`container ${container}: ${problems}`,
+    next: 'See docs/reference/labels.md',
   },
   'host-not-listed': {
     ...REFUSAL,
-    sentence: ({ container, member, route, host }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
+    description: ({ container, member, route }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name`,
+    next: ({ host }) =>
+      say`To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
   },
   'host-closed': {
     ...REFUSAL,
-    sentence: ({ container, member, route, host }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because the balancer's muster.yaml uses this name itself. To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
+    description: ({ container, member, route }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because the balancer's muster.yaml uses this name itself`,
+    next: ({ host }) =>
+      say`To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
   },
   'route-taken': {
     ...REFUSAL,
-    sentence: ({ container, member, route, first, firstMember }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} has claimed the name first. Remove one of the two. Replicas need the same rules, and another path of the name needs the same host`,
+    description: ({ container, member, route, first, firstMember }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} has claimed the name first`,
+    next: 'Remove one of the two. Replicas need the same rules, and another path of the name needs the same host',
   },
   'route-refused': {
     ...REFUSAL,
-    sentence: ({ container, member, route, problem }) =>
-      say`container ${container} on ${member} gets no requests for ${route}: ${problem}. All other sites work`,
+    description: ({ container, member, route, problem }) =>
+      say`container ${container} on ${member} gets no requests for ${route}: ${problem}`,
+    next: 'Correct its labels',
   },
   'pool-closed': {
     ...REFUSAL,
-    sentence: ({ container, address, member, pool }) =>
-      say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
+    description: ({ container, address, member, pool }) =>
+      say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} is closed to labels`,
+    next: ({ pool }) =>
+      say`To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
   },
   'pool-without-cluster': {
     ...REFUSAL,
-    sentence: ({ server, pool }) =>
-      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over. To open the pool, add cluster: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+    description: ({ server, pool }) =>
+      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over`,
+    next: ({ pool }) =>
+      say`To open the pool, add cluster: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
   },
   'member-is-listed': {
     ...REFUSAL,
-    sentence: ({ server, pool, address }) =>
-      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add cluster: true to balancer.pools.${pool}.from`,
+    description: ({ server, pool, address }) =>
+      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut`,
+    next: ({ pool }) => say`Add cluster: true to balancer.pools.${pool}.from`,
   },
   'server-is-frontend': {
     ...REFUSAL,
-    sentence: ({ server, pool, address }) =>
-      say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address. Give the application another port`,
+    description: ({ server, pool, address }) =>
+      say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address`,
+    next: 'Give the application another port',
   },
   'server-not-allowed': {
     ...REFUSAL,
-    sentence: ({ server, pool, ip }) =>
-      say`${server} gets no requests, because pool ${pool} does not allow its address. If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
+    description: ({ server, pool }) =>
+      say`${server} gets no requests, because pool ${pool} does not allow its address`,
+    next: ({ pool, ip }) =>
+      say`If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
   },
   'member-unconfirmed': {
     ...REFUSAL,
-    sentence: ({ member, address }) =>
-      say`${member} gets no requests yet, because it has not answered a ping of this balancer. Open ${address} for TCP from the balancers. If no agent runs there, somebody has replayed its packets`,
+    description: ({ member }) =>
+      say`${member} gets no requests yet, because it has not answered a ping of this balancer`,
+    next: ({ address }) =>
+      say`Open ${address} for TCP from the balancers. If no agent runs there, somebody has replayed its packets`,
   },
   'routes-without-key': {
-    topic: 'container',
-    level: 'notice',
-    sentence: `host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a cluster key; make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host`,
+    ...NO_KEY,
+    severity: 'info',
+    description:
+      'host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a cluster key',
   },
   'containers-untold': {
+    ...CANNOT_ASK,
     topic: 'container',
-    level: 'notice',
+    severity: 'info',
     subject: ({ host }) => host,
-    sentence: ({ host, problem }) =>
+    description: ({ host, problem }) =>
       say`this balancer cannot ask ${host} for its containers with labels, and uses those that it knows: ${problem}`,
   },
   'labels-unused': {
+    ...LABELS,
     topic: 'container',
-    level: 'notice',
     subject: ({ host }) => host,
-    sentence: ({ host }) =>
-      say`${host} has containers with labels, and this balancer sends them no requests. To allow that, list their host names in balancer.labels.hosts, or their pools in balancer.labels.pools`,
+    summary: ({ host }) => say`The labels of containers on ${host} are not used`,
+    description: ({ host }) =>
+      say`${host} has containers with labels, and this balancer sends them no requests`,
+    next: 'To allow that, list their host names in balancer.labels.hosts, or their pools in balancer.labels.pools',
   },
   'containers-unseen': {
     topic: 'container',
-    level: 'error',
-    sentence: ({ problem }) =>
+    severity: 'warning',
+    summary: ({ node }) => say`${node} cannot see its containers`,
+    description: ({ problem }) =>
       say`this agent cannot see which containers run now, and uses those that it knows: ${problem}`,
+    next: ['Check the engine', 'docker info'],
   },
   'weights-need-load': {
     ...OF_POOL,
-    level: 'notice',
-    sentence: ({ pool }) =>
-      say`containers in pool ${pool} have different weights, but these count only while requests overlap. Write balancer.pools.${pool}.balance: roundrobin`,
+    ...LABELS,
+    summary: ({ pool }) => say`The weights in pool ${pool} seldom count`,
+    description: ({ pool }) =>
+      say`containers in pool ${pool} have different weights, but these count only while requests overlap`,
+    next: ({ pool }) => say`Write balancer.pools.${pool}.balance: roundrobin`,
   },
 }
 

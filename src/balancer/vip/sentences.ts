@@ -3,14 +3,11 @@
  * types from the rest of the module.
  */
 import {
-  type Advice,
   age,
   type AlertTypes,
   count,
-  DOCTOR,
-  has,
   ifKnown,
-  NO_RESPONSE,
+  type NextStep,
   quoteLine,
   say,
   sentenceMaker,
@@ -56,118 +53,117 @@ const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
  * still works at its own addresses.
  */
 const CANNOT_HOLD = {
+  code: 'vip-cannot-hold',
   topic: 'host',
-  level: 'error',
-  title: { present: 'cannot hold a shared address', past: 'could not hold a shared address' },
-  balancerNote: 'cannot hold address',
-  advice: ({ node }: { readonly node: string }): Advice => [
-    say`Do that on ${node}, then look again.`,
-    DOCTOR,
-  ],
+  severity: 'warning',
+  summary: ({ node }: { readonly node: string }) => say`${node} cannot hold a shared address`,
+} as const
+
+const BLOCKED = {
+  code: 'vip-blocked',
+  topic: 'member',
+  severity: 'warning',
+  subject: ({ balancer }: { readonly balancer: string }) => balancer,
 } as const
 
 export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
   'vip-two-active': {
     topic: 'host',
     // Afterwards, `status` still names both for some minutes.
-    level: ({ agoMs }) => (agoMs > 0 ? 'notice' : 'error'),
+    severity: ({ agoMs }) => (agoMs > 0 ? 'info' : 'critical'),
     subject: ({ ip }) => ip,
-    impact: 'two-active',
-    title: has('more than one active balancer'),
-    cause: ({ ip, active }) => say`${active} hold ${ip} at the same time`,
-    // IPv6 has no ARP.
-    advice: ({ ip }) => [
-      'See which machines answer for it, from another host.',
-      ip.includes(':') ? DOCTOR : shell`arping -c 2 ${ip}`,
-    ],
-    sentence: ({ ip, active, agoMs }) =>
+    summary: ({ ip }) => say`${ip} has more than one active balancer`,
+    description: ({ ip, active, agoMs }) =>
       agoMs === 0
-        ? say`${active} hold ${ip} at the same time, so connections can break. Check the network between the balancers: it must pass ${FIREWALL}. ${arping(ip)} shows each machine that answers`
-        : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. That is over. Usual causes are a frozen balancer, and a cut between them`,
+        ? say`${active} hold ${ip} at the same time, so connections can break`
+        : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. Usual causes are a frozen balancer, and a cut between them`,
+    next: ({ ip }) => arping(`Check the network between the balancers: it must pass ${FIREWALL}`, ip),
   },
   'vip-none-active': {
     topic: 'host',
-    level: 'error',
+    severity: 'critical',
     subject: ({ ip }) => ip,
-    impact: 'none-active',
-    title: has('no active balancer'),
-    cause: ({ ip }) => say`No balancer holds ${ip}`,
-    advice: () => ['See what keeps each balancer from it, on that host.', DOCTOR],
-    sentence: ({ ip }) =>
-      say`no balancer holds ${ip}, so visitors cannot reach the site there. Run \`muster doctor\` on each balancer. ${arping(ip)} shows whether a machine answers`,
+    summary: ({ ip }) => say`${ip} has no active balancer`,
+    description: ({ ip }) => say`no balancer holds ${ip}`,
+    next: ({ ip }) => arping('Run `muster doctor` on each balancer', ip),
   },
   'vip-vrrp-blocked': {
-    topic: 'member',
-    level: 'error',
-    subject: ({ balancer }) => balancer,
-    title: { present: ['gets no VRRP packets', 'get no VRRP packets'], past: 'got no VRRP packets' },
-    sentence: ({ ip, balancer, active }) =>
-      say`${balancer} gets no VRRP packets for ${ip} from ${active}. The site works, but if ${active} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
+    ...BLOCKED,
+    summary: ({ balancer }) => say`${balancer} gets no VRRP packets`,
+    description: ({ ip, balancer, active }) =>
+      say`${balancer} gets no VRRP packets for ${ip} from ${active}. If ${active} fails, ${balancer} takes over only after some seconds`,
+    next: `Allow ${FIREWALL} between the balancers`,
   },
   'vip-balancer-silent': {
-    topic: 'member',
-    level: 'error',
-    subject: ({ balancer }) => balancer,
-    impact: 'unsure',
-    title: NO_RESPONSE,
-    sentence: ({ balancer, detail }) =>
-      say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
+    ...BLOCKED,
+    summary: ({ balancer }) => say`${balancer} does not answer`,
+    description: ({ balancer, detail }) =>
+      say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address`,
+    next: `Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
   },
   'vip-move-breaks': {
     topic: 'host',
-    level: 'warning',
+    severity: 'info',
     subject: ({ balancer }) => balancer,
-    sentence: ({ balancer, obstacle }) =>
+    summary: 'A planned move of the shared address would break connections',
+    description: ({ balancer, obstacle }) =>
       say`the address can move, but a planned move would break open connections, because ${obstacleText(balancer, obstacle)}`,
+    next: 'Until then, move it when few connections are open',
   },
   'vip-removed': {
     topic: 'host',
-    level: 'warning',
-    sentence: ({ ip }) =>
-      say`somebody else has added ${ip} to an interface of this balancer, which was a backup. Muster has removed it. Take it out of this host's network settings. To move it: muster move-address`,
+    severity: 'warning',
+    summary: ({ ip, node }) => say`Somebody else adds ${ip} to ${node}`,
+    description: ({ ip }) =>
+      say`somebody else has added ${ip} to an interface of this balancer, which was a backup. Muster has removed it`,
+    next: ["Take it out of this host's network settings. To move it", 'muster move-address'],
   },
   'vip-taken': {
     ...CANNOT_HOLD,
-    sentence: ({ ip, mac }) =>
-      say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work. Remove the address there, or write a free one at balancer.address`,
+    description: ({ ip, mac }) =>
+      say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work`,
+    next: 'Remove the address there, or write a free one at balancer.address',
   },
   'vip-no-interface': {
     ...CANNOT_HOLD,
-    sentence: ({ ip, interface: name }) =>
-      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. ${ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` || 'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface'}`,
+    description: ({ ip, interface: name }) =>
+      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work`,
+    next: ({ interface: name }) =>
+      ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` ||
+      'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface',
   },
   'vip-program-missing': {
     ...CANNOT_HOLD,
-    sentence: ({ program }) =>
-      say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work. Install the package ${program === 'ip' ? 'iproute2' : program}`,
+    description: ({ program }) =>
+      say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work`,
+    next: ({ program }) => say`Install the package ${program === 'ip' ? 'iproute2' : program}`,
   },
   'vip-no-rights': {
     ...CANNOT_HOLD,
-    sentence:
-      'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work. Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
+    description:
+      'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work',
+    next: 'Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
   },
   'vip-router-id-taken': {
     ...CANNOT_HOLD,
-    sentence: ({ ip, routerId, file }) =>
-      say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running. Stop that keepalived, or write another balancer.failover.router_id on all balancers`,
+    description: ({ ip, routerId, file }) =>
+      say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running`,
+    next: 'Stop that keepalived, or write another balancer.failover.router_id on all balancers',
   },
   'vip-keepalived-fails': {
     ...CANNOT_HOLD,
-    title: { prefix: 'keepalived on', present: 'has failed', past: 'had failed' },
-    balancerNote: 'keepalived failed',
-    advice: ({ node, hasLog }) =>
-      hasLog
-        ? [say`Read its log on ${node}.`, 'muster logs keepalived']
-        : [say`Remove the cause on ${node}, then look again.`, DOCTOR],
-    sentence: ({ detail, hasLog }) =>
-      say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again${hasLog === false ? '' : '. To see more: muster logs keepalived'}`,
+    description: ({ detail }) =>
+      say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again`,
+    next: ({ hasLog }) =>
+      hasLog === false ? 'Remove that cause' : ['To see more', 'muster logs keepalived'],
   },
   'failover-hook-fails': {
     topic: 'host',
-    level: 'error',
-    title: { prefix: 'The failover hook of', present: 'fails', past: 'failed' },
-    sentence: ({ ip, isActive, detail }) =>
-      say`balancer.failover.hook fails for ${ip} (${detail}). ${isActive ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
+    severity: 'warning',
+    summary: ({ node }) => say`The failover hook of ${node} fails`,
+    description: ({ ip, isActive, detail }) =>
+      say`balancer.failover.hook fails for ${ip} (${detail}). ${isActive ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}`,
+    next: 'Repair the command. The agent keeps trying',
   },
 }
 
@@ -273,9 +269,10 @@ export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>
   return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
 }
 
-function arping(ip: string): string {
+function arping(advice: string, ip: string): NextStep {
   const isIpv6 = typeof ip === 'string' && ip.includes(':')
-  return `On another host, ${isIpv6 ? shell`ndisc6 -m ${ip} INTERFACE` : shell`arping -c 2 ${ip}`}`
+  const command = isIpv6 ? shell`ndisc6 -m ${ip} INTERFACE` : shell`arping -c 2 ${ip}`
+  return [`${advice}. To see which machines answer, on another host`, command]
 }
 
 function healthText(health: string): string | undefined {

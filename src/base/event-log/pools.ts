@@ -48,7 +48,7 @@ export class Pools {
 
   apply(record: AnyRecord): void {
     if (record.kind === 'snapshot') this.#applySnapshot(record)
-    else if (record.kind === 'agent' && record.event !== 'gap')
+    else if (record.kind === 'agent' && record.event !== 'gap' && record.event !== 'absent')
       this.#lastAgentEvent = { event: record.event, at: record.at }
     else if (record.kind === 'check') this.#applyCheck(record)
     else if (record.kind === 'receipt' && Array.isArray(record.changes)) {

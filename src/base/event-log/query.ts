@@ -110,6 +110,7 @@ export function mentions(record: EventLogRecord, subject: string): boolean {
 
 const SUBJECT_KEYS = [
   'member',
+  'subject',
   'address',
   'service',
   'id',

@@ -15,7 +15,7 @@ export const RECORD_KINDS = [
   'outlier',
   'check',
   'agent',
-  'status',
+  'alert',
   'scale',
   'address',
 ] as const
@@ -156,10 +156,14 @@ export interface CheckEntry {
   readonly why?: RecordedReason
 }
 
-/** Something happened to the agent. `gap`: records could not be written, or were too many. */
+/**
+ * Something happened to the agent. `gap`: records could not be written, or were too many. `absent`: since
+ * `sinceMs`, the agent of this balancer had ended, or was frozen.
+ */
 export interface AgentEntry {
   readonly kind: 'agent'
-  readonly event: 'started' | 'stopped' | 'handed over' | 'gap'
+  readonly event: 'started' | 'stopped' | 'handed over' | 'gap' | 'absent'
+  readonly sinceMs?: number
   readonly node?: string
   readonly version?: string
   readonly pid?: number
@@ -168,14 +172,13 @@ export interface AgentEntry {
   readonly missing?: number
 }
 
-/** The summary of the cluster changed. The fields are those of the API's `Summary`. */
-export interface StatusEntry {
-  readonly kind: 'status'
+/** A warning or a critical alert has begun, changed or ended. `status` is the status after that. */
+export interface AlertEntry {
+  readonly kind: 'alert'
+  readonly event: 'firing' | 'changed' | 'resolved'
+  /** An `Alert` of the API. It is missing if the record was too long. */
+  readonly alert?: { readonly id: string; readonly labels?: object }
   readonly status: 'ok' | 'degraded' | 'outage' | 'unknown'
-  readonly title: string
-  readonly impact: string
-  readonly detail: string
-  readonly sinceMs?: number | undefined
 }
 
 /**
@@ -204,7 +207,7 @@ export interface AddressEntry {
 
 /** A record that has no index and no time yet. The event log adds both. */
 export type EventLogEntry =
-  | StatusEntry
+  | AlertEntry
   | ScaleEntry
   | AddressEntry
   | MemberEntry

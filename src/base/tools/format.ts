@@ -34,9 +34,12 @@ export function formatDuration(ms: number): string {
 
 /** Formats a number with its noun: `1 session`, `1,204 sessions`. */
 export function formatCount(count: number, noun: string): string {
-  // `toLocaleString` would load the tables of all languages into the agent.
-  const digits = String(count).replace(/(?<=^\d+)(?=(\d{3})+(\.|$))/g, ',')
-  return `${digits} ${noun}${count === 1 ? '' : 's'}`
+  return `${formatNumber(count)} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** Formats 4310 as `4,310`. `toLocaleString` would load the tables of all languages into the agent. */
+export function formatNumber(number: number): string {
+  return String(number).replace(/(?<=^\d+)(?=(\d{3})+(\.|$))/g, ',')
 }
 
 /**

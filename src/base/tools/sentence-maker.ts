@@ -2,6 +2,7 @@
  * Turns message codes into sentences for people. Programs never parse these sentences, so the wording
  * can change at any time.
  */
+import { alertText, type AlertType, textsOf } from './alert-type.ts'
 import { quoteLine } from './format.ts'
 import { ifKnown } from './sentences.ts'
 
@@ -15,8 +16,8 @@ export type Sentences<Message extends Record<Key, string>, Key extends string = 
 
 type Fields = Readonly<Record<string, unknown>>
 type Sentence = string | ((message: never) => string)
-/** Maps each code to its sentence, or to an alert type that contains the sentence. */
-type Table = Readonly<Record<string, Sentence | { readonly sentence: Sentence }>>
+/** Maps each code to its sentence, or to the type of an alert. */
+type Table = Readonly<Record<string, Sentence | Pick<AlertType<never>, 'description' | 'next'>>>
 
 /**
  * The most messages of one chain that are shown. A message can contain the next message in its field
@@ -50,7 +51,7 @@ function sentenceFor(fields: Fields, tables: Readonly<Record<string, Table>>): s
     Object.entries(tables).find(([key]) => typeof fields[key] === 'string') ?? []
   const code = fields[key] as string
   const row = Object.hasOwn(table, code) ? table[code] : undefined
-  const sentence = typeof row === 'object' ? row.sentence : row
-  if (typeof sentence === 'function') return sentence(fields as never)
-  return sentence ?? `unknown reason${ifKnown` ${quoteLine(fields['code'] as string | undefined)}`}`
+  if (typeof row === 'object') return alertText(textsOf(row, fields as never))
+  if (typeof row === 'function') return row(fields as never)
+  return row ?? `unknown reason${ifKnown` ${quoteLine(fields['code'] as string | undefined)}`}`
 }

@@ -1,3 +1,4 @@
+import { alertText, isFault } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
@@ -58,9 +59,8 @@ export async function runApply(options: ApplyOptions): Promise<void> {
  */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
-  for (const { code, sentence } of alerts) {
-    if (['list-unknown', 'list-shrunk', 'list-refused'].includes(code))
-      printMessage(printable(sentence))
-    if (code === 'list-unknown') process.exitCode = EXIT.failed
+  for (const alert of alerts.filter(({ code }) => code === 'server-list').filter(isFault)) {
+    printMessage(printable(alertText(alert)))
+    if (alert.labels.reason === 'list-unknown') process.exitCode = EXIT.failed
   }
 }

@@ -1,5 +1,5 @@
-import { apiRequest, type WhyReport } from '../../cluster/api/index.ts'
-import { isAtLeast, withoutQuoted } from '../../base/tools/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
+import { alertText, isFault } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
@@ -19,20 +19,15 @@ export const command: CommandSpec = {
 
 /**
  * Prints the alerts of `muster why` without the evidence. The exit status is 1 if one of
- * them is a warning or an error.
+ * them is a warning, or critical.
  */
 async function runDoctor(options: ApiOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
   const report = await apiRequest(socketOf(options), 'GET /v1/why')
-  const alerts = alertsIn(report)
-  const sentences = withoutQuoted(alerts.map(({ sentence }) => sentence))
+  const { alerts } = report
+  const sentences = alerts.map(alert => `${alert.severity}: ${alertText(alert)}`)
   if (isJson) printJson({ alerts })
   else print(sentences.map(printableLines).join('\n') || 'The agent has found no problems')
   if (report.needsKey === true && !isJson) printMessage(NEEDS_KEY)
-  if (alerts.some(alert => isAtLeast('warning', alert))) process.exitCode = EXIT.failed
-}
-
-/** Returns the alerts that need attention. */
-export function alertsIn({ answer, also }: Pick<WhyReport, 'answer' | 'also'>) {
-  return [answer, ...also].filter(alert => isAtLeast('intended', alert))
+  if (alerts.some(isFault)) process.exitCode = EXIT.failed
 }

@@ -1,4 +1,4 @@
-import { parseDuration, poll, shell, systemClock } from '../../base/tools/index.ts'
+import { alertText, isFault, parseDuration, poll, shell, systemClock } from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
@@ -102,7 +102,7 @@ async function warnIfUnwell(options: DrainOptions, server: string): Promise<void
     const why = await apiRequest(socketOf(options), 'GET /v1/why', { what: server }).catch(
       () => undefined,
     )
-    fault = why?.answer.level === 'error' ? why.answer.sentence : undefined
+    fault = why?.alerts.filter(isFault).map(alertText)[0]
     return fault === undefined
   }, RETURN_WAIT)
   if (fault !== undefined) printMessage(`but ${printable(fault)}`)

@@ -1,11 +1,10 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
-import { alertsIn } from './doctor.ts'
 
 /**
- * Prints a warning if a failed restart has left one of `pools` without servers, so that users are
- * affected. `node` and `service` say which restart has failed.
+ * Prints a warning if a failed restart has left one of `pools` without servers.
+ * `node` and `service` say which restart has failed.
  */
 export async function warnIfPoolIsEmpty(
   socket: string,
@@ -13,8 +12,10 @@ export async function warnIfPoolIsEmpty(
   { node, service }: { readonly node: string | undefined; readonly service: string },
 ): Promise<void> {
   const report = await apiRequest(socket, 'GET /v1/why').catch(() => undefined)
-  const alerts = report === undefined ? [] : alertsIn(report)
-  const empty = alerts.find(({ code, subject }) => code === 'pool-empty' && pools.includes(subject))
+  const subjects = report?.alerts.flatMap(({ code, labels }) =>
+    code === 'pool-empty' ? labels.subject : [],
+  )
+  const empty = subjects?.find(pool => pools.includes(pool))
   if (empty === undefined) return
   const status = await apiRequest(socket, 'GET /v1/status', { node }).catch(() => undefined)
   const hasFixedPort = status?.services.some(
@@ -23,5 +24,5 @@ export async function warnIfPoolIsEmpty(
   const advice = hasFixedPort
     ? '. To keep the old version until a new one is ready, set `port: auto`'
     : ''
-  printMessage(`users are affected: pool ${printable(empty.subject)} has no server in traffic${advice}`)
+  printMessage(`pool ${printable(empty)} has no server in traffic${advice}`)
 }

@@ -1,5 +1,5 @@
 import { shell } from '../../base/tools/index.ts'
-import { apiRequest, columnsOf, summaryLine, HISTORY_KINDS } from '../../cluster/api/index.ts'
+import { alertHeadline, apiRequest, columnsOf, HISTORY_KINDS } from '../../cluster/api/index.ts'
 import type { HistoryPools, HistoryRecord, RequestOf } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
@@ -18,7 +18,7 @@ export const command: CommandSpec = {
     option('--until <TIME>', 'only records until this time'),
     option(
       '--kind <KINDS>',
-      'only some of member,service,receipt,command,guard,outlier,check,agent,status',
+      'only some of member,service,receipt,command,guard,outlier,check,agent,alert',
     ),
     option('-n, --number <COUNT>', 'only the newest records (default: 50, or 10000 with --since)'),
   ],
@@ -94,7 +94,12 @@ export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   if (!hasRecords)
     return [`the event log has no records for ${time}${eventLogStartText(response, nowMs)}`]
   const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
-  if (response.summary !== undefined) heading.push(printable(summaryLine(response.summary)))
+  if (response.summary !== undefined) {
+    const { status, headline, alert } = response.summary
+    const others = (response.alerts ?? []).filter(({ id }) => id !== alert?.id)
+    const lines = others.map(other => `${other.severity}: ${alertHeadline(other)}`)
+    heading.push(...[`${headline} (status: ${status})`, ...lines].map(printable))
+  }
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')

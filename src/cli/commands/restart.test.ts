@@ -144,11 +144,10 @@ test.each([true, false])(
       }),
       'GET /v1/rollout': () => ({ ...READY, state: 'failed' }),
       'GET /v1/why': () => ({
-        answer: { code: 'pool-empty', level: 'error', subject: 'web' },
-        also: [],
+        alerts: [{ code: 'pool-empty', labels: { subject: 'web' } }],
       }),
     })
-    expect(stderr).toContain('users are affected')
+    expect(stderr).toContain('pool web has no server in traffic')
     expect(stderr.includes('port: auto')).toBe(!hasAutoPort)
   },
 )

@@ -1,17 +1,17 @@
 import {
   type AddressReport,
   type AgentStatus,
+  type Alert,
   apiRequest,
   type ApplicationReport,
   type CertificateReport,
   type SinkReport,
-  type Summary,
-  summaryLine,
 } from '../../cluster/api/index.ts'
-import { count, formatAge, isAtLeast, messageOf, shell, withoutQuoted } from '../../base/tools/index.ts'
+import { count, formatAge, messageOf, shell } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { alertsText, headlineText } from '../output/alerts-text.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { scaleText } from '../output/scale-text.ts'
@@ -35,15 +35,29 @@ async function runStatus(options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
   const own = await apiRequest(socket, 'GET /v1/status')
   // The status is shown even if no balancer answers.
-  const [{ summary }, addresses] = await Promise.all([
-    apiRequest(socket, 'GET /v1/summary').catch(() => ({ summary: undefined })),
+  const [{ summary, alerts }, addresses] = await Promise.all([
+    apiRequest(socket, 'GET /v1/summary').catch(() => ({ summary: undefined, alerts: [] })),
     own.balancer === undefined ? askForAddresses(socket) : own.addresses,
   ])
   const status = { ...own, addresses }
   if (format === 'json') return printJson({ summary, ...status })
-  print([summary && summaryText(summary), statusText(status)].filter(Boolean).join('\n\n'))
+  // Without a balancer, nobody applies `for`.
+  const isJudged = summary !== undefined && summary.status !== 'unknown'
+  const local = (own.alerts ?? []).filter(({ isPending }) => !(isPending && isJudged))
+  // This host's own words have a command, and the balancer knows the cause.
+  const firing = alerts.map(alert => ({
+    ...alert,
+    ...wordsOf(local.find(({ id, code }) => id === alert.id && code === alert.code)),
+  }))
+  const all = [...firing, ...local.filter(({ id }) => !alerts.some(alert => alert.id === id))]
+  const parts = [summary && headlineText(summary), alertsText(all, Date.now()), statusText(status)]
+  print(parts.filter(Boolean).join('\n\n'))
   // A balancer's table of servers already shows the drains.
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
+}
+
+function wordsOf(alert: Alert | undefined) {
+  return alert && { description: alert.description, next: alert.next }
 }
 
 /** Asks the balancers for their shared addresses. Returns undefined if there are none, or no response. */
@@ -51,15 +65,6 @@ async function askForAddresses(socket: string): Promise<AgentStatus['addresses']
   const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
   return list?.addresses.length ? list.addresses : undefined
-}
-
-/** Returns the summary, and below it the details. */
-function summaryText(summary: Summary): string {
-  const { status, detail, sinceMs } = summary
-  const isOver = status === 'ok' || sinceMs === undefined
-  const began = isOver ? '' : `The alert began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
-  const lines = [`${summaryLine(summary)} (status: ${status})`, detail, began]
-  return lines.filter(Boolean).map(printable).join('\n')
 }
 
 /** Asks the balancers whether an operator has drained this node. */
@@ -75,7 +80,7 @@ async function printOwnDrains(socket: string, server: string): Promise<void> {
 
 /** Formats the output of `muster status`. */
 export function statusText(status: AgentStatus): string {
-  const { node, version, pid, services, balancer, alerts = [] } = status
+  const { node, version, pid, services, balancer } = status
   const counts = Object.entries(status.members).filter(([, members]) => members > 0)
   const memberCounts = counts.map(([state, members]) => `${members} ${state}`).join(', ')
   const parts = [`node ${node}  muster ${version}  pid ${pid}  members: ${memberCounts}`]
@@ -94,12 +99,6 @@ export function statusText(status: AgentStatus): string {
   if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
   if (status.sinks !== undefined) parts.push(sinkTable(status.sinks))
-  const shown = alerts.filter(alert => isAtLeast('notice', alert))
-  const sentences = withoutQuoted(shown.map(({ sentence }) => sentence))
-  const lines = shown
-    .filter(({ sentence }) => sentences.includes(sentence))
-    .map(({ level, sentence }) => `${level}: ${sentence}`)
-  if (lines.length > 0) parts.push(lines.join('\n'))
   return printableLines(parts.join('\n\n')).trimEnd()
 }
 

@@ -1,5 +1,11 @@
-import { apiRequest, type WhyEvidence, type WhyFact, type WhyReport } from '../../cluster/api/index.ts'
-import { formatAge } from '../../base/tools/index.ts'
+import {
+  apiRequest,
+  type WhyEvidence,
+  type WhyFact,
+  whyLines,
+  type WhyReport,
+} from '../../cluster/api/index.ts'
+import { formatAge, isFault } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
@@ -14,7 +20,7 @@ export const command: CommandSpec = {
   options: [],
   notes:
     'The name is a member, server, service, pool, address, host name, container or Compose service. Without a name, says what is wrong.\n\n' +
-    'Exit status 0: all is well, or as an operator wanted it. ' +
+    'Exit status 0: it has no warning. ' +
     '1: something is wrong, or the name is unknown.',
   examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
   connection: 'api',
@@ -33,7 +39,7 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
   const isJson = formatOf(options) === 'json'
   const query = what === undefined ? {} : { what }
   const report = await apiRequest(socketOf(options), 'GET /v1/why', query)
-  if (report.answer.level === 'error') process.exitCode = EXIT.failed
+  if (report.isGone === true || report.alerts.some(isFault)) process.exitCode = EXIT.failed
   if (isJson) return printJson(report)
   print(whyText(report, Date.now()))
   if (report.needsKey === true) printMessage(NEEDS_KEY)
@@ -41,15 +47,12 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
 }
 
 /** Formats the output of `muster why`: first the reason, then the facts. */
-export function whyText(
-  { answer, also, failures = [], evidence, records }: WhyReport,
-  nowMs: number,
-): string {
-  const parts = [printable(answer.sentence)]
-  // `-` marks what is wrong, and `+` all other alerts.
-  const others = also
-    .filter(alert => !answer.sentence.includes(alert.sentence))
-    .map(alert => `  ${alert.level === 'error' ? '-' : '+'} ${printable(alert.sentence)}`)
+export function whyText(report: WhyReport, nowMs: number): string {
+  const { failures = [], evidence, records } = report
+  const [answer, ...also] = whyLines(report)
+  const parts = [printable(answer?.text ?? '')]
+  // `-` marks what is wrong, and `+` all else.
+  const others = also.map(line => `  ${line.isFault ? '-' : '+'} ${printable(line.text)}`)
   if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
   for (const list of failures) {
     if (list.failed > 0)

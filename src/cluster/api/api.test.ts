@@ -55,13 +55,16 @@ const HANDLERS: Partial<Handlers> = {
   'GET /v1/members': () => ({ members: [] }),
   'GET /v1/why': ({ what = 'lb' }) => {
     if (what === 'nobody') throw new NotFoundError('nobody knows "nobody"')
-    const answer = {
-      code: 'well',
-      level: 'ok',
-      sentence: 'all is well',
-      subject: what,
-    } as const
-    return { node: 'lb', answer, also: [], evidence: [], records: [], silent: [] }
+    return {
+      node: 'lb',
+      what,
+      alerts: [],
+      states: [],
+      related: [],
+      evidence: [],
+      records: [],
+      silent: [],
+    }
   },
   'POST /v1/drain': order => ({ ...DRAIN, server: order.server, reason: JSON.stringify(order) }),
   'DELETE /v1/drain': ({ server }) => ({ drains: [{ ...DRAIN, server, takenBack: true }], silent: [] }),
@@ -106,8 +109,8 @@ test('a running agent returns its status and hands over, and only its user can o
 
 test('`why` explains a name or the node, and an unknown name is not found', async () => {
   await using _api = await serve()
-  expect((await apiRequest(socketPath, 'GET /v1/why', { what: 'web-2' })).answer.subject).toBe('web-2')
-  expect((await apiRequest(socketPath, 'GET /v1/why')).answer.subject).toBe('lb')
+  expect((await apiRequest(socketPath, 'GET /v1/why', { what: 'web-2' })).what).toBe('web-2')
+  expect((await apiRequest(socketPath, 'GET /v1/why')).what).toBe('lb')
   await expect(apiRequest(socketPath, 'GET /v1/why', { what: 'nobody' })).rejects.toThrow(NotFoundError)
   await expect(apiRequest(socketPath, 'GET /v1/why', { what: 'x'.repeat(300) })).rejects.toThrow(
     'at most 256',

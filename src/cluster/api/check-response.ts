@@ -6,10 +6,10 @@ import type { ApiRoute } from './route.ts'
 
 /** Matches a text that is too short for advice, such as `web-2` or `GET /up`. */
 const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
-/** Matches a title without an option, a path or a sign of the shell, such as `web-2 keeps crashing`. */
-const PLAIN_TITLE = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
+/** Matches a summary without an option, a path or a sign of the shell, such as `web-2 does not answer`. */
+const PLAIN_SUMMARY = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
 /** These fields are never shown, or only in quotes, as the output of a service. */
-const RAW_FIELDS = ['id', 'lastLine', 'errorLine', 'body']
+const RAW_FIELDS = ['id', 'cause', 'lastLine', 'errorLine', 'body']
 
 const TEXT_LENGTH_MAX = 1_000
 
@@ -42,8 +42,8 @@ export async function checkResponse(
 /** Marks each text that could be advice as the words of `node`, in whichever field it is. */
 function withQuotes(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {
-    const isTitle = /title$/i.test(field) && PLAIN_TITLE.test(value)
-    const isHarmless = isTitle || SHORT_TEXT.test(value) || RAW_FIELDS.includes(field)
+    const isSummary = field === 'summary' && PLAIN_SUMMARY.test(value)
+    const isHarmless = isSummary || SHORT_TEXT.test(value) || RAW_FIELDS.includes(field)
     return isHarmless ? shorten(value, TEXT_LENGTH_MAX) : quoteAgent(node, value)
   }
   if (typeof value !== 'object' || value === null) return value

@@ -1,3 +1,4 @@
+import { formatAge } from '../../base/tools/index.ts'
 import type { HistoryRecord } from './responses/index.ts'
 
 /** A record as the texts of one line in `muster history`. */
@@ -63,13 +64,24 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
     const what = `${textOf(pool)}: ${textOf(server)} ${textOf(before)} → ${textOf(after)}`
     return { who: 'haproxy', what, why: textOf(reason), how: 'check' }
   },
-  status: ({ status, title, impact, detail }) => {
-    const what = `status ${textOf(status)}: ${textOf(title)} ${textOf(impact)}`.trim()
-    return { who: 'muster', what, why: textOf(detail) }
+  alert: ({ event, alert, status }) => {
+    const { severity, summary, description } = objectOf(alert)
+    const isResolved = event === 'resolved'
+    return {
+      who: 'muster',
+      what: `${isResolved ? 'resolved' : textOf(severity)}: ${textOf(summary)}`,
+      why: isResolved ? '' : textOf(description),
+      how: `status ${textOf(status)}`,
+    }
   },
   scale: ({ what, reason }) => ({ who: 'muster', what: textOf(what), why: textOf(reason) }),
   address: ({ what }) => ({ who: 'muster', what: textOf(what) }),
-  agent: ({ node, event, version, pid, reason, missing }) => {
+  agent: ({ node, event, version, pid, reason, missing, sinceMs, at }) => {
+    if (event === 'absent') {
+      const absentMs = new Date(at as string | number).getTime() - Number(sinceMs)
+      const what = `the agent did not run for ${formatAge(absentMs)}`
+      return { who: textOf(node), what, why: 'requests of that time were not counted' }
+    }
     if (event === 'gap')
       return {
         who: 'event log',

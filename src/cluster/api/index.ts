@@ -41,7 +41,15 @@ export {
   PeerUnreachableError,
   RefusedError,
 } from './errors.ts'
-export { summaryLine } from './summary.ts'
+export {
+  alertHeadline,
+  alertsIn,
+  statusOf,
+  summaryOf,
+  summaryWith,
+  unknownSummary,
+  whyLines,
+} from './summary.ts'
 export { columnsOf } from './history-text.ts'
 export type { PoolMetrics } from './metrics.ts'
 export { toRawRequest } from './raw-request.ts'

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
-
-const CRASH = { code: 'crashed', level: 'error' } as const
+import { alertWith } from '../../../test/support/sample-facts.ts'
 import type { HealthReport, ReportServer } from './responses/index.ts'
 
 const server = (name: string, state: ReportServer['state']) => ({
@@ -18,12 +17,12 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
     hears: { alive: 2, all: 3 },
     addresses: [],
     balancers: [],
-    alerts: [],
+    alerts: [alertWith('a'), alertWith('b')],
     pools: [],
     routes: [],
     jobs: [],
     changes: [],
-    summary: { status: 'degraded', title: '', impact: '', detail: '' },
+    status: 'degraded',
     ...changes,
   }
   const web = {
@@ -40,7 +39,7 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
       { code: 'given-up', count: 1 },
     ],
   }
-  return metricsText(report, pool => (pool === 'web' ? web : undefined), [CRASH, CRASH])
+  return metricsText(report, pool => (pool === 'web' ? web : undefined))
     .split('\n')
     .filter(line => line.startsWith('muster_'))
 }
@@ -57,7 +56,7 @@ test('the metrics have the status, the traffic, the servers and each certificate
     }),
   ).toEqual([
     'muster_status 1',
-    'muster_alerts{code="crashed",level="error"} 2',
+    'muster_alerts{code="crashed",severity="warning"} 2',
     'muster_requests_total{pool="web"} 900',
     'muster_requests_failed_total{pool="web"} 4',
     'muster_requests_waiting{pool="web"} 3',

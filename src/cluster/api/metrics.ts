@@ -1,13 +1,6 @@
 /** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
 import { groupBy } from '../../base/tools/index.ts'
-import type {
-  AlertReport,
-  Status,
-  ReportAddress,
-  HealthReport,
-  ScaleReport,
-  SinkReport,
-} from './responses/index.ts'
+import type { Status, ReportAddress, HealthReport, ScaleReport, SinkReport } from './responses/index.ts'
 
 /**
  * The requests of a pool, counted since this agent's start. They cover only this balancer: Prometheus
@@ -43,7 +36,6 @@ const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
 export function metricsText(
   report: HealthReport,
   metricsOf: (pool: string) => PoolMetrics | undefined,
-  alerts: readonly Pick<AlertReport, 'code' | 'level'>[],
 ): string {
   const totalOf = new Map(report.pools.map(({ name }) => [name, metricsOf(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
@@ -53,14 +45,14 @@ export function metricsText(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
   return [
-    metric('status', '0: all is well. 1: something needs a look. 2: users are affected.', [
-      [{}, STATUS_VALUES[report.summary.status]],
+    metric('status', '0: ok. 1: a warning fires. 2: a critical alert fires.', [
+      [{}, STATUS_VALUES[report.status]],
     ]),
     metric(
       'alerts',
-      'The alerts of muster status.',
-      [...groupBy(alerts, ({ code, level }) => `${code} ${level}`).values()].flatMap(same =>
-        same.map(({ code, level }): Sample => [{ code, level }, same.length]),
+      'The alerts that fire in the cluster.',
+      [...groupBy(report.alerts, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
+        same => same.map(({ code, severity }): Sample => [{ code, severity }, same.length]),
       ),
     ),
     metric(

@@ -125,14 +125,14 @@ export const ROUTES = {
   },
 
   'GET /v1/summary': {
-    summary: 'Returns the summary of the report. A node that is not a balancer asks the balancers.',
+    summary: 'Returns the status and the alerts. A node that is not a balancer asks the balancers.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'SummaryResponse',
   },
   'GET /v1/report': {
     summary: 'Returns all that the dashboard shows.',
     rights: ['socket', 'viewer', 'operator'],
-    query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
+    query: z.object({ at: params.time.describe('A past time. Default: now.') }),
     response: 'ReportMoment',
     isForBalancers: true,
   },

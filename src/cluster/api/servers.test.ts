@@ -137,6 +137,7 @@ const FOR_AGENTS = [
   'POST /internal/counts',
   'GET /internal/facts',
   'GET /internal/view',
+  'GET /internal/cluster-view',
   'GET /internal/own-metrics',
   'GET /internal/own-traffic',
   'GET /internal/pre-deploy',

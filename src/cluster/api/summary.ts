@@ -1,6 +1,127 @@
-import type { Summary } from './responses/index.ts'
+/** Makes the status and the headline from alerts and counts. The agent, the commands and the page use it. Pure. */
+import { alertText, bySeverity, isFault, type Severity } from '../../base/tools/alert-type.ts'
+import { formatCount, formatNumber, quoteLine } from '../../base/tools/format.ts'
+import { ifKnown, say } from '../../base/tools/sentences.ts'
+import type {
+  Alert,
+  HealthReport,
+  RecentCounts,
+  Status,
+  Summary,
+  SummaryCount,
+  WhyReport,
+} from './responses/index.ts'
 
-/** Returns the summary as one line. In an outage, the impact on users comes before the title. */
-export function summaryLine({ status, title, impact }: Summary): string {
-  return (status === 'outage' ? `${impact} ${title}` : `${title} ${impact}`).trim()
+/** An application, or a pool without one. */
+export interface SummaryScope {
+  readonly name: string
+  readonly pools: readonly string[]
+  readonly application?: string | undefined
+}
+
+type Counted = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> & {
+  readonly status?: Status | undefined
+  readonly recent: RecentCounts | undefined
+}
+
+const STATUSES = { info: 'ok', warning: 'degraded', critical: 'outage' } as const
+
+/** Returns the summary of the whole cluster, or of one application or pool. */
+export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
+  if (report.status === 'unknown') return unknownSummary('The agent of this balancer did not run.')
+  const alerts = scope === undefined ? report.alerts : alertsIn(report.alerts, scope)
+  return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
+}
+
+/** Returns the summary for alerts whose count is known already. */
+export function summaryWith(alerts: readonly Alert[], count: SummaryCount | undefined): Summary {
+  const alert = causeOf(worstOf(alerts), alerts)
+  const sentences = [count && countText(count), alert && alertHeadline(alert)].filter(Boolean)
+  return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warning.', count, alert }
+}
+
+export function unknownSummary(headline: string): Summary {
+  return { status: 'unknown', headline }
+}
+
+/** Returns the status that the worst alert gives. */
+export function statusOf(alerts: readonly { readonly severity: Severity }[]): Status {
+  return STATUSES[alerts.toSorted(bySeverity)[0]?.severity ?? 'info']
+}
+
+/** Picks the alerts about an application or a pool, and those that cause them. */
+export function alertsIn(alerts: readonly Alert[], { pools, application = '' }: SummaryScope): Alert[] {
+  const own = alerts.filter(
+    ({ labels }) =>
+      labels.applications.includes(application) || labels.pools.some(pool => pools.includes(pool)),
+  )
+  return alerts.filter(alert => own.includes(alert) || own.some(({ cause }) => cause === alert.id))
+}
+
+/** Returns for example `web keeps crashing on web-2: "Error: no database"`. */
+export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'errorLine'>): string {
+  return say`${summary}${ifKnown`: ${quoteLine(errorLine)}` || '.'}`
+}
+
+/** Returns for example `shop.example.org: 12 of 4,310 requests failed in the last 5 minutes.` */
+export function countText({ name, requests, failed, missing }: SummaryCount): string {
+  const count =
+    requests === 0
+      ? `${name === undefined ? 'No' : 'no'} request was counted`
+      : `${formatNumber(failed)} of ${formatCount(requests, 'request')} failed`
+  return say`${ifKnown`${name}: `}${count} in the last 5 minutes${ifKnown`, without those of ${missing}`}.`
+}
+
+/** Returns the sentences of `muster why`. The first one is the answer. */
+export function whyLines({
+  alerts,
+  states,
+  related,
+}: Pick<WhyReport, 'alerts' | 'states' | 'related'>) {
+  const lineOf = (alert: Alert) => ({ text: alertText(alert), isFault: isFault(alert) })
+  return [
+    ...alerts.filter(isFault).map(lineOf),
+    ...states.map(text => ({ text, isFault: false })),
+    ...[...alerts.filter(alert => !isFault(alert)), ...related].map(lineOf),
+  ]
+}
+
+function worstOf(alerts: readonly Alert[]): Alert | undefined {
+  return alerts.filter(isFault).toSorted(bySeverity)[0]
+}
+
+function causeOf(alert: Alert | undefined, all: readonly Alert[]): Alert | undefined {
+  const cause = all.find(({ id }) => id === alert?.cause)
+  // Another agent could send a cycle.
+  return cause === undefined
+    ? alert
+    : causeOf(
+        cause,
+        all.filter(other => other !== cause),
+      )
+}
+
+/** Counts the requests of the scope. Without one, names a pool if most failures are there, or only the alert is. */
+function countOf(report: Counted, scope?: SummaryScope, alert?: Alert): SummaryCount | undefined {
+  const { recent, routes, pools } = report
+  if (recent === undefined) return undefined
+  const missing = (recent.missing ?? []).map(({ name }) => name)
+  const { requests, failed } = recent.total
+  const sum = (names: readonly string[], field: 'requests' | 'failed') =>
+    names.reduce((total, pool) => total + (recent.pools[pool]?.[field] ?? 0), 0)
+  const countIn = (name: string | undefined, names: readonly string[]) => ({
+    name,
+    requests: sum(names, 'requests'),
+    failed: sum(names, 'failed'),
+    missing,
+  })
+  if (scope !== undefined) return countIn(scope.name, scope.pools)
+  const candidates = pools.filter(({ name }) => alert?.labels.pools.includes(name) ?? true)
+  const pool = candidates.find(({ name }) =>
+    failed === 0 ? alert?.labels.pools.length === 1 : 2 * sum([name], 'failed') > failed,
+  )
+  if (pool === undefined) return { requests, failed, missing }
+  const { host, path = '' } = routes.find(route => route.pool === pool.name && route.host) ?? {}
+  if (host !== undefined) return countIn(host + path, [pool.name])
+  return pools.length > 1 ? countIn(pool.title, [pool.name]) : { requests, failed, missing }
 }

@@ -1,5 +1,5 @@
 /** The alerts about this node's membership in the cluster, and their messages. */
-import { type AlertTypes, has, say, sentenceMaker } from '../../base/tools/index.ts'
+import { type AlertTypes, say, sentenceMaker } from '../../base/tools/index.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
 export type ClusterAlert =
@@ -28,57 +28,83 @@ export type ClusterAlert =
       readonly problem: string
     }
 
-export const MAKE_KEY =
-  'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
+/** The shared part of all alerts about an agent that cannot ask another one. */
+export const CANNOT_ASK = {
+  code: 'cannot-ask',
+  topic: 'member',
+  severity: 'warning',
+  summary: 'An agent cannot ask another one',
+  next: 'Open port 7947 (api.peer_port) between the hosts, and give all of them the same cluster.encrypt. All balancers also need the same cluster.balancer_key',
+} as const
+
+/** The shared part of all alerts about a missing key. */
+export const NO_KEY = {
+  code: 'no-cluster-key',
+  topic: 'host',
+  severity: 'warning',
+  summary: ({ node }: { readonly node: string }) => say`${node} lacks a key`,
+  next: 'Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host (in a container: MUSTER_CLUSTER_ENCRYPT)',
+} as const
+
+const KEY_CHANGED = {
+  code: 'key-changed',
+  topic: 'host',
+  severity: 'warning',
+  summary: ({ node }: { readonly node: string }) => say`The files of ${node} have another key`,
+} as const
+
+const WITHOUT_ASKING: Readonly<Record<string, string>> = {
+  scale:
+    'the number of replicas can be wrong for the traffic, and a surplus replica can stop too early',
+  state: 'it may miss a drain, a number of muster scale or a deploy',
+  replace: 'it may not replace a server that hangs or fails',
+}
 
 export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   'address-gone': {
     topic: 'host',
-    level: 'error',
-    title: has('lost its address'),
-    sentence: ({ place, ip, present }) =>
-      say`other hosts cannot reach this one: ${place} has the address ${ip}, but this host now has ${present}. Write that address, or set cluster.interface. The agent then restarts whenever the address changes`,
+    severity: 'warning',
+    summary: ({ node }) => say`${node} has lost its address`,
+    description: ({ place, ip, present }) =>
+      say`other hosts cannot reach this one: ${place} has the address ${ip}, but this host now has ${present}`,
+    next: 'Write that address, or set cluster.interface. The agent then restarts whenever the address changes',
   },
   'next-cluster-key': {
-    topic: 'host',
-    level: 'error',
-    sentence:
-      'the next start of this agent would use another cluster key than the cluster has now. If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
+    ...KEY_CHANGED,
+    description: 'the next start of this agent would use another cluster key than the cluster has now',
+    next: 'If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
   },
   'next-balancer-key': {
-    topic: 'host',
-    level: 'error',
-    sentence:
-      'cluster.balancer_key has changed, but this agent still uses the old key. To restart the agent: muster handover',
+    ...KEY_CHANGED,
+    description: 'cluster.balancer_key has changed, but this agent still uses the old key',
+    next: ['Restart the agent', 'muster handover'],
   },
   'queries-unanswered': {
     topic: 'host',
-    level: 'error',
-    sentence:
-      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail. Check that UDP passes between the hosts: muster serf reachability',
+    severity: 'warning',
+    summary: ({ node }) => say`No member answers the queries of ${node}`,
+    description:
+      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail',
+    next: ['Check that UDP passes between the hosts', 'muster serf reachability'],
   },
   'rpc-open': {
     topic: 'host',
-    level: 'warning',
-    sentence: ({ address }) =>
-      say`whoever reaches ${address}, so each user of this host, can read the cluster key and change the cluster by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
+    severity: 'warning',
+    summary: ({ node }) => say`Serf's RPC is open on ${node}`,
+    description: ({ address }) =>
+      say`whoever reaches ${address}, so each user of this host, can read the cluster key and change the cluster by Serf's RPC`,
+    next: "Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it",
   },
   'no-cluster-key': {
-    topic: 'host',
-    level: 'warning',
-    sentence: ({ address }) =>
-      say`gossip on ${address} has no cluster key, so everybody who reaches this port can join, and get requests of the site; ${MAKE_KEY} (in a container: MUSTER_CLUSTER_ENCRYPT)`,
+    ...NO_KEY,
+    description: ({ address }) =>
+      say`gossip on ${address} has no cluster key, so everybody who reaches this port can join, and get requests of the site`,
   },
   'cannot-ask': {
-    topic: 'member',
-    level: 'error',
-    title: { present: 'cannot ask another agent', past: 'could not ask another agent' },
-    sentence: ({ purpose, node, problem }) =>
-      purpose === 'scale'
-        ? say`this agent cannot ask ${node}, so the number of replicas can be wrong for the traffic, and a surplus replica can stop too early: ${problem}`
-        : purpose === 'state'
-          ? say`this agent cannot ask ${node}, so it may miss a drain, a number of muster scale or a deploy: ${problem}`
-          : say`this agent cannot ask ${node}, so it may not replace a server that hangs or fails: ${problem}`,
+    ...CANNOT_ASK,
+    summary: ({ node }) => say`The agent of ${node} cannot be asked`,
+    description: ({ purpose, node, problem }) =>
+      say`this agent cannot ask ${node}, so ${WITHOUT_ASKING[say`${purpose}`]}: ${problem}`,
   },
 }
 

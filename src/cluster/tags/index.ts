@@ -25,6 +25,8 @@ export {
 } from './scale.ts'
 export {
   applicationOf,
+  applicationsIn,
+  completeNumberIn,
   deployNumberIn,
   isBalancer,
   hasLease,

@@ -133,6 +133,12 @@ export function deployTags(application: string, complete: number | undefined, tr
   return text === '0' ? {} : { [DEPLOY_PREFIX + application]: text }
 }
 
+/** Lists the applications that a host has. */
+export function applicationsIn(tags: Tags): string[] {
+  const keys = Object.keys(tags).filter(key => key.startsWith(DEPLOY_PREFIX))
+  return keys.map(key => key.slice(DEPLOY_PREFIX.length))
+}
+
 /** Returns the number of the deploy whose servers a host runs. */
 export function deployNumberIn(tags: Tags, application: string): number | undefined {
   return deployNumbersIn(tags, application).at(-1)

@@ -1,5 +1,5 @@
 /** The alerts about the ports of this host's servers, and their messages. */
-import { type AlertTypes, has, say } from '../../base/tools/index.ts'
+import { type AlertTypes, say } from '../../base/tools/index.ts'
 
 export type FirewallAlert =
   /** The table cannot be loaded. */
@@ -13,24 +13,34 @@ export type FirewallAlert =
       readonly allow: readonly string[]
     }
 
+const PORTS_OPEN = {
+  code: 'ports-open',
+  topic: 'host',
+  summary: ({ node }: { readonly node: string }) => say`${node} has open ports`,
+} as const
+
 export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
   'ports-open': {
-    topic: 'host',
-    level: 'warning',
-    title: has('open ports'),
-    sentence: ({ problem }) =>
-      say`the ports of this host's servers are open to everybody, because Muster cannot load the table of its firewall (${problem}). It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false`,
+    ...PORTS_OPEN,
+    severity: 'warning',
+    description: ({ problem }) =>
+      say`the ports of this host's servers are open to everybody, because Muster cannot load the table of its firewall (${problem})`,
+    next: 'It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false',
   },
   'ports-announced': {
-    topic: 'host',
-    level: 'intended',
-    sentence: ({ services }) =>
+    ...PORTS_OPEN,
+    severity: 'info',
+    description: ({ services }) =>
       say`the ports of ${services} stay open to everybody, because this host announces them to other systems (register or api.traefik)`,
+    next: 'Close them to strangers with another firewall',
   },
   'ports-refused': {
     topic: 'host',
-    level: 'notice',
-    sentence: ({ addresses, allow }) =>
-      say`${addresses} tried to connect to a server of this host, but only balancers may. If you trust them, write this line under firewall in muster.yaml, and run muster apply: allow: ${JSON.stringify([allow, addresses].flat())}`,
+    severity: 'info',
+    summary: ({ node }) => say`The firewall of ${node} has refused neighbours`,
+    description: ({ addresses }) =>
+      say`${addresses} tried to connect to a server of this host, but only balancers may`,
+    next: ({ addresses, allow }) =>
+      say`If you trust them, write this line under firewall in muster.yaml, and run muster apply: allow: ${JSON.stringify([allow, addresses].flat())}`,
   },
 }

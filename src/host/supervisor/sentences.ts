@@ -141,23 +141,29 @@ export const OF_SERVICE = {
 export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'stop-killed': {
     ...OF_SERVICE,
-    level: 'notice',
-    sentence: ({ service, timeoutMs }) =>
-      say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
+    severity: 'info',
+    summary: ({ service, node }) => say`${service} did not stop in time on ${node}`,
+    description: ({ service, timeoutMs }) =>
+      say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost`,
+    next: ({ service }) =>
+      say`If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   },
   'change-waits': {
     topic: 'service',
-    level: 'error',
+    severity: 'warning',
     subject: ({ outdated }) => outdated.join(', '),
-    sentence: ({ outdated, unready }) =>
-      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run ${shell`muster restart ${unready?.[0]?.name}`}, or apply another configuration`,
+    summary: ({ outdated, node }) => say`The change of ${outdated} waits on ${node}`,
+    description: ({ outdated, unready }) =>
+      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}`,
+    next: ({ unready }) => [
+      'Apply another configuration. Or repair it, and restart it',
+      shell`muster restart ${unready?.[0]?.name}`,
+    ],
   },
   'disk-full': {
     ...UNWRITABLE_DISK,
-    cause: ({ node }) => say`The disk of ${node} is full`,
-    advice: ({ node }) => [say`Free some space on the disk of ${node}.`],
-    sentence: ({ path }) =>
-      say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
+    description: ({ path }) =>
+      say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow`,
   },
 }
 

@@ -68,7 +68,7 @@ const newSamples = computed(() =>
 export const mayMute = computed(
   () =>
     isLive.value &&
-    report.value?.summary.status === 'degraded' &&
+    report.value?.status === 'degraded' &&
     newSamples.value.every(({ total }) => !isBad(total)),
 )
 
@@ -86,8 +86,8 @@ export function isMuted(title: string): boolean {
  */
 const mutedNotes = computed(() => {
   if (report.value === undefined) return []
-  const { summary, alerts, pools } = report.value
-  const ids = [summary, ...alerts].filter(({ title }) => isMuted(title)).map(({ server }) => server)
+  const { alerts, pools } = report.value
+  const ids = alerts.filter(({ summary }) => isMuted(summary)).map(({ labels }) => labels.server)
   return pools.flatMap(({ servers }) =>
     servers.filter(({ id }) => ids.includes(id)).map(({ note }) => note),
   )
@@ -150,7 +150,7 @@ function healthOf(pool: ReportPool): PoolHealth {
   const isBackedUp = ready.length > 0 && ready.every(({ isBackup }) => isBackup)
   const isServing = ready.length > 0 && !isBackedUp && failed + waiting === 0
   const health = (level: PoolHealth['level'], state: string) => ({ pool, level, state, isServing })
-  const bad = report.value?.summary.status === 'outage' ? 'hurt' : 'look'
+  const bad = report.value?.status === 'outage' ? 'hurt' : 'look'
   const count = servers.length === 0 ? 'no server' : `${ready.length} of ${servers.length} in traffic`
   if (waiting > 0)
     return health(bad, `${ready.length === 0 ? 'no server, ' : ''}${amount(waiting)} waiting`)

@@ -87,11 +87,11 @@ export const traffic = computed((): TrafficSample | undefined => {
  * because a crashed server can be missing from the sample.
  */
 export const isFaultNew = computed(() => {
-  const { status, sinceMs = 0 } = report.value?.summary ?? {}
+  const { status, alerts: [{ sinceMs = 0 } = {}] = [] } = report.value ?? {}
   return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })
 /** The CSS class for the numbers of failed or waiting requests. */
-export const badClass = computed(() => (report.value?.summary.status === 'outage' ? 'hurt' : 'look'))
+export const badClass = computed(() => (report.value?.status === 'outage' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)

@@ -1,31 +1,34 @@
 import { computed } from '@preact/signals'
 import type { Summary } from '../../cluster/api/index.ts'
-import { summaryLine } from '../../cluster/api/summary.ts'
-import { type Contact, contact, liveReport, nowMs, past, refusal } from './state.ts'
+import { summaryOf } from '../../cluster/api/summary.ts'
+import { type Contact, contact, liveReport, liveTraffic, nowMs, past, refusal } from './state.ts'
 import { clock } from './words.ts'
 
 /**
  * The agent's current summary. If contact is lost, a message about the loss replaces it, so that an
- * outdated "All is well" does not stay on the page.
+ * outdated count does not stay on the page.
  */
-export const liveSummary = computed((): Summary => {
+export const liveSummary = computed((): Shown => {
   const report = liveReport.value
-  if (refusal.value !== undefined) return unknown('This page needs a key.', '', refusal.value)
-  if (contact.value === 'live' && report) return report.summary
+  if (refusal.value !== undefined) return unknown('This page needs a key.', refusal.value)
+  if (contact.value === 'live' && report)
+    return summaryOf({ ...report, recent: liveTraffic.value?.recent })
   const [title, advice] = lossOf(contact.value, report?.node ?? 'the balancer')
-  if (report === undefined) return unknown(title, '', advice)
-  const last = `At ${clock(nowMs.value)} it said: “${summaryLine(report.summary)}”`
-  return unknown(title, 'What this page shows is old.', `${last} ${advice}`)
+  return unknown(title, report ? `This page shows ${clock(nowMs.value)}. ${advice}` : advice)
 })
 
-export const summary = computed((): Summary => {
+export const summary = computed((): Shown => {
   if (past.value === undefined || refusal.value !== undefined) return liveSummary.value
   const { report, atMs, error = '' } = past.value
-  return report?.summary ?? unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, '', error)
+  return report
+    ? summaryOf({ ...report, recent: undefined })
+    : unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, error)
 })
 
-function unknown(title: string, impact: string, detail: string): Summary {
-  return { status: 'unknown', title, impact, detail }
+type Shown = Summary & { readonly detail?: string }
+
+function unknown(headline: string, detail: string): Shown {
+  return { status: 'unknown', headline, detail }
 }
 
 function lossOf(contact: Contact, node: string): [title: string, advice: string] {

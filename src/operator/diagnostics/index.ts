@@ -1,12 +1,13 @@
 /**
- * diagnostics: finds what is wrong, and whether users have noticed. It only reads; it changes nothing.
+ * diagnostics: counts requests, and finds the alerts. It only reads; it changes nothing.
  *
- * There are three stages. Facts become alerts. The outcome of requests decides the status, and alerts explain it.
+ * Rules turn facts and counts into alerts. The status is the worst alert that fires, and the headline is a
+ * count and that alert. Nothing here says whether users are affected.
  * - `drivers/`: the network link, and the files that tell when an agent last ran.
- * - `alerts/`: `rules.ts` finds alerts in the facts, and `alerts.ts` joins them with those that other modules raise.
+ * - `alerts/`: the rules and texts of alerts. `alerts.ts` joins them with those that other modules raise.
  * - `traffic/`: watches the samples of `metrics`, keeps them for a week, and adds up those of all balancers.
  * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
- * - `report/`: on a balancer, finds the impact on users, keeps the report for the dashboard, and notifies.
+ * - `report/`: on a balancer, lets alerts fire, records and notifies them, and keeps the dashboard's report.
  */
 export { logWithSentences, reasonFields, toSentence } from './alerts/to-sentence.ts'
 export type { RaisedAlert } from './alerts/facts.ts'

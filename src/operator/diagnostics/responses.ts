@@ -3,9 +3,9 @@
  * because the clocks of two hosts may differ.
  */
 import * as z from 'zod'
+import { Alert, SummaryCount } from '../../cluster/api/responses/alerts.ts'
 import { boolean, type Infer, number, text } from '../../cluster/api/responses/common.ts'
 import { SinkReport } from '../../cluster/api/responses/sinks.ts'
-import { EVIDENCE, IMPACT_CODES } from './codes.ts'
 
 const amount = number.min(0).max(Number.MAX_SAFE_INTEGER)
 
@@ -113,15 +113,12 @@ const HostEnvironment = z.object({
 })
 export type HostEnvironment = Infer<typeof HostEnvironment>
 
-/** An alert with the level `error`, as one agent tells it to another. */
-const SharedAlert = z.object({
-  id: text, // equal on all hosts, and while the same subject has an error
-  code: text,
-  subject: text,
-  title: text, // for example `web-2 keeps crashing`
-  pastTitle: text,
-  sentence: text,
-  isInhibited: boolean, // true if another alert explains it
+/** An alert, as one agent tells it to another. `next` has the advice with its command. */
+const SharedAlert = Alert.omit({ sinceMs: true, isPending: true }).extend({
+  code: z.string().regex(/^[a-z-]{1,40}$/), // it becomes a label in Prometheus
+  next: text,
+  forMs: amount.optional(),
+  agoMs: amount.optional(),
 })
 export type SharedAlert = Infer<typeof SharedAlert>
 
@@ -130,46 +127,35 @@ export const HostFacts = z.object({
   services: z.array(HostServiceFacts).max(200),
   environments: z.array(HostEnvironment).max(200),
   sinks: z.array(SinkReport.omit({ host: true, target: true, needsLook: true, note: true })).max(16),
-  /** Errors that the parts of the agent have raised. Empty on a balancer. */
+  /** The faults that the parts of the agent have raised. Empty on a balancer. */
   alerts: z.array(SharedAlert).max(100),
   pools: z.array(HostPoolFacts).max(2_000), // only with `what`, on a balancer
   servers: z.array(HostServerFacts).max(200), // only with `what`, on a balancer
 })
 export type HostFacts = Infer<typeof HostFacts>
 
-/** The alerts that were firing at the last notification in the cluster. */
-const NotificationLog = z.object({
-  agoMs: amount,
-  alerts: z.array(z.object({ id: text, title: text })),
+/** An alert that `notify` has told. Alerts of one message have the same `group`. */
+export const SentAlert = Alert.pick({ id: true, severity: true, summary: true }).extend({
+  group: amount,
 })
+export type SentAlert = Infer<typeof SentAlert>
 
-/** One balancer's alerts, and their impact on its users. */
+/** The faults that fire on one balancer, and the last message of `notify` that it knows. */
 export const BalancerView = z.object({
-  impact: z.enum(IMPACT_CODES), // the worst impact on the users of this balancer
-  title: text, // for example `web-2 crashed`. Empty if there was no error in the last ten minutes
-  detail: text,
-  sinceAgoMs: amount.optional(), // the start of the fault
-  untilAgoMs: amount.optional(), // its last sign
-  /** A recent time without an agent. */
-  gap: z.object({ sinceAgoMs: amount, untilAgoMs: amount }).optional(),
-  pool: text, // the pool whose requests are counted. Empty if `title` names it
-  backup: text, // the backup server that gets requests
-  unseen: text, // a balancer of whose requests nothing is known
-  evidence: z.enum(EVIDENCE),
-  hasFailedLast: boolean, // true if no request was answered since the last one that failed
-  failed: amount,
-  failedSeconds: amount,
-  httpStatus: amount,
-  backupCount: amount,
-  waitedSeconds: amount,
-  downSeconds: amount,
-  didUsersNotice: boolean,
-  rate: amount, // requests a second
   alerts: z.array(SharedAlert).max(100),
   notifies: boolean, // true if this balancer has the setting `notify`
-  notified: NotificationLog.optional(),
+  notified: z.object({ agoMs: amount, alerts: z.array(SentAlert).max(200) }).optional(),
 })
 export type BalancerView = Infer<typeof BalancerView>
+
+/** The faults that fire on all balancers, and the count of the headline. */
+export const ClusterView = z.object({
+  alerts: z.array(SharedAlert).max(100),
+  count: SummaryCount.optional(),
+})
+export type ClusterView = Infer<typeof ClusterView>
+
+export const NotifyTest = z.object({ node: text, problem: text.optional() })
 
 /** Counts and histograms in a short form. `askBalancer` checks the fields. */
 export const PeerMetrics = z.looseObject({})

@@ -23,6 +23,20 @@ export const DIAGNOSTICS_ROUTES = {
     responseBytesMax: 512 * KIB,
     isForBalancers: true,
   },
+  /** Hosts that are no balancers ask this for `GET /v1/summary`. */
+  'GET /internal/cluster-view': {
+    rights: ['socket', 'cluster'],
+    isCommand: false, // the handler leaves out log lines
+    response: async () => (await responses()).ClusterView,
+    hasSentences: true,
+    responseBytesMax: 512 * KIB,
+    isForBalancers: true,
+  },
+  'POST /internal/notify-test': {
+    rights: ['socket'],
+    response: async () => (await responses()).NotifyTest,
+    isForBalancers: true,
+  },
   /** Returns one second of this balancer's traffic: the last one, or the one `ago` ms before now. */
   'GET /internal/own-traffic': {
     rights: ['socket', 'cluster'],

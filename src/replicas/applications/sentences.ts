@@ -1,5 +1,5 @@
 /** The alerts about the applications of this host, and their messages. */
-import { type AlertTypes, has, say } from '../../base/tools/index.ts'
+import { type AlertTypes, say, USUAL_START_MS } from '../../base/tools/index.ts'
 
 export type ApplicationAlert =
   /** The cluster has completed a deploy that this host does not have. */
@@ -10,17 +10,20 @@ export type ApplicationAlert =
 export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-outdated': {
     topic: 'host',
-    level: 'error',
-    title: ({ application }) => has(say`missed a deploy of ${application}`),
-    sentence: ({ node, application, release }) =>
-      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. ${deployAgain(application)}`,
+    severity: 'warning',
+    summary: ({ node, application }) => say`${node} has missed a deploy of ${application}`,
+    description: ({ node, application, release }) =>
+      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait`,
+    next: ({ application }) => deployAgain(application),
   },
   'release-not-applied': {
     topic: 'host',
-    level: 'warning',
-    title: has('a release that is not active'),
-    sentence: ({ application, problem }) =>
-      say`this host cannot switch ${application} to the release that should run, so its services stay as they are. It tries again each second. The reason: ${problem}`,
+    severity: 'warning',
+    forMs: USUAL_START_MS,
+    summary: ({ node, application }) => say`${node} cannot switch ${application} to its release`,
+    description: ({ application, problem }) =>
+      say`this host cannot switch ${application} to the release that should run, so its services stay as they are. The reason: ${problem}`,
+    next: 'Remove that reason. The agent tries again each second',
   },
 }
 

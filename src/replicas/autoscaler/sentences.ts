@@ -3,10 +3,7 @@ import {
   age,
   type AlertTypes,
   count,
-  has,
-  is,
   OF_POOL,
-  ofPool,
   say,
   sentenceMaker,
   type Sentences,
@@ -85,60 +82,76 @@ export type ScalingAlert =
   /** A pool has `min: 0`, but its requests cannot wait for a start. */
   | { readonly code: 'cannot-hold'; readonly pool: string }
 
-const NOT_SCALED = { ...OF_POOL, level: 'error', title: ofPool(is('not scaled')) } as const
+const NOT_SCALED = {
+  ...OF_POOL,
+  code: 'not-scaled',
+  severity: 'warning',
+  summary: ({ pool }: { readonly pool: string }) => say`Pool ${pool} is not scaled`,
+} as const
 
 export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-conflict': {
     ...OF_POOL,
-    level: 'notice',
-    sentence: ({ pool, first, services }) =>
+    severity: 'info',
+    summary: ({ pool }) => say`Pool ${pool} has more than one scale`,
+    description: ({ pool, first, services }) =>
       first === undefined
-        ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
-        : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
+        ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it`
+        : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}`,
+    next: ({ first }) =>
+      first === undefined ? 'Remove one of them' : 'Give each service its own pool, or a fixed number',
   },
   'cannot-hold': {
     ...OF_POOL,
-    level: 'notice',
-    sentence: ({ pool }) =>
-      say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
+    severity: 'info',
+    summary: ({ pool }) => say`Requests for pool ${pool} cannot wait for a start`,
+    description: ({ pool }) =>
+      say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started`,
+    next: ({ pool }) => say`Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   },
   'scale-command-failed': {
     ...NOT_SCALED,
-    sentence: ({ pool, replicas, problem, caller }) =>
+    description: ({ pool, replicas, problem, caller }) =>
       say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
+    next: 'Repair the command',
   },
   'scale-servers-missing': {
     ...NOT_SCALED,
-    title: ofPool(has('too few servers')),
-    sentence: ({ pool, replicas, servers, forMs, caller }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
+    description: ({ pool, replicas, servers, forMs, caller }) =>
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command`,
+    next: 'See whether the new servers start, and whether they join the pool',
   },
   'scale-orchestrator-fails': {
     ...NOT_SCALED,
-    sentence: ({ pool, problem }) =>
+    description: ({ pool, problem }) =>
       say`this balancer cannot scale pool ${pool}: ${problem}. The servers that run stay in traffic`,
+    next: ({ pool }) => say`Check the orchestrator, and balancer.pools.${pool}.from`,
   },
   'scale-orchestrator-taken': {
     ...NOT_SCALED,
-    sentence: ({ pool, workload, by }) =>
-      say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}. Remove that, or balancer.pools.${pool}.scale`,
+    description: ({ pool, workload, by }) =>
+      say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}`,
+    next: ({ pool }) => say`Remove that, or balancer.pools.${pool}.scale`,
   },
   'scale-orchestrator-undone': {
     ...NOT_SCALED,
-    sentence: ({ pool, workload, replicas }) =>
-      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls. Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
+    description: ({ workload, replicas }) =>
+      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls`,
+    next: ({ pool }) =>
+      say`Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
   },
   'scale-orchestrator-missing': {
     ...NOT_SCALED,
-    title: ofPool(has('too few servers')),
-    sentence: ({ pool, workload, replicas, servers, forMs }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the orchestrator why the replicas of ${workload} do not get ready`,
+    description: ({ pool, replicas, servers, forMs }) =>
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}`,
+    next: ({ workload }) => say`Ask the orchestrator why the replicas of ${workload} do not get ready`,
   },
   'scale-orchestrator-waits': {
-    ...OF_POOL,
-    level: 'notice',
-    sentence: ({ pool, workload, replicas, wanted, by }) =>
+    ...NOT_SCALED,
+    severity: 'info',
+    description: ({ pool, workload, replicas, wanted, by }) =>
       say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} keeps ${replicas} until ${by} is over`,
+    next: 'Wait for its end',
   },
 }
 

@@ -9,6 +9,7 @@ import { responseOf } from './response.ts'
 const RESPONSE_MS_MAX = 10_000
 /** These wait until HAProxy has checked or loaded its file, or they are steps of a deploy, which waits for a busy host. */
 const SLOW_ENDPOINTS: readonly string[] = [
+  'POST /internal/notify-test',
   'POST /v1/apply',
   'GET /internal/application',
   'POST /internal/offer',

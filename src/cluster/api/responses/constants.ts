@@ -13,7 +13,7 @@ export const HISTORY_KINDS = [
   'outlier',
   'check',
   'agent',
-  'status',
+  'alert',
   'scale',
   'address',
 ] as const

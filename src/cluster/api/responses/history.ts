@@ -3,7 +3,7 @@ import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from 
 import type { HISTORY_KINDS } from './constants.ts'
 import { MemberReport } from './members.ts'
 import { ReceiptReport } from './plan.ts'
-import { Summary } from './report.ts'
+import { Alert, Status, Summary } from './alerts.ts'
 
 const index = integer.describe(
   'Grows with each record, even after a restart or if the clock is set back.',
@@ -93,8 +93,11 @@ export const CheckRecord = record('check', {
 
 export const AgentRecord = record('agent', {
   event: z
-    .enum(['started', 'stopped', 'handed over', 'gap'])
-    .describe('`gap`: the event log could not be written for some time.'),
+    .enum(['started', 'stopped', 'handed over', 'gap', 'absent'])
+    .describe(
+      '`gap`: the event log could not be written for some time. `absent`: no agent has run since `sinceMs`.',
+    ),
+  sinceMs: number.optional(),
   node: text.optional(),
   version: text.optional(),
   pid: integer.optional(),
@@ -102,9 +105,11 @@ export const AgentRecord = record('agent', {
   missing: integer.optional().describe('Number of records that were lost in a gap.'),
 }).describe('Something happened to the agent.')
 
-export const StatusRecord = record('status', Summary.shape).describe(
-  'The summary of the report changed.',
-)
+export const AlertRecord = record('alert', {
+  event: z.enum(['firing', 'changed', 'resolved']),
+  alert: Alert.optional(),
+  status: Status.describe('The status after this record.'),
+}).describe('A warning or a critical alert has begun, changed or ended.')
 
 export const ScaleRecord = record('scale', {
   service: text,
@@ -132,7 +137,7 @@ export const HistoryRecord = z
     OutlierRecord,
     CheckRecord,
     AgentRecord,
-    StatusRecord,
+    AlertRecord,
     ScaleRecord,
     AddressRecord,
   ])
@@ -171,7 +176,8 @@ export const HistoryPools = z
       .object({ event: text, at: isoTime })
       .optional()
       .describe('The last start, stop or handover of the agent before `at`.'),
-    summary: Summary.optional().describe('The summary at that time. Only on balancers.'),
+    summary: Summary.optional().describe('The status at that time. Only on balancers.'),
+    alerts: z.array(Alert).optional().describe('The warnings and critical alerts that fired then.'),
     whole: boolean.describe('False if servers may be missing, because some records are damaged.'),
     begins,
   })

@@ -1,5 +1,6 @@
 /** The responses of the promised API. Each schema that is exported here has the same name in schema/openapi.json. */
 export * from './addresses.ts'
+export * from './alerts.ts'
 export * from './applications.ts'
 export * from './certificates.ts'
 export { ErrorResponse, Why } from './common.ts'

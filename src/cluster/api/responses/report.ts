@@ -3,41 +3,12 @@
  * Times are Unix times in ms by the agent's clock. Texts can come from untrusted peers.
  */
 import * as z from 'zod'
+import { Alert, Status } from './alerts.ts'
 import { ApplicationDeploy } from './applications.ts'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { ResponseTimes, MissingBalancer } from './metrics.ts'
 import { ScaleReport } from './scale.ts'
 import { SinkReport } from './sinks.ts'
-
-export const Status = z
-  .enum(['ok', 'degraded', 'outage', 'unknown'])
-  .describe(
-    '`outage`: requests fail, wait or go to a backup server now, or cannot arrive. `degraded`: something is missing, or a few requests fail. ' +
-      '`ok`: nothing is missing and no request fails. `unknown`: a past time in which the agent did not run, or no balancer has answered. docs/reference/status.md has the exact limits.',
-  )
-export type Status = Infer<typeof Status>
-
-export const Summary = z
-  .object({
-    status: Status,
-    title: text.describe('The worst alert, such as `web-2 keeps crashing.` Or `All is well.`'),
-    impact: text.describe(
-      'The impact on users, such as `Users are not affected.` Can be empty if all is well.',
-    ),
-    detail: text.describe('The cause as a quote, and what still works.'),
-    sinceMs: number
-      .optional()
-      .describe('The start of the fault. It stays for ten minutes after its end.'),
-    server: text.optional().describe('The `id` of the server that the fault is about.'),
-  })
-  .describe('The summary of the report.')
-export type Summary = Infer<typeof Summary>
-
-export const ReportStep = z.object({
-  advice: text.describe('For example `Read its log.`'),
-  command: text.optional(),
-})
-export type ReportStep = Infer<typeof ReportStep>
 
 export const ReportBalancer = z.object({
   name: text,
@@ -61,7 +32,7 @@ export const ReportAddress = z
         ),
       }),
     ),
-    notes: texts.describe('Its alerts below the level `error`.'),
+    notes: texts.describe('Its alerts with the severity `info`.'),
   })
   .describe('An address that the balancers share.')
 export type ReportAddress = Infer<typeof ReportAddress>
@@ -110,7 +81,7 @@ export const ReportServer = z.object({
     .enum(['ready', 'drained', 'draining', 'out'])
     .describe('`drained`: by an operator, who can take it back. `draining`: by its own agent.'),
   needsLook: boolean.describe('True if somebody should look at the server. It can still be `ready`.'),
-  note: text.describe('A few words, such as `keeps crashing`. Empty if all is well.'),
+  note: text.describe('A few words, such as `crashed`. Empty if all is well.'),
   sentence: text.optional().describe('The sentence of `muster why`. Absent if all is well.'),
   errorLine: text.optional().describe('The line of its log that explains its last crash.'),
   isSlow: boolean
@@ -208,20 +179,10 @@ export const HealthReport = z
       .describe(
         'Numbers of members that this node hears, and that it should hear. Both count this node.',
       ),
-    summary: Summary,
-    next: ReportStep.optional().describe('The next step for the alert of the summary.'),
+    status: Status,
     alerts: z
-      .array(
-        z.object({
-          title: text.describe('As in the summary.'),
-          sentence: text,
-          server: text.optional(),
-          isRefusal: boolean.optional().describe('True if `refusals` has all of its containers.'),
-        }),
-      )
-      .describe(
-        'The errors that the summary does not name, each with its cause. The worst is first. At most 20.',
-      ),
+      .array(Alert)
+      .describe('The alerts that fire on any balancer. The worst is first. At most 100.'),
     addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
     balancers: z.array(ReportBalancer).describe('This node is first.'),
     sharedAddresses: z.array(ReportAddress).optional(),
@@ -331,10 +292,6 @@ export const ReportEvent = z
   ])
   .describe('A server-sent event. Its `data` is JSON.')
 export type ReportEvent = Infer<typeof ReportEvent>
-
-export const SummaryResponse = z.object({
-  summary: Summary.optional().describe('Absent if no balancer is alive.'),
-})
 
 export const PrometheusText = z
   .string()

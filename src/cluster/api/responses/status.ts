@@ -1,4 +1,5 @@
 import * as z from 'zod'
+import { Alert } from './alerts.ts'
 import { ApplicationReport } from './applications.ts'
 import { AddressReport } from './addresses.ts'
 import { CertificateReport } from './certificates.ts'
@@ -6,7 +7,6 @@ import { boolean, type Infer, integer, number, text, texts, Why } from './common
 import { ReportContainer } from './report.ts'
 import { ScaleReport } from './scale.ts'
 import { SinkReport } from './sinks.ts'
-import { AlertReport } from './why.ts'
 
 export const ServiceReport = z.object({
   name: text,
@@ -125,7 +125,7 @@ export const AgentStatus = z.object({
       'The sinks of `log.ship`, if this host has one. A balancer also has those of other hosts, as they were about 10 s ago.',
     ),
   alerts: z
-    .array(AlertReport)
+    .array(Alert)
     .optional()
     .describe(
       'The alerts of `muster doctor`, from the last responses of other nodes. The worst is first.',

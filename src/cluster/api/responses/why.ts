@@ -1,25 +1,8 @@
 import * as z from 'zod'
-import { LEVELS } from '../../../base/tools/index.ts'
+import { Alert } from './alerts.ts'
 import { boolean, type Infer, number, text, texts } from './common.ts'
 import { FailureList } from './metrics.ts'
 import { HistoryRecord } from './history.ts'
-
-export const AlertReport = z
-  .object({
-    code: text.describe(
-      'Codes never change. docs/reference/alerts.md lists them, and says what to do about each.',
-    ),
-    level: z
-      .enum(LEVELS)
-      .describe(
-        '`muster doctor` fails from `warning`. An `error` counts for the status, and for `notify`.',
-      ),
-    sentence: text,
-    sinceMs: number.optional().describe('The Unix time since which a balancer has had this error.'),
-    subject: text.describe('The name of the server, service, pool or node.'),
-  })
-  .describe('An alert about a server, a service, a pool or a node.')
-export type AlertReport = Infer<typeof AlertReport>
 
 const WhyFact = z.union([text, number, boolean, texts])
 export type WhyFact = Infer<typeof WhyFact>
@@ -41,8 +24,10 @@ export const WhyReport = z.object({
     .optional()
     .describe('The name or address in the question. Absent: the report is about this node.'),
   node: text.describe('The node that wrote the report.'),
-  answer: AlertReport,
-  also: z.array(AlertReport).describe('Further alerts, the worst first.'),
+  alerts: z.array(Alert).describe('Its alerts, also the pending and the inhibited ones.'),
+  states: texts.describe('Sentences about its parts that have no fault.'),
+  related: z.array(Alert).describe('The alerts of the pools that it belongs to.'),
+  isGone: boolean.optional().describe('True if only the event log knows the name.'),
   failures: z
     .array(FailureList)
     .optional()

@@ -1,7 +1,6 @@
 /** The browser's tab: its title, its icon, its colours, and whether somebody can see it. */
 import { effect } from '@preact/signals'
 import type { Status } from '../../../cluster/api/index.ts'
-import { summaryLine } from '../../../cluster/api/summary.ts'
 import { liveSummary } from '../summary.ts'
 import { isDark, isVisible, liveReport } from '../state.ts'
 
@@ -32,8 +31,8 @@ export function followTab(): void {
   effect(() => void (document.documentElement.dataset['theme'] = isDark.value ? 'dark' : 'light'))
 
   effect(() => {
-    const { status } = liveSummary.value
-    const line = summaryLine(liveSummary.value)
+    const { status, alert, headline } = liveSummary.value
+    const line = alert?.summary ?? (status === 'ok' ? status : headline)
     document.title = `${line} · ${liveReport.value?.name ?? 'Muster'}`
     const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${ICONS[status]}</svg>`
     const href = `data:image/svg+xml,${encodeURIComponent(icon)}`

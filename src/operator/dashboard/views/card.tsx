@@ -45,11 +45,11 @@ export const openServer = computed((): Subject | undefined => {
 export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
-  const summary = liveReport.value?.summary
+  const [alert] = liveReport.value?.alerts ?? []
   // The list of many pools has the fault at its top, and needs the room.
-  if (summary === undefined || hasManyPools.value || place.value.pool || place.value.view)
+  if (alert === undefined || hasManyPools.value || place.value.pool || place.value.view)
     return undefined
-  return summary.status === 'ok' || isMuted(summary.title) ? undefined : summary.server
+  return alert.severity === 'info' || isMuted(alert.summary) ? undefined : alert.labels.server
 })
 // The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
 effect(() => {

@@ -134,7 +134,7 @@ export function Chart({ title, lines, format, tone }: Props) {
           />
         ))}
         <path class={`bars ${tone}`} d={bars.join('')} />
-        {mark(report.value?.summary.sinceMs, 'since')}
+        {mark(report.value?.alerts[0]?.sinceMs, 'since')}
         {mark(pointedMs.value ?? past.value?.atMs, 'pointer')}
       </svg>
       {charts.value.response && (

@@ -3,6 +3,7 @@ import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/index.ts'
 import { formatDuration, shell } from '../../../base/tools/format.ts'
+import { whyLines } from '../../../cluster/api/summary.ts'
 import { ask, repeatWhileVisible } from '../drivers/agent.ts'
 import { clock } from '../words.ts'
 
@@ -80,7 +81,7 @@ export function Evidence({ name }: { name: string }) {
   const load = async () => {
     text.value = 'Asking…'
     text.value = await ask('GET /v1/why', { what: name }).then(
-      ({ answer, evidence }) => [answer.sentence, ...evidence.map(evidenceText)].join('\n\n'),
+      why => [...whyLines(why).map(line => line.text), ...why.evidence.map(evidenceText)].join('\n\n'),
       (error: Error) => error.message,
     )
   }

@@ -157,7 +157,7 @@ function Metric({ title, lines, value, parts, isBad, more, children }: MetricPro
 
 function usualText(): string {
   const { points = [], stepMs = 0 } = charts.value.response?.series ?? {}
-  const before = rateBefore({ points, stepMs }, report.value?.summary.sinceMs ?? 0)
+  const before = rateBefore({ points, stepMs }, report.value?.alerts[0]?.sinceMs ?? 0)
   if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the fault`
   return inRange(
     `mean ${amount(points.reduce((sum, { requests }) => sum + requests, 0) / points.length)}/s`,

@@ -121,7 +121,7 @@ function hostParts(report: HealthReport) {
 function WithoutKey() {
   return (
     <main class="summary empty">
-      <h1>{summary.value.title}</h1>
+      <h1>{summary.value.headline}</h1>
       <p>{summary.value.detail}</p>
       <p>Run this on the balancer, and open the link that it prints:</p>
       <pre>muster dashboard</pre>

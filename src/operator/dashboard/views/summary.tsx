@@ -1,5 +1,5 @@
 import type { HealthReport } from '../../../cluster/api/index.ts'
-import { shorten } from '../../../base/tools/format.ts'
+import { alertText } from '../../../base/tools/alert-type.ts'
 import { setMute } from '../drivers/mutes.ts'
 import { summary } from '../summary.ts'
 import { hasManyPools, isMuted, mayMute, troubledPools } from '../pools.ts'
@@ -12,32 +12,17 @@ import { Command, Text } from './text.tsx'
 /** The number of alerts that are shown. More are folded, so that the rest of the page stays in sight. */
 const ALERTS_SHOWN = 3
 /**
- * The length limit for each half of the summary: the title, and the impact on users. A long name in the
- * title must not push the impact out of sight.
- */
-const HALF_CHARACTERS_MAX = 140
-/**
  * A summary up to this length uses the large font. A longer summary uses a smaller font, to fit one
  * line.
  */
 const LARGE_CHARACTERS_MAX = 60
 
 export function Summary() {
-  const { status, title, impact, detail } = summary.value
-  const halves = [
-    <em key="trouble">
-      <Text text={shorten(title, HALF_CHARACTERS_MAX)} />
-    </em>,
-    impact && ' ',
-    impact && (
-      <span key="users">
-        <Text text={shorten(impact, HALF_CHARACTERS_MAX)} />
-      </span>
-    ),
-  ]
+  const { status, headline, alert, detail = alert && sentence(alert.description) } = summary.value
+  const title = alert?.summary ?? ''
   const isQuiet = status === 'degraded' && isMuted(title)
-  const next = isLive.value && !isQuiet ? report.value?.next : undefined
-  const isSmall = hasManyPools.value || title.length + impact.length > LARGE_CHARACTERS_MAX
+  const next = isLive.value && !isQuiet ? alert?.next : undefined
+  const isSmall = hasManyPools.value || headline.length > LARGE_CHARACTERS_MAX
   const isTrusted = past.value !== undefined || contact.value === 'live'
   return (
     <>
@@ -46,7 +31,9 @@ export function Summary() {
           <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said:</p>
         )}
         <div aria-live="polite">
-          <h1>{status === 'outage' ? halves.reverse() : halves}</h1>
+          <h1>
+            <Text text={headline} />
+          </h1>
         </div>
         {status === 'degraded' && <Mute title={title} />}
         {detail && (
@@ -91,10 +78,14 @@ function OtherAlerts({ report: { alerts } }: { report: HealthReport }) {
     pool.servers.map(({ id }) => id),
   )
   const all = alerts.filter(
-    ({ server = '', isRefusal }) => !shownIds.includes(server) && !(isOverview && isRefusal),
+    ({ id, severity, isInhibited, labels }) =>
+      severity !== 'info' &&
+      !isInhibited &&
+      id !== summary.value.alert?.id &&
+      !shownIds.includes(labels.server ?? ''),
   )
-  const loud = all.filter(({ title }) => !isMuted(title))
-  const muted = all.filter(({ title }) => isMuted(title))
+  const loud = all.filter(alert => !isMuted(alert.summary))
+  const muted = all.filter(alert => isMuted(alert.summary))
   if (all.length === 0) return null
   const shown = loud.length > ALERTS_SHOWN + 1 ? ALERTS_SHOWN : loud.length
   const folded = [...loud.slice(shown), ...muted]
@@ -118,10 +109,11 @@ function OtherAlerts({ report: { alerts } }: { report: HealthReport }) {
   )
 }
 
-function alertItem({ server, title, sentence: text }: HealthReport['alerts'][number], index: number) {
+function alertItem(alert: HealthReport['alerts'][number], index: number) {
+  const { server } = alert.labels
   const words = (
     <span>
-      <Text text={sentence(text)} />
+      <Text text={sentence(alertText(alert))} />
     </span>
   )
   return (
@@ -134,7 +126,7 @@ function alertItem({ server, title, sentence: text }: HealthReport['alerts'][num
           {words}
         </button>
       )}
-      <Mute title={title} />
+      <Mute title={alert.summary} />
     </li>
   )
 }

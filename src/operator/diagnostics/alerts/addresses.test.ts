@@ -1,10 +1,7 @@
 import { expect, test } from 'vitest'
-import { FACTS, raised, withFacts } from '../../../../test/support/sample-facts.ts'
-import { isAtLeast, MISSING } from '../../../base/tools/index.ts'
+import { codesOf, FACTS, linesOf, raised, withFacts } from '../../../../test/support/sample-facts.ts'
+import { alertText, MISSING } from '../../../base/tools/index.ts'
 import type { AddressProblem } from '../../../balancer/vip/index.ts'
-import { ImpactTracker } from '../report/impact.ts'
-import { summaryOf } from '../report/summary.ts'
-import { sentenceOf } from './alert.ts'
 import { alertsOf } from './alerts.ts'
 
 const ip = '10.0.0.50'
@@ -36,62 +33,41 @@ const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
 
 const alertsWith = (...problems: AddressProblem[]) => alertsOf(withFacts(raised(...problems)))
 
-function summaryWith(problem: AddressProblem) {
-  const quiet = { sleepingPools: [], waitingPools: [], unheard: [], newFailures: 0 }
-  const status = new ImpactTracker().judge({
-    atMs: 0,
-    facts: FACTS,
-    alerts: alertsWith(problem),
-    ...quiet,
-  })
-  return summaryOf([{ ...status, balancer: 'lb-1' }])
-}
-
-test.each(PROBLEMS)('doctor fails, and says what helps, for %o', (problem, help) => {
-  const alerts = alertsWith(problem).filter(alert => isAtLeast('warning', alert))
-  expect(alerts.map(({ code }) => code)).toEqual([problem.code])
-  expect(alerts.map(sentenceOf).join()).toContain(help)
-  expect(alerts.map(sentenceOf).join()).not.toContain(MISSING)
+test.each(PROBLEMS)('doctor says what helps for %o', (problem, help) => {
+  const alerts = alertsWith(problem)
+  expect(alerts.map(({ code, labels }) => labels.reason ?? code)).toEqual([problem.code])
+  expect(alerts.map(alertText).join()).toContain(help)
+  expect(alerts.map(alertText).join()).not.toContain(MISSING)
 })
 
 test('the log of keepalived is not recommended before keepalived has run', () => {
   const alerts = alertsWith({ code: 'vip-keepalived-fails', detail: 'refused', hasLog: false })
-  expect(
-    alerts
-      .filter(alert => isAtLeast('warning', alert))
-      .map(sentenceOf)
-      .join(),
-  ).not.toContain('muster logs')
+  expect(alerts.map(alertText).join()).not.toContain('muster logs')
 })
 
-test('the summary says that users are affected while an address has two active balancers, or none', () => {
-  expect(summaryWith(TWO)).toMatchObject({
-    status: 'outage',
-    title: `${ip} has more than one active balancer.`,
-    detail: `lb-1 and lb-2 hold ${ip} at the same time.`,
-  })
-  expect(summaryWith({ code: 'vip-none-active', ip })).toMatchObject({
-    status: 'outage',
-    title: `${ip} has no active balancer.`,
-  })
+test('an address with two active balancers, or with none, is critical', () => {
+  expect(codesOf(alertsWith(TWO, { code: 'vip-none-active', ip }))).toEqual([
+    'vip-two-active critical',
+    'vip-none-active critical',
+  ])
 })
 
 test('two active balancers that are over are still named, and hide no present problem', () => {
   const alerts = alertsWith({ ...TWO, agoMs: 5_000 }, BREAKS, { code: 'vip-no-rights' })
-  expect(alerts.map(({ code, level }) => `${code} ${level}`)).toEqual([
-    'vip-no-rights error',
-    'vip-move-breaks warning',
-    'vip-two-active notice',
+  expect(codesOf(alerts)).toEqual([
+    'vip-cannot-hold warning',
+    'vip-two-active info',
+    'vip-move-breaks info',
   ])
 })
 
 test('muster why explains a shared address, also on a host that is no balancer', () => {
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [], balancer: undefined }
-  expect(alertsOf({ ...facts, addresses: [ADDRESS] }).map(sentenceOf)).toEqual([
+  expect(linesOf({ ...facts, addresses: [ADDRESS] })).toEqual([
     `lb-2 holds ${ip} (ready); lb-1 is a backup (ready; still has 14 connections, oldest 3 m)`,
   ])
-  const [first] = alertsOf({ ...facts, addresses: [{ ...ADDRESS, active: TWO.active }] })
-  expect(first).toMatchObject({ code: 'vip-two-active', level: 'error' })
+  const [first] = linesOf({ ...facts, addresses: [{ ...ADDRESS, active: TWO.active }] })
+  expect(first).toContain('at the same time')
 })
 
 test('an active balancer that has lost its power is not shown as a second active balancer', () => {
@@ -100,7 +76,7 @@ test('an active balancer that has lost its power is not shown as a second active
     { ...WELL, name: 'lb-2', role: 'active' },
   ]
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [] }
-  expect(alertsOf({ ...facts, addresses: [{ ...ADDRESS, balancers }] }).map(sentenceOf)).toEqual([
+  expect(linesOf({ ...facts, addresses: [{ ...ADDRESS, balancers }] })).toEqual([
     `lb-2 holds ${ip} (ready); lb-1 may be gone (its agent does not answer)`,
   ])
 })

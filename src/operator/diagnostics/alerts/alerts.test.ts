@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { type Level, MISSING } from '../../../base/tools/index.ts'
+import { alertText, type AlertType, MISSING, textsOf } from '../../../base/tools/index.ts'
 import type { ServiceFacts } from './facts.ts'
-import { type Alert, causeOf, fromRaised, nextStepOf, sentenceOf } from './alert.ts'
+import { type ActiveAlert, fromShared, toShared } from './alert.ts'
 import { alertsOf } from './alerts.ts'
 import {
   BAD,
@@ -15,8 +15,10 @@ import {
   down,
   DOWN,
   DRAIN,
+  codesOf,
   FACTS,
   GOOD,
+  linesOf,
   member,
   MEMBER,
   node,
@@ -33,54 +35,45 @@ import {
   withFacts,
   withRandomSentences,
 } from '../../../../test/support/sample-facts.ts'
-import { toShared } from './groups.ts'
-import { ALERT_TYPES, type Code } from './types/table.ts'
+import { withCauses } from './inhibition.ts'
+import { ALERT_TYPES } from './rules/table.ts'
+import { answerFrom } from './states.ts'
 
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
 const WARNING = { code: 'no-cluster-key', address: '10.0.0.1:7946' } as const
 
-/** A situation: the alert that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
-type Situation = readonly [code: Code, level: Level, changes: Otherwise, named: readonly string[]]
+/** A situation: the code and severity of the first alert, the changes to `FACTS`, and the facts that its sentence must name. */
+type Situation = readonly [found: string, changes: Otherwise, named: readonly string[]]
 
 const SITUATIONS: readonly Situation[] = [
   // traffic
-  ['serving', 'ok', {}, ['takes traffic', 'announced ready', 'its last check passed', '14 requests']],
+  ['no alert', {}, ['takes traffic', 'announced ready', 'its last check passed', '14 requests']],
   [
-    'drained',
-    'intended',
+    'drained info',
     { drains: [DRAIN] },
     ['anna@lb-1', '3 m ago', '"new disk"', '2 open sessions', 'muster drain --undo web-2'],
   ],
-  ['drain-held-back', 'error', { drains: [{ ...DRAIN, heldBack: 'web' }] }, ['anna@lb-1', 'pool web']],
+  ['drain-held-back warning', { drains: [{ ...DRAIN, heldBack: 'web' }] }, ['anna@lb-1', 'pool web']],
   [
-    'leaving',
-    'intended',
+    'no alert',
     server({ state: 'drain', reason: 'its own agent drains it' }),
-    ['no new clients', 'its own agent drains it', '0 sessions'],
+    ['no new clients', 'its own agent drains it'],
   ],
   [
-    'changed-by-hand',
-    'error',
+    'drift warning',
     server({ status: 'MAINT', drift: { outcome: 'left alone for a while', agoMs: 5_000 } }),
     ['switched it off', '5 s ago', 'left alone for a while'],
   ],
   [
-    'not-placed',
-    'error',
+    'not-ready warning',
     server({ state: 'down', status: 'MAINT', reason: 'announced ready' }),
     ['pool web', 'announced ready'],
   ],
+  ['drift info', server({ drift: { outcome: 'restored', agoMs: 5_000 } }), ['5 s ago', 'restored']],
   [
-    'server-drift',
-    'info',
-    server({ drift: { outcome: 'restored', agoMs: 5_000 } }),
-    ['5 s ago', 'restored'],
-  ],
-  [
-    'not-placed',
-    'error',
+    'not-ready warning',
     {
       servers: [
         {
@@ -99,22 +92,19 @@ const SITUATIONS: readonly Situation[] = [
     ['pool web', 'no slots'],
   ],
   [
-    'haproxy-down',
-    'error',
+    'haproxy-down warning',
     { balancer: { ...BALANCER, haproxy: 'unreachable' } },
-    ['web-2', 'lb-1', 'unreachable'],
+    ['lb-1', 'unreachable'],
   ],
   [
-    'unclaimed',
-    'error',
+    'agent-silent warning',
     { ...server({ reason: 'nobody claims it, under checks', why: 'unclaimed' }), members: [] },
     ['takes traffic', 'nobody claims it, under checks'],
   ],
-  ['weight-zero', 'error', server({ haproxyWeight: 0 }), ['weight 1', 'has 0']],
-  ['weight-zero', 'intended', server({ weight: 0 }), ['weight 0', 'has 1']],
+  ['drift warning', server({ haproxyWeight: 0 }), ['gets no traffic', 'by hand']],
+  ['no alert', server({ weight: 0 }), ['weight 0']],
   [
-    'flapping',
-    'error',
+    'flapping warning',
     {
       ...server({
         state: 'drain',
@@ -125,8 +115,7 @@ const SITUATIONS: readonly Situation[] = [
     ['pool web', 'it failed too often; traffic resumes in 9 s'],
   ],
   [
-    'slow',
-    'error',
+    'outlier warning',
     {
       balancer: {
         ...BALANCER,
@@ -135,22 +124,19 @@ const SITUATIONS: readonly Situation[] = [
     },
     ['pool web', 'half'],
   ],
-  ['flapping', 'error', server({ downs: 5 }), ['5 times', '42 s ago']],
+  ['flapping warning', server({ downs: 5 }), ['5 times', '42 s ago']],
   [
-    'flapping',
-    'error',
+    'flapping warning',
     { records: [1, 2, 3].map(at => record('member', { event: 'failed', member: 'web-2' }, at)) },
     ['3 times'],
   ],
   [
-    'errors',
-    'error',
+    'outlier warning',
     server({ traffic: { ...TRAFFIC, errors5xx: 300 }, recent: { requests: 30, failed: 9 } }),
     ['300 of 900', '0 connections'],
   ],
   [
-    'errors',
-    'error',
+    'outlier warning',
     server({
       check: { ...GOOD, status: 'L4OK' },
       traffic: { ...TRAFFIC, errors5xx: 300 },
@@ -158,53 +144,26 @@ const SITUATIONS: readonly Situation[] = [
     }),
     ['its port is open', 'only tests the port', 'balancer.pools.web.check.http'],
   ],
-  ['silent', 'error', { silent: ['web-2'] }, ['agent of web-2']],
+  ['agent-silent warning', { silent: ['web-2'] }, ['agent of web-2']],
   [
-    'below-minimum',
-    'info',
-    {
-      records: [
-        record('command', {
-          actor: 'anna',
-          command: 'drain web-2',
-          server: 'web-2',
-          why: {
-            code: 'below-minimum',
-            pool: 'web',
-            has: 1,
-            without: 1,
-            min: 1,
-            left: 0,
-            balancer: 'lb-1',
-          },
-        }),
-      ],
-    },
-    ['anna', '3 s ago', '1 server', 'lb-1', 'keep 1', '0 would remain'],
-  ],
-  [
-    'running',
-    'ok',
+    'no alert',
     service({ pool: undefined as never }, { servers: [], members: [] }),
     ['app', '1 m', 'pid 812', 'no pool'],
   ],
-  ['running', 'ok', service({}), ['1 m', 'pid 812', 'pool web', '(lb-1)']],
+  ['no alert', service({}), ['1 m', 'pid 812', 'pool web', '(lb-1)']],
   // checks
   [
-    'check-fails',
-    'error',
+    'check-fails warning',
     down({ probe: probe({ code: 500, body: 'database gone\n', problem: 'answered 500' }) }),
     ['out of pool web for 42 s', 'GET /up', '500', '3 checks', '"database gone"'],
   ],
   [
-    'refused-connection',
-    'error',
+    'check-fails warning',
     check({ status: 'L4CON', words: 'Connection refused' }),
     ['10.0.0.7:3000', '3 checks'],
   ],
   [
-    'refused-connection',
-    'error',
+    'check-fails warning',
     service(
       { probe: probe({}) },
       down({ check: undefined, probe: probe({ problem: 'refused', failure: 'refused' }) }),
@@ -212,76 +171,65 @@ const SITUATIONS: readonly Situation[] = [
     ['only on its own host', '0.0.0.0'],
   ],
   [
-    'unreachable',
-    'error',
+    'check-fails warning',
     check({ status: 'L4CON', words: 'No route to host' }),
     ['10.0.0.7:3000', 'No route to host'],
   ],
-  ['unreachable', 'error', check({ status: 'L4TOUT' }), ['10.0.0.7:3000']],
-  ['timeout', 'error', check({ status: 'L7TOUT' }), ['3 checks']],
+  ['check-fails warning', check({ status: 'L4TOUT' }), ['10.0.0.7:3000']],
+  ['check-fails warning', check({ status: 'L7TOUT' }), ['3 checks']],
   [
-    'check-fails',
-    'error',
+    'check-fails warning',
     check({ status: 'L6RSP', words: 'SSL handshake failure' }),
     ['SSL handshake failure'],
   ],
-  ['check-fails', 'error', check({ status: 'SOCKERR', words: 'too many files' }), ['too many files']],
+  ['check-fails warning', check({ status: 'SOCKERR', words: 'too many files' }), ['too many files']],
   [
-    'check-fails',
-    'error',
+    'check-fails warning',
     check({ status: 'L7RSP', words: 'Layer7 invalid response' }),
     ['the response is not what the check expects'],
   ],
-  ['recovering', 'error', check({ status: 'L7OK' }), ['next good checks']],
+  ['not-ready warning', check({ status: 'L7OK' }), ['next good checks']],
   [
-    'entering',
-    'error',
+    'not-ready warning',
     server({ state: 'entering', probe: probe({ code: 404, body: '', problem: 'answered 404' }) }),
     ['not in pool web yet', 'GET /up', '404'],
   ],
-  ['recovering', 'ok', down({ status: 'UP', check: GOOD }), ['42 s', 'answers again']],
-  ['unreachable', 'error', check({ status: 'L4TOUT', words: '' }), ['10.0.0.7:3000', '3 checks']],
-  ['check-fails', 'error', check({ status: 'constructor', words: '' }), ['constructor']],
+  ['no alert', down({ status: 'UP', check: GOOD }), ['42 s']],
+  ['check-fails warning', check({ status: 'L4TOUT', words: '' }), ['10.0.0.7:3000', '3 checks']],
+  ['check-fails warning', check({ status: 'constructor', words: '' }), ['constructor']],
   // service
   [
-    'ended',
-    'error',
+    'ended warning',
     service({ state: 'ended', reason: 'exit status 0' }),
     ['not in pool web', 'exit status 0', 'muster restart app'],
   ],
   [
-    'done',
-    'ok',
+    'no alert',
     service({ state: 'ended', pool: undefined, reason: 'exit status 0' }),
     ['app ended', 'not started again by itself'],
   ],
   [
-    'quarantined',
-    'error',
+    'ended warning',
     service({ state: 'quarantined', restarts: 9, reason: 'exit status 3' }),
     ['not in pool web', 'service app', '9 restarts', 'exit status 3', '"no database"'],
   ],
   [
-    'crashed',
-    'error',
+    'crashed warning',
     service({ state: 'backoff', restarts: 1, reason: 'killed by SIGSEGV', stateAgeMs: 4_000 }),
     ['4 s ago', 'killed by SIGSEGV', '1 restart'],
   ],
   [
-    'frozen',
-    'error',
+    'frozen warning',
     service({ isFrozen: true }, down({ check: { ...BAD, status: 'L7TOUT' } })),
     ['service app', 'kill -CONT 812'],
   ],
   [
-    'wrong-port',
-    'error',
+    'wrong-port warning',
     service({ state: 'starting', port: 3001 }),
     ['port 3001', 'pid 812', 'port 3000'],
   ],
   [
-    'not-ready',
-    'error',
+    'not-ready warning',
     service({
       state: 'starting',
       probe: probe({ code: 503, body: 'warming up', problem: 'answered 503' }),
@@ -289,8 +237,7 @@ const SITUATIONS: readonly Situation[] = [
     ['1 m', 'GET /up answered 503', '"warming up"'],
   ],
   [
-    'not-ready',
-    'error',
+    'not-ready warning',
     service({
       state: 'starting',
       probe: probe({ failure: 'refused', problem: 'nothing listens on 10.0.0.7:3000 yet' }),
@@ -298,8 +245,7 @@ const SITUATIONS: readonly Situation[] = [
     ['nothing listens on 10.0.0.7:3000 yet', 'port 3000', '0.0.0.0'],
   ],
   [
-    'not-ready',
-    'error',
+    'not-ready warning',
     service({
       state: 'starting',
       reason: 'nothing listens on 10.0.0.7:3000 yet',
@@ -309,46 +255,39 @@ const SITUATIONS: readonly Situation[] = [
     ['nothing listens on 10.0.0.7:3000 yet'],
   ],
   [
-    'stopping',
-    'intended',
+    'no alert',
     service({ state: 'stopping', reason: 'asked to stop' }, server({ state: 'drain' })),
     ['service app', 'asked to stop', '0 sessions'],
   ],
   [
-    'stopped',
-    'intended',
+    'no alert',
     service({ state: 'stopped', reason: 'killed by SIGTERM', stateAgeMs: 2_000 }),
     ['service app', '2 s', 'killed by SIGTERM'],
   ],
   [
-    'restarted',
-    'info',
+    'crashed info',
     service({ restarts: 1, stateAgeMs: 2_000 }, {}),
     ['service app', '2 s ago', '1 restart'],
   ],
-  ['too-large', 'error', service({ tooLarge: 'uses 90 MiB' }, {}), ['app on', 'uses 90 MiB']],
+  ['too-large warning', service({ tooLarge: 'uses 90 MiB' }, {}), ['app on', 'uses 90 MiB']],
   [
-    'replaced',
-    'info',
+    'replaced info',
     service({ replacement: 'was replaced, because it hung' }, {}),
     ['app on', 'because it hung'],
   ],
   [
-    'crash-loop',
-    'error',
+    'crashed warning',
     service({ restarts: 7, stateAgeMs: 9 * 60_000, failure: 'exit status 1: "Error: x"' }, {}),
     ['9 m ago', 'exit status 1: "Error: x"', '7 restarts'],
   ],
   [
-    'crashed',
-    'error',
+    'crashed warning',
     service({ state: 'starting', restarts: 7, stateAgeMs: 2_000, failure: 'exit status 1' }),
     ['exit status 1', '2 s ago', '7 restarts'],
   ],
-  ['serving', 'ok', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), ['takes traffic']],
+  ['no alert', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), ['takes traffic']],
   [
-    'stop-waits',
-    'error',
+    'stop-waits warning',
     {
       ...service({ state: 'stopping' }, {}),
       node: 'web-2',
@@ -357,70 +296,56 @@ const SITUATIONS: readonly Situation[] = [
     ['app', 'lb-1'],
   ],
   // membership
-  ['left', 'intended', { ...member({ status: 'left' }), servers: [] }, ['not in pool web', '9 s ago']],
-  ['key-mismatch', 'error', { raised: [KEY] }, ['web-2', '10.0.0.7']],
+  ['no alert', { ...member({ status: 'left' }), servers: [] }, ['left', '9 s ago']],
+  ['key-mismatch warning', { raised: [KEY] }, ['web-2', '10.0.0.7']],
   [
-    'failed',
-    'error',
+    'host-failed warning',
     { ...member({ status: 'failed' }), ...check({ status: 'L4TOUT' }) },
     ['42 s', '9 s ago', 'no connection'],
   ],
-  ['failed-served', 'error', member({ status: 'failed' }), ['takes traffic', '9 s']],
+  ['agent-silent warning', member({ status: 'failed' }), ['takes traffic', '9 s']],
   [
-    'partition',
-    'error',
+    'cut-off warning',
     {
       ...member({ status: 'failed' }),
       cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
     },
     ['9 s ago', 'web-2 and web-3', 'lb-1'],
   ],
-  ['flapping', 'error', member({ isUnstable: true, failures: 4 }), ['4 failures']],
+  ['flapping warning', member({ isUnstable: true, failures: 4 }), ['4 failures']],
   [
-    'refused',
-    'error',
+    'refused warning',
     { ...member({ refused: ['tag port="99999" is not a port'], endpoints: [] }), servers: [] },
     ['tag port="99999" is not a port'],
   ],
   [
-    'address-taken',
-    'error',
+    'refused warning',
     { ...member({ rival: { name: 'web-3', endpoint: '10.0.0.7:3000' } }), servers: [] },
     ['web-3', '10.0.0.7:3000'],
   ],
   [
-    'no-balancer',
-    'error',
+    'no-balancer warning',
     { ...service({}), balancer: undefined, cluster: { ...CLUSTER, balancers: [] } },
     ['web-2', 'no balancer'],
   ],
+  ['no-route warning', { servers: [], pools: [{ ...POOL, name: 'api' }] }, ['pool web', 'lb-1', 'api']],
   [
-    'unknown-pool',
-    'error',
-    { servers: [], pools: [{ ...POOL, name: 'api' }] },
-    ['pool web', 'lb-1', 'api'],
-  ],
-  [
-    'unknown-pool',
-    'error',
+    'no-route warning',
     member({ endpoints: [...MEMBER.endpoints, { ...ENDPOINT, pool: 'nope' }] }),
     ['takes traffic in pool web', 'pool nope', 'lb-1'],
   ],
   [
-    'check-fails',
-    'error',
+    'check-fails warning',
     { ...down({}), ...member({ endpoints: [...MEMBER.endpoints, { ...ENDPOINT, pool: 'nope' }] }) },
     ['out of pool web for 42 s'],
   ],
   [
-    'withdrawn',
-    'error',
+    'not-ready warning',
     { ...member({ endpoints: [], tags: { 'pool.web': '' } }), servers: [] },
     ['pool web', 'not ready'],
   ],
   [
-    'withdrawn',
-    'info',
+    'no alert',
     {
       ...member({ endpoints: [], tags: {} }),
       servers: [],
@@ -428,10 +353,9 @@ const SITUATIONS: readonly Situation[] = [
     },
     ['pool web', '3 s ago'],
   ],
-  ['no-pool', 'ok', { ...member({ endpoints: [], tags: {} }), servers: [] }, ['web-2']],
+  ['no alert', { ...member({ endpoints: [], tags: {} }), servers: [] }, ['web-2']],
   [
-    'balancer',
-    'ok',
+    'no alert',
     {
       searchTerm: 'lb-2',
       servers: [],
@@ -439,22 +363,15 @@ const SITUATIONS: readonly Situation[] = [
     },
     ['lb-2'],
   ],
+  ['no alert', { ...member({ status: 'leaving', endpoints: [] }), servers: [] }, ['web-2', 'cluster']],
+  ['no alert', { servers: [], pools: [] }, ['port 3000', 'pool web']],
   [
-    'leaving',
-    'intended',
-    { ...member({ status: 'leaving', endpoints: [] }), servers: [] },
-    ['web-2', 'cluster'],
-  ],
-  ['announced', 'ok', { servers: [], pools: [] }, ['port 3000', 'pool web']],
-  [
-    'left',
-    'intended',
+    'no alert',
     { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] },
     ['web-2 left', '9 s ago'],
   ],
   [
-    'name-clash',
-    'error',
+    'name-clash warning',
     {
       ...service({ node: 'web-2' }),
       node: 'web-2',
@@ -465,38 +382,33 @@ const SITUATIONS: readonly Situation[] = [
   ],
   // node
   [
-    'config-invalid',
-    'error',
+    'config-invalid warning',
     raised({ code: 'config-invalid', message: 'muster.yaml:3: what' }),
     ['muster.yaml:3: what'],
   ],
   [
-    'change-waits',
-    'error',
-    raised(WARNING, {
+    'change-waits warning',
+    raised({
       code: 'change-waits',
       outdated: ['app'],
       unready: [{ name: 'api', reason: undefined }],
     }),
     ['app', 'muster restart api'],
   ],
-  ['well', 'ok', node({}), ['lb-1', '2 of 2 servers', 'HAProxy 2.6.12', '4 members']],
-  ['name-clash', 'error', raised(CLASH), ['lb-1', '10.0.0.9:7946']],
+  ['no alert', node({}), ['lb-1', '2 of 2 servers', 'HAProxy 2.6.12', '4 members']],
+  ['name-clash warning', raised(CLASH), ['lb-1', '10.0.0.9:7946']],
   [
-    'haproxy-down',
-    'error',
+    'haproxy-down warning',
     balancer({ haproxy: 'unreachable', problem: { code: 'balancer-problem', message: 'no response' } }),
     ['lb-1', 'unreachable', 'no response'],
   ],
   [
-    'template',
-    'error',
+    'config-invalid warning',
     balancer({ problem: { code: 'template', message: 'site.hbs:3: nobody' } }),
     ['site.hbs:3: nobody'],
   ],
   [
-    'config-refused',
-    'error',
+    'config-invalid warning',
     balancer({
       problem: {
         code: 'config-refused',
@@ -507,8 +419,7 @@ const SITUATIONS: readonly Situation[] = [
     [': config : parsing [a.cfg:3] : unknown word'],
   ],
   [
-    'config-refused',
-    'error',
+    'config-invalid warning',
     balancer({
       problem: {
         code: 'config-refused',
@@ -519,8 +430,7 @@ const SITUATIONS: readonly Situation[] = [
     ["Proxy 'f': unable to find required default_backend: 'nope'."],
   ],
   [
-    'config-refused',
-    'error',
+    'config-invalid warning',
     balancer({
       problem: {
         code: 'config-refused',
@@ -531,8 +441,7 @@ const SITUATIONS: readonly Situation[] = [
     ["[a.cfg:12] : 'server b/x' : unknown keyword 'foo'"],
   ],
   [
-    'config-refused',
-    'error',
+    'config-invalid warning',
     balancer({
       problem: {
         code: 'config-refused',
@@ -542,85 +451,67 @@ const SITUATIONS: readonly Situation[] = [
     ['parsing [a.cfg:5]', ' … ', "but got 'denny'."],
   ],
   [
-    'config-invalid',
-    'error',
+    'config-invalid warning',
     balancer({ problem: { code: 'config-invalid', message: 'muster.yaml:3: what' } }),
     ['muster.yaml:3: what'],
   ],
   [
-    'disk',
-    'error',
+    'disk-full warning',
     balancer({ problem: { code: 'disk', message: 'ENOSPC: no space left on device, write' } }),
     ['ENOSPC'],
   ],
   [
-    'balancer-problem',
-    'error',
+    'balancer-problem warning',
     balancer({ problem: { code: 'balancer-problem', message: 'something else' } }),
     ['something else'],
   ],
   [
-    'drift',
-    'error',
+    'drift warning',
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'kept', agoMs: 1_000 }] }),
     ["HAProxy's file", '1 s ago', 'balancer.drift: adopt'],
   ],
   [
-    'drift',
-    'info',
+    'drift info',
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'restored', agoMs: 1_000 }] }),
     ['restored'],
   ],
-  ['alone', 'error', cluster({ isAlone: true }), ['lb-1']],
+  ['alone warning', cluster({ isAlone: true }), ['lb-1']],
   [
-    'partition',
-    'error',
+    'cut-off warning',
     cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
     ['lb-1', '2 members', 'web-2 and web-3'],
   ],
-  ['key-mismatch', 'error', raised(KEY), ['web-2', '10.0.0.7']],
+  ['key-mismatch warning', raised(KEY), ['web-2', '10.0.0.7']],
+  ['disk-full warning', node({ eventLogProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
   [
-    'mass-disappearance',
-    'warning',
-    balancer({ detections: [{ detector: 'mass disappearance', pool: 'web', failed: 2, of: 2 }] }),
-    ['2 of 2 servers', 'pool web'],
-  ],
-  ['event-log', 'error', node({ eventLogProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
-  [
-    'failed-members',
-    'error',
-    node({ balancer: undefined, cluster: { ...CLUSTER, failed: ['web-9'] } }),
-    ['1 member', 'muster force-leave web-9'],
+    'host-failed warning',
+    node({ balancer: undefined, servers: [], ...member({ name: 'web-9', status: 'failed' }) }),
+    ['9 s ago', 'muster force-leave web-9'],
   ],
   // pool
-  ['pool-well', 'ok', { searchTerm: 'web' }, ['2 of 2 servers']],
+  ['no alert', { searchTerm: 'web' }, ['2 of 2 servers']],
   [
-    'pool-degraded',
-    'error',
+    'check-fails warning',
     { searchTerm: 'web', servers: [DOWN] },
     ['2 of 2 servers', 'web-2 has been out'],
   ],
   [
-    'pool-below-minimum',
-    'error',
+    'too-few-servers warning',
     { searchTerm: 'web', pools: [{ ...POOL, ready: 1, minServers: 2 }] },
     ['1 of 2 servers', '2 (min_servers)'],
   ],
   [
-    'pool-below-minimum',
-    'error',
+    'too-few-servers warning',
     { searchTerm: 'web', pools: [{ ...POOL, minServers: 5 }] },
     ['2 of 2 servers', '5 (min_servers)'],
   ],
   [
-    'pool-empty',
-    'error',
+    'pool-empty critical',
     { searchTerm: 'web', servers: [DOWN], pools: [{ ...POOL, ready: 0 }] },
     ['10 s', 'web-2 has been out'],
   ],
   [
-    'pool-empty',
-    'error',
+    'pool-empty critical',
     {
       searchTerm: 'web',
       servers: [],
@@ -631,33 +522,28 @@ const SITUATIONS: readonly Situation[] = [
   ],
 ]
 
-const firstAlert = (changes: Otherwise) => alertsOf(withFacts(changes))[0] as Alert
+const alertsIn = (changes: Otherwise) => answerFrom(withFacts(changes)).alerts
+const firstAlert = (changes: Otherwise) => alertsIn(changes)[0] as ActiveAlert
+const answerTo = (changes: Otherwise) => linesOf(withFacts(changes)).join('\n')
+const textsIn = (alert: ActiveAlert) => [alert.summary, alertText(alert)]
 
-test.each(SITUATIONS)(
-  '%s is found first, as %s, and its sentence names the facts',
-  (code, level, changes, named) => {
-    const alert = firstAlert(changes)
-    expect(alert).toMatchObject({ code, level })
-    for (const fact of named) expect(sentenceOf(alert)).toContain(fact)
-  },
-)
+test.each(SITUATIONS)('%s is found first, and the answer names the facts', (found, changes, named) => {
+  expect(codesOf(alertsIn(changes))[0] ?? 'no alert').toBe(found)
+  for (const fact of named) expect(answerTo(changes)).toContain(fact)
+})
 
 test("a failed check is told in plain words, and not in HAProxy's", () => {
-  const sentence = sentenceOf(firstAlert(check({ status: 'L4TOUT', words: 'Layer4 timeout' })))
+  const sentence = alertText(firstAlert(check({ status: 'L4TOUT', words: 'Layer4 timeout' })))
   expect(sentence).not.toContain('Layer4')
 })
 
-test('no sentence, cause or advice has a gap for a missing fact', () => {
-  const alerts = SITUATIONS.flatMap(([, , changes]) => alertsOf(withFacts(changes)))
-  const texts = alerts.flatMap(alert => [sentenceOf(alert), causeOf(alert), nextStepOf(alert).advice])
-  const gaps = [MISSING, 'undefined', 'NaN', ' ,', ' ;', '()']
+test('no text has a gap for a missing fact, and none makes a claim about users', () => {
+  const texts = SITUATIONS.flatMap(([, changes]) => [
+    answerTo(changes),
+    ...alertsIn(changes).flatMap(textsIn),
+  ])
+  const gaps = [MISSING, 'undefined', 'NaN', ' ,', ' ;', '()', 'affected']
   expect(texts.filter(text => gaps.some(gap => text.includes(gap)))).toEqual([])
-})
-
-test('no cause ends with a command, because people would copy its full stop', () => {
-  const alerts = SITUATIONS.flatMap(([, , changes]) => alertsOf(withFacts(changes)))
-  const causes = alerts.filter(({ level }) => level === 'error').map(causeOf)
-  expect(causes.filter(cause => /: muster [^,;]*\.$/.test(cause))).toEqual([])
 })
 
 test("another agent's texts cannot put a new line or a terminal's code into a sentence, cause or advice", () => {
@@ -665,69 +551,69 @@ test("another agent's texts cannot put a new line or a terminal's code into a se
     JSON.parse(JSON.stringify(facts), (key, value: unknown) =>
       typeof value === 'string' && key !== 'state' ? `${value}\u001b[2J\r\u202e\nx` : value,
     ) as never
-  const alerts = SITUATIONS.flatMap(([, , changes]) => {
+  const texts = SITUATIONS.flatMap(([, changes]) => {
     const facts = withFacts(changes)
     const { servers, services, pools } = facts
-    return alertsOf({
+    const changed = {
       ...facts,
       servers: hostile(servers),
       services: hostile(services),
       pools: hostile(pools),
-    })
+    }
+    return [...linesOf(changed), ...alertsOf(changed).flatMap(textsIn)]
   })
-  const texts = alerts.flatMap(alert => [
-    sentenceOf(alert),
-    causeOf(alert),
-    ...Object.values(nextStepOf(alert)),
-  ])
   expect(texts.filter(text => /\p{C}/u.test(text ?? ''))).toEqual([])
 })
 
 test('a response that came after the reason for a slow start is not quoted as its cause', () => {
   const late = probe({ code: 200, body: 'hello' })
   const starting = service({ state: 'starting', reason: 'nothing listens yet', probe: late })
-  expect(sentenceOf(firstAlert(starting))).not.toContain('hello')
+  expect(alertText(firstAlert(starting))).not.toContain('hello')
 })
 
-test('docs/reference/alerts.md explains every alert', () => {
+test('docs/reference/alerts.md explains every code, and no other', () => {
   const page = readFileSync(
     resolve(import.meta.dirname, '../../../../docs/reference/alerts.md'),
     'utf8',
   )
-  expect(Object.keys(ALERT_TYPES).filter(code => !page.includes(`\`${code}\``))).toEqual([])
+  const codes = Object.entries(ALERT_TYPES).map(([key, { code = key }]) => code)
+  const listed = [...page.matchAll(/^\| `([a-z-]+)` \| (?:critical|warning|info)/gm)].map(
+    ([, code]) => code,
+  )
+  expect(new Set(listed)).toEqual(new Set(codes))
 })
 
-const codesOf = (alerts: readonly Alert[]) => alerts.map(({ code, level }) => `${code} ${level}`)
-
 test('a server that is drained and fails its checks has both alerts; two reports of one server are one alert', () => {
-  const others = alertsOf(withFacts({ ...down({}), drains: [DRAIN], silent: ['web-2'] }))
-  expect(codesOf(others)).toEqual(['drained intended', 'check-fails error', 'silent error'])
-  expect(alertsOf({ ...FACTS, servers: [SERVER, SERVER] })).toHaveLength(1)
+  const others = alertsIn({ ...down({}), drains: [DRAIN], silent: ['web-2'] })
+  expect(codesOf(others)).toEqual(['drained info', 'check-fails warning', 'agent-silent warning'])
+  expect(alertsOf({ ...FACTS, servers: [DOWN, DOWN] })).toHaveLength(1)
 })
 
 test('doctor has one line for a crashing service and its server; muster why has all alerts', () => {
   const paused = { state: 'drain', why: 'ejected-flapping', reason: 'traffic resumes in 8 s' } as const
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
   const [found, ...others] = alertsOf(withFacts({ ...looping, searchTerm: undefined }))
-  expect(sentenceOf(found as Alert)).toMatch(
+  expect(alertText(found as ActiveAlert)).toMatch(
     /^service app on web-2 ended .*, 3 restarts so far \(traffic resumes in 8 s\).*: muster logs app/,
   )
   expect(others).toEqual([])
 
   const crashed = service({ state: 'backoff', reason: 'exit status 1' }, down({}))
-  expect(codesOf(alertsOf(withFacts({ ...crashed, searchTerm: undefined })))).toEqual(['crashed error'])
-  expect(codesOf(alertsOf(withFacts(crashed)))).toEqual(['crashed error', 'check-fails error'])
+  expect(codesOf(alertsOf(withFacts({ ...crashed, searchTerm: undefined })))).toEqual([
+    'crashed warning',
+  ])
+  expect(codesOf(alertsIn(crashed))).toEqual(['crashed warning', 'check-fails warning'])
 })
 
 test('for doctor, a member that left on purpose is no problem', () => {
   const gone = { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] }
-  expect(codesOf(alertsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual(['well ok'])
+  expect(codesOf(alertsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual([])
 })
 
 test('a node that has another key than the cluster is not said to get no response', () => {
   const alerts = [{ code: 'key-mismatch', ip: '10.0.0.9', member: undefined }] as const
   const facts = withFacts({ ...cluster({ isAlone: true }), raised: alerts })
-  expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch error'])
+  expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch warning'])
 })
 
 test('a pool counts servers whose service is not ready', () => {
@@ -736,13 +622,13 @@ test('a pool counts servers whose service is not ready', () => {
     searchTerm: 'web',
     pools: [{ ...POOL, ready: 1, servers: 1 }],
   })
-  expect(sentenceOf(alertsOf(facts)[0] as Alert)).toMatch(/^pool web has 1 of 2 servers in traffic: /)
+  expect(linesOf(facts)).toContain('pool web has 1 of 2 servers in traffic')
 })
 
-test('a setting that the template lacks is reported, but is not an error', () => {
+test('a setting that the template lacks is reported, but is not an warning', () => {
   const facts = withFacts(balancer({ missingSettings: [{ setting: 'check', servers: ['web/a'] }] }))
   expect(codesOf(alertsOf(facts))).toEqual(['missing-setting warning'])
-  expect(sentenceOf(alertsOf(facts)[0] as Alert)).toMatch(/^check is missing for web\/a: /)
+  expect(alertText(alertsOf(facts)[0] as ActiveAlert)).toMatch(/^check is missing for web\/a: /)
 })
 
 test('if one of several services on a host crashes, there is one alert, and it names that service', () => {
@@ -757,7 +643,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
       { ...(c as ServiceFacts), state: 'backoff', restarts: 6, reason: 'exit status 3' },
     ],
   })
-  expect(alertsOf(facts).map(sentenceOf)).toEqual([
+  expect(alertsOf(facts).map(alertText)).toEqual([
     expect.stringMatching(/^service on-3003 on lb-1 ended 1 m ago .*: exit status 3/),
   ])
 })
@@ -766,7 +652,7 @@ test('a problem in the present files is shown instead of an older problem', () =
   const alerts = [{ code: 'template', message: 'site.hbs:1: old' }] as const
   const problem = { code: 'template', message: 'site.hbs:2: new' } as const
   const [first] = alertsOf(withFacts({ ...raised(...alerts), balancer: { ...BALANCER, problem } }))
-  expect(sentenceOf(first as Alert)).toMatch(/site.hbs:2: new$/)
+  expect(alertText(first as ActiveAlert)).toMatch(/site.hbs:2: new\./)
 })
 
 test('a server that does not give the expected response is not reported as frozen', () => {
@@ -774,7 +660,7 @@ test('a server that does not give the expected response is not reported as froze
     ...check({ status: 'L7TOUT' }),
     pools: [{ ...POOL, expects: 'string role:master' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error'])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails warning'])
 })
 
 test('the worst alert of a node comes first, and an unknown name has no alerts', () => {
@@ -782,18 +668,18 @@ test('the worst alert of a node comes first, and an unknown name has no alerts',
     ...raised(WARNING),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'no-cluster-key warning'])
-  expect(alertsOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails warning', 'no-cluster-key warning'])
+  expect(linesOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 
 test('all alerts stay the same when every sentence is replaced by a random word', async () => {
-  const found = () => SITUATIONS.map(([, , facts]) => codesOf(alertsOf(withFacts(facts))))
+  const found = () => SITUATIONS.map(([, facts]) => codesOf(alertsOf(withFacts(facts))))
   expect(await withRandomSentences(found)).toEqual(found())
-  expect(await withRandomSentences(() => sentenceOf(firstAlert({})))).toMatch(/^\w+$/)
+  expect(await withRandomSentences(() => firstAlert(down({})).description)).toMatch(/^\w+$/)
 })
 
 test("an operator's reason never adds or changes an alert", () => {
-  const cases = SITUATIONS.map(([, , facts]) => withFacts(facts))
+  const cases = SITUATIONS.map(([, facts]) => withFacts(facts))
   const found = (reason: string) =>
     cases.map(facts => {
       const drained = { ...DRAIN, reason }
@@ -836,15 +722,42 @@ test('a service without a pool does not miss a balancer, although its host has a
   expect(alertsOf(facts).map(({ code }) => code)).not.toContain('no-balancer')
 })
 
-test('failed requests name the crash of a replica that is ready again, and say that it repeats', () => {
-  const causeAfter = (stateAgeMs: number) => {
-    const crashed = { ...SERVICE, pool: 'web', stateAgeMs, restarts: 2, failure: 'out of memory' }
-    const failing = { code: 'requests-fail', pool: 'web', failed: 2 } as const
-    const services = [crashed, { ...crashed, node: 'another', stateAgeMs: stateAgeMs + 1 }]
-    return causeOf(fromRaised(failing, { ...FACTS, services }))
+test('a second crash is a warning for ten minutes, although the service is ready again', () => {
+  const crashed = { stateAgeMs: 60_000, failure: 'exit status 134', errorLine: 'heap out of memory' }
+  expect(firstAlert(service({ ...crashed, restarts: 1 }, {})).severity).toBe('info')
+  expect(firstAlert(service({ ...crashed, restarts: 2 }, {}))).toMatchObject({
+    severity: 'warning',
+    summary: 'app keeps crashing on web-2',
+    errorLine: 'heap out of memory',
+  })
+})
+
+test('an application that no alive balancer has is critical, unless a deploy runs', () => {
+  const found = (tag: string, routedApplications: string[]) => {
+    const members = [
+      { ...MEMBER, tags: { 'deploy.blog': tag }, endpoints: [{ ...ENDPOINT, pool: 'blog_web' }] },
+    ]
+    const applications = ['blog']
+    return alertsIn(
+      node({ members, servers: [], cluster: { ...CLUSTER, applications, routedApplications } }),
+    )
   }
-  expect(causeAfter(3_000)).toContain('has crashed: out of memory. That repeats: 2 restarts so far')
-  expect(causeAfter(60_000)).toContain('No cause is known')
+  expect(found('7', [])).toMatchObject([
+    { severity: 'critical', summary: 'blog has no route on lb-1', labels: { applications: ['blog'] } },
+  ])
+  expect(codesOf(found('7', ['blog']))).toEqual(['no-route warning'])
+  expect(found('7,8', [])).toEqual([])
+})
+
+test('a dead HAProxy is only a warning while another balancer holds the shared address', () => {
+  const found = (active: string) =>
+    codesOf(
+      alertsIn({
+        ...raised({ code: 'haproxy-down', isHalted: true }),
+        addresses: [{ ip: '10.0.0.50', active: [active], balancers: [] }],
+      }),
+    )
+  expect([found('lb-1'), found('lb-2')]).toEqual([['haproxy-down critical'], ['haproxy-down warning']])
 })
 
 const THREE = ['web-1', 'web-2', 'web-3']
@@ -858,7 +771,7 @@ test('a server is blamed for errors only if it is worse than the others of its p
       recent: { requests: 30, failed },
     }))
     const alerts = alertsOf(withFacts(node({ servers, members: [] })))
-    return alerts.filter(({ code }) => code === 'errors').map(({ subject }) => subject)
+    return alerts.filter(({ code }) => code === 'outlier').map(({ labels }) => labels.subject)
   }
   expect(blamed(1, 2, 3)).toEqual([])
   expect(blamed(0, 0, 4)).toEqual([]) // the last errors of a burst
@@ -870,35 +783,58 @@ test('a server is blamed for errors only if it is worse than the others of its p
 
 test('after a kill by a signal, the alert names the log of the system, unless the service has printed the cause', () => {
   const killed = { restarts: 7, failure: 'killed by SIGABRT', failureCode: 'killed' } as const
-  expect(sentenceOf(firstAlert(service(killed, {})))).toMatch(
+  expect(alertText(firstAlert(service(killed, {})))).toMatch(
     /the system's log, on \S+: sudo journalctl -e$/,
   )
-  expect(sentenceOf(firstAlert(service({ ...killed, errorLine: 'heap limit' }, {})))).toContain(
+  expect(alertText(firstAlert(service({ ...killed, errorLine: 'heap limit' }, {})))).toContain(
     'muster logs',
   )
 })
 
 test('a service that has just crashed is not well, although it is ready again', () => {
-  const codeAfter = (stateAgeMs: number) =>
-    firstAlert(service({ restarts: 1, failure: 'exit status 1', stateAgeMs }, {})).code
-  expect([500, 3_000, 6_000].map(codeAfter)).toEqual(['crashed', 'crashed', 'restarted'])
+  const severityAfter = (stateAgeMs: number) =>
+    firstAlert(service({ restarts: 1, failure: 'exit status 1', stateAgeMs }, {})).severity
+  expect([500, 3_000, 6_000].map(severityAfter)).toEqual(['warning', 'warning', 'info'])
 })
 
-test('a pool is empty because of the member that is still leaving, and not of one that has left before', () => {
-  const members = (['left', 'left', 'leaving'] as const).map((status, index) => ({
-    ...MEMBER,
-    name: THREE[index] as string,
-    status,
-    statusAgeMs: status === 'left' ? 9_000 - index : undefined,
-    endpoints: [],
-  }))
-  const alert = firstAlert(node({ members, servers: [], pools: [{ ...POOL, ready: 0, servers: 0 }] }))
-  expect(alert).toMatchObject({ code: 'pool-empty', root: { subject: 'web-3' } })
+test('a crash explains an empty pool and its failed requests, but inhibits only what is not worse', () => {
+  const failing = {
+    code: 'requests-fail',
+    pool: 'web',
+    requests: 20,
+    failed: 9,
+    isWidespread: false,
+  } as const
+  const changes = {
+    ...service({ state: 'backoff' }),
+    ...raised(failing),
+    pools: [{ ...POOL, ready: 0 }],
+  }
+  const [empty, crashed, failed] = withCauses(alertsIn(changes))
+  expect(empty).toMatchObject({ code: 'pool-empty', cause: crashed?.id, isInhibited: undefined })
+  expect(failed).toMatchObject({ code: 'requests-fail', cause: empty?.id, isInhibited: true })
+})
+
+test('a host that failed long ago does not explain requests that fail now', () => {
+  const failing = {
+    code: 'requests-fail',
+    pool: 'web',
+    requests: 20,
+    failed: 9,
+    isWidespread: false,
+  } as const
+  const [host, failed] = alertsIn({ ...member({ status: 'failed' }), ...down({}), ...raised(failing) })
+  const causeAfter = (sinceMs: number) =>
+    withCauses([
+      { ...host!, sinceMs: 0 },
+      { ...failed!, sinceMs },
+    ])[1]?.cause
+  expect([causeAfter(5_000), causeAfter(600_000)]).toEqual([host?.id, undefined])
 })
 
 test('requests are not said to wait while a backup server is up', () => {
   const pools = [{ ...POOL, ready: 0, backup: 'sorry' }]
-  const sentence = sentenceOf(firstAlert({ searchTerm: 'web', servers: [DOWN], pools }))
+  const sentence = alertText(firstAlert({ searchTerm: 'web', servers: [DOWN], pools }))
   expect(sentence).toContain('sorry')
   expect(sentence).not.toContain('wait')
 })
@@ -913,24 +849,25 @@ test('hosts whose service has other variables are named, and so are the variable
       ...(node === 'web-1' ? [] : [{ name: 'NEW', digest: 'dddd' }]),
     ],
   }))
-  expect(firstAlert(node({ environments }))).toMatchObject({
-    code: 'env-differs',
-    fields: { variables: ['NEW', 'SESSION_SECRET'], groups: [['web-2', 'web-3'], ['web-1']] },
-  })
-  expect(firstAlert(node({ environments: environments.slice(1) })).code).toBe('well')
+  expect(firstAlert(node({ environments })).description).toBe(
+    'app runs with different values of NEW and SESSION_SECRET: one set on web-2 and web-3 and one set on web-1',
+  )
+  expect(alertsIn(node({ environments: environments.slice(1) }))).toEqual([])
 })
 
-test("another agent's error is listed once, and only if this node has not found it itself", () => {
-  const told = (id: string, node: string) => ({
-    ...toShared(firstAlert(down({})), false),
-    id,
-    node,
-  })
-  const reported = [told('web-2', 'lb-2'), told('web-9', 'lb-2'), told('web-9', 'lb-3')]
-  expect(alertsOf(withFacts(node({ ...down({}), reported })))).toMatchObject([
-    { code: 'check-fails', id: 'web-2' },
-    { code: 'reported', id: 'web-9' },
+test("another agent's alert is listed once, and its next step is never a command", () => {
+  const own = firstAlert(down({}))
+  const told = (id: string) => fromShared({ ...toShared(own, 0), id }, 0)
+  const alerts = alertsIn(node({ ...down({}), reported: [told(own.id), told('other'), told('other')] }))
+  expect(alerts.map(({ id, next }) => [id, next.command])).toEqual([
+    [own.id, 'muster why web-2'],
+    ['other', undefined],
   ])
+})
+
+test('a member that may not read logs gets no line of a log', () => {
+  const alert = firstAlert(service({ state: 'backoff', reason: 'token=1', errorLine: 'token=1' }))
+  expect(JSON.stringify(toShared(alert, 0, true))).not.toMatch(/token|no database/)
 })
 
 test('workers with the same name on two hosts have two alerts', () => {
@@ -941,27 +878,25 @@ test('workers with the same name on two hosts have two alerts', () => {
     pool: undefined,
     state: 'backoff',
   }))
-  expect(alertsOf(withFacts(node({ services }))).map(({ name }) => name)).toEqual([
-    'jobs on a',
-    'jobs on b',
+  expect(alertsOf(withFacts(node({ services }))).map(({ summary }) => summary)).toEqual([
+    'jobs has crashed on a',
+    'jobs has crashed on b',
   ])
 })
 
 test('no alert puts a hostile name into a command without quotes', () => {
   const name = 'a$(reboot)'
-  const found = SITUATIONS.flatMap(([, , changes]) => {
+  const texts = SITUATIONS.flatMap(([, changes]) => {
     const rename = (_: string, value: unknown) =>
       typeof value === 'string' ? value.replace(/^(web|app|lb)\b/, `${name}$1`) : value
-    return alertsOf(JSON.parse(JSON.stringify(withFacts(changes)), rename))
+    return linesOf(JSON.parse(JSON.stringify(withFacts(changes)), rename))
   })
-  const texts = found.flatMap(alert => [sentenceOf(alert), nextStepOf(alert).command])
   // Each type also gets the name in all its fields, alone and as a list.
   for (const type of Object.values(ALERT_TYPES))
     for (const value of [name, [name], [{ name }]]) {
       const fields = new Proxy({}, { get: (_, field) => (field === 'facts' ? FACTS : value) })
-      const alert = { type, fields } as unknown as Alert
       try {
-        texts.push(sentenceOf(alert), nextStepOf(alert).command)
+        texts.push(alertText(textsOf(type as AlertType<unknown>, fields)))
       } catch {
         // The type needs fields of another shape.
       }
@@ -972,6 +907,9 @@ test('no alert puts a hostile name into a command without quotes', () => {
 })
 
 test('the sentences of the situations stay as they are', async () => {
-  const lines = SITUATIONS.map(([code, , changes]) => `${code}: ${sentenceOf(firstAlert(changes))}\n`)
+  const lines = SITUATIONS.map(([found, changes]) => {
+    const [alert] = alertsIn(changes)
+    return `${found}: ${alert ? textsIn(alert).join(' | ') : linesOf(withFacts(changes))[0]}\n`
+  })
   await expect(lines.join('')).toMatchFileSnapshot('sentences.snapshot.txt')
 })

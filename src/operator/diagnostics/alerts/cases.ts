@@ -2,15 +2,9 @@
  * Groups the facts about each server into a `Case`. Also has the helpers that both the rules and the
  * alert texts use to examine a case.
  */
-import { memoize, groupBy } from '../../../base/tools/index.ts'
-import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
-import {
-  applicationOf,
-  isBalancer,
-  hasLease,
-  poolsIn,
-  unreadyPoolsIn,
-} from '../../../cluster/tags/index.ts'
+import { groupBy, memoize, USUAL_START_MS } from '../../../base/tools/index.ts'
+import type { HistoryRecord } from '../../../cluster/api/index.ts'
+import { poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
@@ -20,8 +14,6 @@ import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from '
 export const RECENT_MS = 10 * 60_000
 /** A server or member counts as flapping if it has at least this many recent failures. */
 export const FLAPS_MIN = 3
-/** Most applications are ready within this time. */
-const START_MS = 10_000
 /** Kinds of records that prove that a member, server or service existed. */
 const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
 
@@ -179,47 +171,9 @@ export function haproxyState({
   return status.startsWith('DOWN') ? 'down' : 'up'
 }
 
-/**
- * Returns the detection `silent pool` if the server is in traffic, and its pool answers no requests.
- * Returns undefined for a server of another balancer, because only that balancer has the detection.
- */
-export function silentPool({ facts, server }: Case) {
-  if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
-  const silent = facts.balancer?.detections.filter(report => report.detector === 'silent pool')
-  return silent?.find(({ pool }) => pool === server.pool)
-}
-
-/**
- * Finds a pool that an alive member announces, but no balancer has. A deploy adds and removes pools, so
- * the pools of its application do not count meanwhile.
- */
-export function unknownPool({ facts: { pools, services }, member, service }: Case): string | undefined {
-  if (member?.status !== 'alive' || pools.length === 0) return undefined
-  const isOfOtherService = (pool: string) =>
-    service?.pool !== pool &&
-    services.some(other => other.node === service?.node && other.pool === pool)
-  return member.endpoints
-    .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // containers have alerts of their own
-    .map(({ pool }) => pool)
-    .filter(pool => !pools.some(({ name }) => name === pool))
-    .find(pool => !isOfOtherService(pool) && !hasLease(member.tags, applicationOf(pool)))
-}
-
-/**
- * True for a ready container of this host if its pool is unknown to all balancers that have answered.
- */
-export function isUnknownContainer({ facts: { pools, balancer }, labeled }: Case): boolean {
-  if (balancer !== undefined || labeled?.pool === undefined || labeled.reason !== undefined)
-    return false
-  return pools.length > 0 && !pools.some(({ name }) => name === labeled.pool)
-}
-
-/** Returns the server's last command, if it was a drain that was refused recently. */
-export function refusedDrain(about: Case) {
-  const commands = about.facts.records.filter(record => record.kind === 'command')
-  const command = commands.findLast(({ server }) => namesOf(about).includes(server))
-  const isRefused = command?.why?.code === 'below-minimum'
-  return command !== undefined && isRefused && isRecent(about, command.at) ? command : undefined
+/** True if Muster and HAProxy both have the server in traffic. */
+export function isServing({ server }: Case): boolean {
+  return server?.state === 'ready' && haproxyState(server) === 'up'
 }
 
 /** Counts how often the member has failed in the last ten minutes. */
@@ -235,12 +189,6 @@ function isRecent({ facts }: Case, at: string): boolean {
   return facts.nowMs - Date.parse(at) < RECENT_MS
 }
 
-/** True if the server goes down repeatedly, and its status has changed recently. */
-export function isFlappingInHaproxy(about: Case): boolean {
-  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = about.server ?? {}
-  return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
-}
-
 type Tagged = Pick<MemberFacts, 'tags'>
 
 /**
@@ -248,12 +196,6 @@ type Tagged = Pick<MemberFacts, 'tags'>
  */
 export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
   return unreadyPoolsIn(member?.tags ?? {})[0]
-}
-
-/** Returns the last change that somebody made in HAProxy by hand, if it is recent. */
-export function recentDrift({ facts }: Named) {
-  const last = facts.balancer?.drifts.at(-1)
-  return last !== undefined && last.agoMs <= RECENT_MS ? last : undefined
 }
 
 /**
@@ -266,7 +208,7 @@ export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefi
 
 /** True if the service has been in its state for a shorter time than a start usually takes. */
 export function isWithinStartTime({ service }: Case): boolean {
-  return (service?.stateAgeMs ?? 0) < START_MS
+  return (service?.stateAgeMs ?? 0) < USUAL_START_MS
 }
 
 /** True if another instance of the service is ready on the same host. Then one of the two replaces the other. */
@@ -278,17 +220,6 @@ export function hasOtherReadyInstance({ facts, service }: Case): boolean {
       other.node === service?.node &&
       other.name === service.name,
   )
-}
-
-/** Returns the balancers that have left the cluster on purpose. */
-export function leftBalancers({ facts }: Named): string[] {
-  const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
-  return left.map(({ name }) => name)
-}
-
-/** Returns the shared addresses that only this balancer can hold. */
-export function withoutBackup({ facts }: Named): AddressReport[] {
-  return facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === facts.node))
 }
 
 /**

@@ -4,17 +4,12 @@
  */
 import type {
   AddressReport,
+  Alert,
   DrainReport,
   HistoryRecord,
   MemberReport,
 } from '../../../cluster/api/index.ts'
-import type {
-  HostEnvironment,
-  HostPoolFacts,
-  HostServerFacts,
-  HostServiceFacts,
-  SharedAlert,
-} from '../responses.ts'
+import type { HostEnvironment, HostPoolFacts, HostServerFacts, HostServiceFacts } from '../responses.ts'
 import type { Endpoint } from '../../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
@@ -22,7 +17,7 @@ import type { Detection, Source } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { RequestAlert } from './request-alert.ts'
-import type { ModuleAlert } from './types/raised.ts'
+import type { ModuleAlert } from './rules/raised.ts'
 
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = HostServiceFacts & {
@@ -46,11 +41,14 @@ export type ServerFacts = HostServerFacts & {
 
 export type EnvironmentFacts = HostEnvironment & { readonly node: string }
 
-/** An error that another agent has found. */
-export type ReportedAlert = SharedAlert & { readonly node: string }
-
 /** An alert that a part of this agent has raised: a code with its fields. */
-export type RaisedAlert = ModuleAlert | RequestAlert
+export type RaisedAlert =
+  | ModuleAlert
+  | RequestAlert
+  /** `isHalted`: the process of HAProxy is gone or frozen. Otherwise it may only be too busy. */
+  | { readonly code: 'haproxy-down'; readonly isHalted: boolean; readonly state?: string }
+  /** `evidence` says by what this node is cut off, and how it knows that. */
+  | { readonly code: 'cut-off'; readonly evidence: string }
 
 /** The facts that one agent knows without asking others. */
 export interface AgentFacts {
@@ -100,6 +98,9 @@ export interface ClusterFacts {
   readonly failedTogether: number
   /** Names of the alive balancers. */
   readonly balancers: readonly string[]
+  /** The applications of all members. `routedApplications` are those that an alive balancer has. */
+  readonly applications: readonly string[]
+  readonly routedApplications: readonly string[]
   /** True if Traefik fetches the cluster's servers from an alive member. */
   readonly hasTraefik?: boolean
   /** True if this node has a join list, but no other member was found. */
@@ -143,7 +144,8 @@ export interface Facts extends AgentFacts {
   readonly balancer?: BalancerFacts | undefined
   readonly cluster: ClusterFacts
   readonly raised: readonly RaisedAlert[]
-  readonly reported: readonly ReportedAlert[]
+  /** The faults that other agents have found. */
+  readonly reported: readonly Alert[]
   readonly environments: readonly EnvironmentFacts[]
   /** True if other agents cannot be asked, because the cluster has no key. */
   readonly needsKey: boolean

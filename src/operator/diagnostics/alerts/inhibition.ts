@@ -1,61 +1,71 @@
 /**
- * An error can inhibit others that only follow from it, as in Alertmanager. An inhibited alert is not in the
- * summary, not on the dashboard, and starts no notification. `muster why` and `muster doctor` still show it.
+ * Finds the cause of an alert among the others. A cause that is at least as severe inhibits the alert, as
+ * in Alertmanager: `muster status`, the page and `notify` leave it out. `why` and `doctor` still show it.
  */
-import type { Topic } from '../../../base/tools/index.ts'
-import type { Alert } from './alert.ts'
-import type { Code } from './types/table.ts'
+import { bySeverity, isFault } from '../../../base/tools/index.ts'
+import type { ActiveAlert } from './alert.ts'
 
-/**
- * A rule: an error in `source` inhibits the errors in `target`. Both lists hold alert codes and topics.
- */
+/** A rule: an alert in `source` explains the alerts in `target`. Both lists hold codes and topics of faults, or `info CODE`. */
 interface Inhibition {
-  readonly source: readonly (Code | Topic)[]
-  readonly target: readonly (Code | Topic)[]
+  readonly source: readonly string[]
+  readonly target: readonly string[]
   /** Both alerts must have the same subject, or a common pool. Default: they need nothing in common. */
   readonly equal?: 'subject' | 'pool'
+  /** The source must have begun at most this long before the target. */
+  readonly withinMs?: number
 }
 
-/**
- * The alerts which mean that the balancer cannot see its servers. While one of them fires, the
- * balancer's alerts about servers may be false.
- */
-const BLINDING: readonly Code[] = ['haproxy-halted', 'haproxy-down', 'cut-off', 'partition']
+/** While one of these alerts fires, the balancer cannot see its servers. */
+export const BLINDING = ['haproxy-down', 'cut-off']
+const OF_SERVERS = ['service', 'member', 'container', 'server']
+const OF_POOLS = ['pool-empty', 'too-few-servers', 'too-few-replicas']
 
+/** The first rule that fits counts. No rule leads back to an earlier target, so causes have no cycle. */
 const INHIBITIONS: readonly Inhibition[] = [
   { source: BLINDING, target: ['member', 'container', 'server', 'pool', 'replicas'] },
-  { source: ['haproxy-halted', 'haproxy-busy'], target: ['haproxy-down'] },
   { source: ['name-clash'], target: ['alone', 'no-balancer'] },
   { source: ['key-mismatch'], target: ['member', 'server'], equal: 'subject' },
   {
-    source: ['member', 'service', 'container', 'server', 'pool', 'replicas'],
+    source: [...OF_SERVERS, 'server-list', 'crashed', 'no-image', 'info drained'],
+    target: OF_POOLS,
+    equal: 'pool',
+  },
+  {
+    source: ['pool-empty', 'pool-silent', 'crashed', 'outlier', 'overloaded'],
     target: ['requests-fail'],
     equal: 'pool',
   },
+  // A host that failed last week does not explain the errors of today.
+  {
+    source: [...OF_SERVERS, 'info crashed'],
+    target: ['requests-fail'],
+    equal: 'pool',
+    withinMs: 30_000,
+  },
 ]
 
-/** Returns the errors that are inhibited by another error in the list. */
-export function inhibitedIn(errors: readonly Alert[]): Set<Alert> {
-  const inhibited = INHIBITIONS.flatMap(({ source, target, equal }) => {
-    const matching = (names: Inhibition['source']) =>
-      errors.filter(({ code, type }) => names.includes(code) || names.includes(type.topic))
-    const sources = matching(source)
-    return matching(target).filter(alert =>
-      sources.some(other => other.code !== alert.code && haveInCommon(other, alert, equal)),
-    )
+/** Sets `cause` and `isInhibited`. Of several causes, the worst counts, and then the newest. */
+export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
+  const isIn = (names: readonly string[], { code, topic, severity }: ActiveAlert) =>
+    (isFault({ severity }) ? [code, topic ?? ''] : [`info ${code}`]).some(name => names.includes(name))
+  const newestFirst = alerts.toSorted((a, b) => bySeverity(a, b) || (b.sinceMs ?? 0) - (a.sinceMs ?? 0))
+  const rules = INHIBITIONS.map(rule => ({
+    ...rule,
+    sources: newestFirst.filter(alert => isIn(rule.source, alert)),
+  }))
+  return alerts.map(alert => {
+    const [cause] = rules
+      .filter(({ target }) => isIn(target, alert))
+      .flatMap(rule => rule.sources.find(source => explains(source, alert, rule)) ?? [])
+    if (cause === undefined) return alert
+    return { ...alert, cause: cause.id, isInhibited: bySeverity(cause, alert) <= 0 || undefined }
   })
-  return new Set(inhibited)
 }
 
-/**
- * True if the alert means that the balancer cannot see its servers. Such an alert can explain failed
- * requests in any pool.
- */
-export function isBlinding({ code }: Pick<Alert, 'code'>): boolean {
-  return BLINDING.includes(code)
-}
-
-function haveInCommon(a: Alert, b: Alert, equal: Inhibition['equal']): boolean {
-  if (equal === 'subject') return a.subject === b.subject
-  return equal === undefined || a.pools.some(pool => b.pools.includes(pool))
+function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): boolean {
+  const { equal, withinMs = Number.POSITIVE_INFINITY } = rule
+  if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
+    return false
+  if (equal === 'subject') return source.labels.subject === target.labels.subject
+  return equal === undefined || source.labels.pools.some(pool => target.labels.pools.includes(pool))
 }

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import {
+  alertWith,
   CLUSTER,
+  codesOf,
   DOWN,
+  linesOf,
   MEMBER,
   type Otherwise,
   POOL,
@@ -9,7 +12,7 @@ import {
   SERVICE,
   withFacts,
 } from '../../../../test/support/sample-facts.ts'
-import { isAtLeast, MISSING } from '../../../base/tools/index.ts'
+import { alertText, MISSING } from '../../../base/tools/index.ts'
 import { localReplicasTags } from '../../../cluster/tags/index.ts'
 import {
   emptyLocalReplicas,
@@ -18,9 +21,8 @@ import {
 } from '../../../cluster/tags/local-replicas.ts'
 import type { Demand } from '../../../replicas/autoscaler/index.ts'
 import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
-import { causeOf, codeOf, nextStepOf, sentenceOf } from './alert.ts'
-import { alertsOf, sleepingPools } from './alerts.ts'
-import { titleText } from './groups.ts'
+import { alertsOf } from './alerts.ts'
+import { answerFrom } from './states.ts'
 
 const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
 const DEMAND: Demand = {
@@ -114,7 +116,7 @@ test.each<[Cluster, string]>([
     'web: 0 replicas (0 to 12). No request has come lately; the next one starts a replica.',
   ],
 ])('muster why says how many replicas there are, and why: %#', (cluster, sentence) => {
-  expect(alertsOf(factsOf(cluster)).map(sentenceOf)[0]).toBe(sentence)
+  expect(linesOf(factsOf(cluster))[0]).toBe(sentence)
 })
 
 test.each<[string, Cluster, string]>([
@@ -150,10 +152,10 @@ test.each<[string, Cluster, string]>([
   ],
   ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web'],
   ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
-  ['set-by-hand', { override: 5 }, 'to undo: muster scale web --auto'],
-  ['host-lost', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],
+  ['set-by-hand', { override: 5 }, 'To undo: muster scale web --auto'],
+  ['host-failed', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],
   [
-    'host-lost',
+    'host-failed',
     {
       a: { serving: 5 },
       b: { status: 'failed' },
@@ -165,10 +167,9 @@ test.each<[string, Cluster, string]>([
   ],
 ])('doctor has one alert, %s, whose sentence says what is wrong', (code, cluster, words) => {
   const alerts = doctorOn(cluster)
-  expect(alerts).toMatchObject([{ code }])
-  expect(alerts.map(sentenceOf)[0]).toContain(words)
-  const texts = alerts.flatMap(alert => [sentenceOf(alert), causeOf(alert), nextStepOf(alert).advice])
-  expect(texts.filter(text => text.includes(MISSING))).toEqual([])
+  expect(alerts.map(({ code, labels }) => labels.reason ?? code)).toEqual([code])
+  expect(alerts.map(alertText)[0]).toContain(words)
+  expect(alerts.map(alert => alert.summary + alertText(alert)).join()).not.toContain(MISSING)
 })
 
 const STARTING = { ...SERVICE, node: 'b', name: 'web.2', state: 'starting', stateAgeMs: 40_000 }
@@ -200,32 +201,29 @@ test.each<[string, Cluster]>([
     },
   ],
 ])('nothing is wrong if %s', (_, cluster) => {
-  expect(doctorOn(cluster).map(({ code }) => code)).toEqual(['well'])
-  expect(
-    alertsOf(factsOf(cluster))
-      .filter(alert => isAtLeast('warning', alert))
-      .map(sentenceOf),
-  ).toEqual([])
+  expect(doctorOn(cluster)).toEqual([])
+  expect(answerFrom(factsOf(cluster)).alerts).toEqual([])
 })
 
 test('a pool at min: 0 does not sleep if its replica crashes', () => {
   const crashed = { ...STARTING, state: 'backoff', reason: 'exit status 1' }
   const waking = { both: { min: 0, serving: 0 }, demand: { min: 0, wanted: 1 } }
-  expect(sleepingPools(factsOf({ ...waking, facts: EMPTY_POOL }))).toEqual(['web'])
-  expect(sleepingPools(factsOf({ ...waking, facts: { ...EMPTY_POOL, services: [crashed] } }))).toEqual(
-    [],
-  )
+  expect(codesOf(doctorOn({ ...waking, facts: { ...EMPTY_POOL, services: [crashed] } }))).toEqual([
+    'pool-empty critical',
+    'crashed warning',
+  ])
 })
 
 test('a lost host does not count as replaced if it also served a pool without `scale`', () => {
   const servers = [{ ...DOWN, name: 'b:1', address: '10.0.0.7:1' }]
   const facts = factsOf({ a: { serving: 5 }, b: { status: 'failed' }, facts: { servers } })
   const members = facts.members.map(host => ({ ...host, tags: { ...host.tags, 'pool.blog': '3000' } }))
+  const pools = [POOL, { ...POOL, name: 'blog', ready: 0 }]
   expect(
-    alertsOf({ ...facts, members, searchTerm: undefined })
-      .map(sentenceOf)
+    alertsOf({ ...facts, members, pools, searchTerm: undefined })
+      .map(alertText)
       .join(),
-  ).toContain('without it, web has 5 of 5 replicas and pool blog gets no replacement')
+  ).toContain('without it, web has 5 of 5 replicas and pool blog has 0 servers left')
 })
 
 test.each([
@@ -244,52 +242,24 @@ test.each([
         ...more,
       },
     })
-    expect(alerts).toMatchObject([{ code: 'host-lost', pools }])
-    expect(alerts.map(sentenceOf)[0]).toContain('If it does not come back: muster force-leave b')
+    expect(alerts).toMatchObject([{ code: 'host-failed', labels: { pools } }])
+    expect(alerts.map(alertText)[0]).toContain('If it does not come back: muster force-leave b')
   },
 )
 
 test('doctor names a missed deploy once, even if the host itself does not report it', () => {
   const facts = { ...factsOf({ b: { isOutdated: true } }), searchTerm: undefined }
   const scaled = facts.scaled.map(replicas => ({ ...replicas, name: 'shop_web' }))
-  const texts = { title: '', pastTitle: '', sentence: 'b has missed a deploy of shop' }
-  const report = {
-    id: 'b',
-    node: 'b',
-    code: 'release-outdated',
-    subject: 'b',
-    isInhibited: false,
-    ...texts,
-  }
-  expect(alertsOf({ ...facts, scaled }).map(codeOf)).toEqual(['missed-deploy'])
-  expect(alertsOf({ ...facts, scaled, reported: [report] }).map(codeOf)).toEqual(['release-outdated'])
+  const labels = { subject: 'b', pools: [], applications: ['shop'] }
+  const report = alertWith('b', { code: 'release-outdated', labels })
+  expect(alertsOf({ ...facts, scaled })).toMatchObject([{ labels: { reason: 'missed-deploy' } }])
+  expect(alertsOf({ ...facts, scaled, reported: [report] })).toEqual([report])
 })
 
-test('a worker that is about to start for the first time is no error', () => {
-  const levelAfter = (stateAgeMs: number) => {
+test('a worker that is about to start for the first time has no alert', () => {
+  const severityAfter = (stateAgeMs: number) => {
     const worker = { ...SERVICE, name: 'jobs', pool: undefined, state: 'stopped', stateAgeMs }
-    return doctorOn({ facts: { services: [worker] } })[0]?.level
+    return doctorOn({ facts: { services: [worker] } })[0]?.severity
   }
-  expect([levelAfter(100), levelAfter(60_000)]).toEqual(['intended', 'error'])
-})
-
-test('an unknown pool is blamed on its own service, and on nobody while its application is removed', () => {
-  const endpoints = [{ pool: 'blog_web', port: 3001, weight: undefined, state: 'ready' }] as const
-  const services = [
-    { ...SERVICE, node: 'b', name: 'shop_jobs', pool: undefined },
-    { ...SERVICE, node: 'b', name: 'blog_web', pool: 'blog_web' },
-  ]
-  const blamed = (deploys: string) => {
-    const members = [{ ...MEMBER, name: 'b', tags: { 'deploy.blog': deploys }, endpoints }]
-    const alerts = doctorOn({ facts: { members, services } })
-    return alerts.filter(({ code }) => code === 'unknown-pool').map(({ subject }) => subject)
-  }
-  expect([blamed('7'), blamed('7,8')]).toEqual([['b'], []])
-})
-
-test('the title of a crash names the application, and not only its host', () => {
-  const members = [{ ...MEMBER, name: 'b', tags: { 'deploy.blog': '0,8' }, endpoints: [] }]
-  const services = [{ ...SERVICE, node: 'b', name: 'blog_web', pool: 'blog_web', state: 'backoff' }]
-  const crashes = doctorOn({ facts: { members, services } }).filter(({ code }) => code === 'crashed')
-  expect(crashes.map(alert => titleText([alert], 'past'))).toEqual(['blog_web on b crashed'])
+  expect([severityAfter(100), severityAfter(60_000)]).toEqual([undefined, 'warning'])
 })

@@ -31,11 +31,13 @@ type LastingCause = (typeof LASTING_CAUSES)[number]
 
 export type RequestAlert =
   | (RequestCause & { readonly code: LastingCause })
-  /** Requests of a pool fail. `failed` is the number of failed requests in the last 10 s. */
+  /** `failed` of a pool's last `requests` have failed. `isWidespread`: for many visitors. */
   | {
       readonly code: 'requests-fail'
       readonly pool: string
+      readonly requests: number
       readonly failed: number
+      readonly isWidespread: boolean
       readonly cause?: RequestCause | undefined
     }
   /** In the last ten minutes, HAProxy has refused many requests that were too large, or not HTTP. Its log does not tell which. */
@@ -45,10 +47,3 @@ export type RequestAlert =
   | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
   /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
-  /** The site was busy with `rate` requests a second, and suddenly gets none. */
-  | { readonly code: 'no-requests'; readonly rate: number }
-  /**
-   * This balancer is cut off from the network. Either its interface is down (`isLinkDown`), or no server
-   * and no other balancer answers.
-   */
-  | { readonly code: 'cut-off'; readonly isLinkDown: boolean }

@@ -12,7 +12,7 @@ import { SCALE_REASONS, type ScaleReason } from '../../../replicas/autoscaler/se
 import { REPLICA_SENTENCES, type ReplicaMessage } from '../../../replicas/scheduler/sentences.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../../host/supervisor/sentences.ts'
 import { MOVE_SENTENCES, type MoveMessage } from '../../../balancer/vip/sentences.ts'
-import { type ModuleAlert, RAISED_ALERTS } from './types/raised.ts'
+import { type ModuleAlert, RAISED_ALERTS } from './rules/raised.ts'
 
 /** Any message that has a field `code`. */
 export type CodedMessage =
@@ -21,6 +21,7 @@ export type CodedMessage =
   | ServiceMessage
   | ContainerReason
   | MoveMessage
+  | CertificateMessage
   | NonNullable<CertificateMessage['also']>
   | PoolBelowMinimum
   | ScaleReason

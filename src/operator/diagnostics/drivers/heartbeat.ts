@@ -30,7 +30,7 @@ export class Heartbeat {
 
   /**
    * Records that the agent runs at `atMs`. Never throws. If the files cannot be written, the next agent
-   * uses the time of the last status record in the event log.
+   * uses the time of the last alert in the event log.
    */
   async beat(atMs: number): Promise<void> {
     await touch(this.#inMemory, atMs)

@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
+import type { Alert } from '../../../cluster/api/index.ts'
+import { alertWith } from '../../../../test/support/sample-facts.ts'
 import { Changes } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
@@ -19,12 +21,10 @@ const apply = (receipt: string, ...settings: string[]) => ({
   outcome: `applied, receipt ${receipt}`,
   settings,
 })
-const status = (status: string, title: string) => ({
-  kind: 'status',
-  status,
-  title,
-  impact: 'x',
-  detail: '',
+const alert = (event: string, more: Partial<Alert> = {}) => ({
+  kind: 'alert',
+  event,
+  alert: alertWith('web', { sinceMs: 0, ...more }),
 })
 
 test('an apply names its settings, and applies without any are one row', () => {
@@ -42,21 +42,11 @@ test('an apply names its settings, and applies without any are one row', () => {
   ])
 })
 
-test('a fault whose words keep changing is one short row, and its end does not repeat it', () => {
-  const long =
-    'Pools feeds.test, maps.test and slow.test have no server, and host-a and 4 more have an unknown pool.'
-  expect(
-    rowsOf(
-      [0, status('degraded', 'feeds.test has no server.')],
-      [5, status('degraded', long)],
-      [600, status('outage', 'web-1 answers with errors.')],
-      [620, status('degraded', long)],
-      [720, status('ok', long)],
-    ),
-  ).toEqual([
-    'Pools feeds.test, maps.test and slow.test have no server…',
-    'web-1 answers with errors: users were affected',
-    'The trouble is over: after 12 m',
+test('an alert has a row for its start and one for its end, unless it is inhibited', () => {
+  const inhibited = alert('firing', { summary: 'Requests fail', isInhibited: true })
+  expect(rowsOf([0, alert('firing')], [5, inhibited], [720, alert('resolved')])).toEqual([
+    'web has crashed',
+    'Resolved: web has crashed: after 12 m',
   ])
 })
 

@@ -1,24 +1,21 @@
 /** Picks the event log's records that a person wants to see on the dashboard. */
-import { columnsOf, type HistoryRecord, type ReportChange } from '../../../cluster/api/index.ts'
+import {
+  type Alert,
+  columnsOf,
+  type HistoryRecord,
+  type ReportChange,
+} from '../../../cluster/api/index.ts'
 import { formatAge } from '../../../base/tools/index.ts'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
-import type { EndedTraffic } from '../traffic/silence.ts'
 import { NOTIFY } from './notifier.ts'
 
-export const CHANGE_KINDS = ['status', 'command', 'agent', 'member', 'scale', 'address'] as const
+export const CHANGE_KINDS = ['alert', 'command', 'agent', 'member', 'scale', 'address'] as const
 const CHANGES_MIN = 5
 const CHANGES_MAX = 50
 const HOUR_MS = 3_600_000
 /** Hosts that join at most this far apart are listed as one change, such as `4 hosts joined`. */
 const JOIN_PAUSE_MS = 60_000
 
-/**
- * If a fault's title changes within this time, its new row replaces the old row. The title changes while
- * a fault spreads to more servers.
- */
-const SPREAD_MS = 60_000
-const FAULT_LENGTH_MAX = 70
-const FAULTS_MAX = 50
 const NAMED_MAX = 4
 
 type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
@@ -30,11 +27,6 @@ type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 export class Changes {
   /** The newest is first. */
   #list: (Change & { readonly times: number })[] = []
-  /**
-   * The current period in which the status is not `ok`, and the rows that were listed for it. Undefined
-   * while all is well.
-   */
-  #fault: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
 
   add(record: EventLogRecord): void {
     const change = this.#changeOf(record)
@@ -51,16 +43,6 @@ export class Changes {
     const isEnd = earlier?.isBegun && !change.isBegun
     const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
     this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
-  }
-
-  /**
-   * Adds a row for traffic that stopped suddenly, but did not look like real visitors (a load test, for
-   * example). The event log has no record of this.
-   */
-  addEndedTraffic({ atMs, rate, addresses }: EndedTraffic): void {
-    const from = addresses === 0 ? '' : `, from ${addresses} address${addresses === 1 ? '' : 'es'}`
-    const change = { what: 'The traffic has ended', why: `${rate} requests a second${from}`, who: '' }
-    this.#list = [{ ...change, isFault: false, atMs, times: 1 }, ...this.#list].slice(0, CHANGES_MAX)
   }
 
   list(nowMs: number): ReportChange[] {
@@ -93,7 +75,7 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isFault: false }
-    // Two active balancers, or none, also have a record of the status.
+    // Two active balancers, or none, also have an alert.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
       return { what, why, who: '', isFault: false }
     if (record.kind === 'agent' && record.event === 'started')
@@ -102,37 +84,18 @@ export class Changes {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
       return { what: words, why, who: '', isFault: false, isJoin: record.event === 'join' }
     }
-    if (record.kind !== 'status') return undefined
-    if (record.status === 'unknown')
-      return { what: record.title.replace(/\.$/, ''), why: '', who: '', isFault: false }
-    return this.#changeOfStatus(record)
+    if (record.kind === 'agent' && record.event === 'absent')
+      return { what: `${record.node}: ${what}`, why, who: '', isFault: false }
+    return record.kind === 'alert' ? alertChange(record) : undefined
   }
+}
 
-  /**
-   * Turns a new status into a row for the list of changes. A fault gets only one row, even if the
-   * summary names it several times. It can get another row after the status has been `ok`.
-   */
-  #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
-    const before = this.#fault
-    if (status === 'ok') {
-      this.#fault = undefined
-      const why = `after ${formatAge(at - (before?.sinceMs ?? at))}`
-      return before && { what: 'The trouble is over', why, who: '', isFault: false }
-    }
-    const fault = (this.#fault ??= { sinceMs: at, listed: new Set() })
-    const [what, why] = [shortFault(words), status === 'outage' ? 'users were affected' : '']
-    const isListed = fault.listed.has(`${what} outage`) || fault.listed.has(`${what} ${status}`)
-    if (isListed) return undefined
-    if (fault.listed.size >= FAULTS_MAX) fault.listed.clear()
-    fault.listed.add(`${what} ${status}`)
-    const { last } = fault
-    if (last !== undefined && at - last.atMs < SPREAD_MS && (last.why === '' || why !== ''))
-      this.#list = this.#list.filter(
-        row => row.atMs !== last.atMs || row.what !== last.what || row.times > 1,
-      )
-    fault.last = { what, why, who: '', isFault: true, atMs: at }
-    return fault.last
-  }
+function alertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atMs'> | undefined {
+  const { summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
+  if (summary === undefined || isInhibited === true) return undefined
+  return event === 'resolved'
+    ? { what: `Resolved: ${summary}`, why: `after ${formatAge(at - sinceMs)}`, who: '', isFault: false }
+    : { what: summary, why: severity === 'critical' ? severity : '', who: '', isFault: true }
 }
 
 /**
@@ -148,14 +111,6 @@ function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Cha
 
 function namesText(names: readonly string[]): string {
   return `${names.slice(0, NAMED_MAX).join(', ')}${names.length > NAMED_MAX ? ' and more' : ''}`
-}
-
-/** Cuts a long summary after a part of the sentence, or else after a word. `muster history` has all of it. */
-function shortFault(fault: string): string {
-  const words = fault.replace(/\.$/, '')
-  if (words.length <= FAULT_LENGTH_MAX) return words
-  const ends = [', and ', ' '].map(mark => words.lastIndexOf(mark, FAULT_LENGTH_MAX))
-  return `${words.slice(0, ends.find(end => end > 0) ?? FAULT_LENGTH_MAX)}…`
 }
 
 /** Makes `4 hosts joined` from a run of joins. @param changes the newest first */

@@ -9,15 +9,22 @@ test.for([
   const clock = new VirtualClock()
   clock.advance(60_000)
   let beatAtMs: number = previousBeatMs
+  const entries: object[] = []
   const gaps = new Gaps({
     clock,
-    eventLog: { lastIndex: 0, read: () => Promise.resolve({ records: [], more: false, damaged: 0 }) },
+    eventLog: {
+      lastIndex: 0,
+      append: entry => entries.push(entry) as never,
+      read: () => Promise.resolve({ records: [], more: false, damaged: 0 }),
+    },
     heartbeat: { read: async () => beatAtMs, beat: async atMs => void (beatAtMs = atMs) },
-    onGap() {},
+    node: 'lb-1',
   })
   const starting = gaps.start()
   gaps.beat()
   clock.advance(3)
   await starting
-  expect(gaps.recent?.sinceMs ?? 0).toBe(previousBeatMs)
+  expect(entries).toMatchObject(
+    previousBeatMs === 0 ? [] : [{ event: 'absent', sinceMs: previousBeatMs }],
+  )
 })

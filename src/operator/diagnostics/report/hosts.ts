@@ -3,7 +3,7 @@ import { groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
 import { isBalancer, mayHaveServers, localReplicasIn } from '../../../cluster/tags/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { RESPONSE_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
-import { sortedByName } from '../alerts/groups.ts'
+import { sortedByName } from './parts.ts'
 
 interface Known {
   /** The member's version of Muster. Undefined if the member has never reported one. */

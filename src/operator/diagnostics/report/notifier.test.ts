@@ -2,292 +2,136 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { VirtualClock } from '../../../../lab/simulator/index.ts'
-import type { Status, Summary } from '../../../cluster/api/index.ts'
 import { silentLog } from '../../../base/tools/index.ts'
-import type { ReportedAlert } from '../alerts/facts.ts'
+import { type Alert, summaryWith } from '../../../cluster/api/index.ts'
+import { VirtualClock } from '../../../../test/support/index.ts'
+import { alertWith } from '../../../../test/support/sample-facts.ts'
 import { type Notified, Notifier } from './notifier.ts'
 
-interface Second {
-  readonly alerts?: readonly string[]
-  readonly inhibited?: readonly string[]
-  /** The balancers that have these alerts. Default: `lb-1`. */
-  readonly nodes?: readonly string[]
-  readonly unheard?: readonly string[]
-  readonly status?: Status
-  readonly summary?: Partial<Summary>
-  readonly hasFailedLast?: boolean
-  /** True if the balancers do not hear each other. */
-  readonly isSplit?: boolean
-}
-
-interface Message {
-  readonly node: string
-  readonly status: Status
-  readonly firing: readonly { readonly id: string }[]
-  readonly resolved: readonly { readonly id: string }[]
-}
-
-const alertFor = (id: string, isInhibited: boolean, node: string): ReportedAlert => ({
-  id,
-  node,
-  code: 'crashed',
-  subject: id,
-  title: `${id} crashes`,
-  pastTitle: `${id} crashed`,
-  sentence: id,
-  isInhibited,
+const [WEB, JOBS] = [alertWith('web', { errorLine: 'Error: no database' }), alertWith('jobs')]
+const EMPTY = alertWith('pool', {
+  severity: 'critical',
+  summary: 'Pool web has no server',
+  cause: 'web',
 })
 
-/** Makes a cluster whose balancers append their messages to one file. */
-function cluster() {
-  const clock = new VirtualClock()
-  const directory = mkdtempSync(join(tmpdir(), 'notify-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
-  const path = join(directory, 'messages')
+/** Makes balancers whose real command appends each message to a file. */
+function openCluster(...nodes: string[]) {
+  const folder = mkdtempSync(join(tmpdir(), 'notify-'))
+  onTestFinished(() => rmSync(folder, { recursive: true }))
+  const path = join(folder, 'messages')
   writeFileSync(path, '')
+  const clock = new VirtualClock()
+  const broken = new Set<string>()
   const files = new Map<string, Notified>()
-  const start = async (node: string, command = `cat >> ${path}`) => {
-    const file = {
-      read: async () => files.get(node),
-      write: async (value: Notified) => void files.set(node, value),
-    }
-    const notifier = new Notifier({
+  const start = (node: string) =>
+    new Notifier({
       clock,
-      log: silentLog,
       node,
-      eventLog: { append: () => undefined } as never,
-      file,
-      command: () => command,
+      log: silentLog,
+      eventLog: { append: () => undefined as never },
+      file: { read: async () => files.get(node), write: async saved => void files.set(node, saved) },
+      command: () => (broken.has(node) ? 'exit 1' : `cat >>${path}`),
+      summaryOf: async alerts => summaryWith(alerts, { requests: 4_310, failed: 12, missing: [] }),
+      serversSummary: () => '2 of 2 servers take traffic.',
     })
-    await notifier.load()
-    return notifier
-  }
-  /** @param notifiers by their positions. Undefined: that balancer is dead, but still counts */
-  const stay = async (
-    notifiers: readonly (Notifier | undefined)[],
-    seconds: number,
-    second: Second = {},
-  ) => {
-    const { alerts = [], inhibited = [], hasFailedLast = false, isSplit = false } = second
-    const { nodes = ['lb-1'], unheard = [] } = second
-    const status = second.status ?? (alerts.length === 0 ? 'ok' : 'degraded')
-    for (let i = 0; i < seconds; i++) {
+  const notifiers = nodes.map(start)
+  let told = 0
+  /** Lets these alerts fire for some time. @returns the new messages */
+  const run = async (seconds: number, alerts: Alert[], unknown: string[] = []) => {
+    for (let second = 0; second < seconds; second++) {
       clock.advance(1_000)
-      for (const [position, notifier] of notifiers.entries())
-        await notifier?.update({
-          summary: { status, title: 'A title.', impact: '', detail: '', ...second.summary },
-          serversSummary: 'web-2 is drained on purpose.',
-          alerts: nodes.flatMap(node => [
-            ...alerts.map(id => alertFor(id, false, node)),
-            ...inhibited.map(id => alertFor(id, true, node)),
-          ]),
-          unheard,
-          hasFailedLast,
-          position: isSplit ? 0 : position,
-          notified: isSplit ? [] : notifiers.flatMap(other => other?.notified ?? []),
-        })
+      for (const [position, notifier] of notifiers.entries()) {
+        const notified = notifiers.flatMap(other => (other !== notifier && other.notified) || [])
+        await notifier.update({ alerts, unknown, position, notified })
+      }
     }
+    const lines = readFileSync(path, 'utf8').split('\n').filter(Boolean).slice(told)
+    told += lines.length
+    return lines.map(line => JSON.parse(line) as { node: string; status: string; text: string })
   }
-  /** Returns for example `lb-1 degraded +web-2 -web-1`. */
-  const messages = () =>
-    readFileSync(path, 'utf8')
-      .split('\n')
-      .filter(Boolean)
-      .map(line => {
-        const { node, status, firing, resolved } = JSON.parse(line) as Message
-        return [
-          node,
-          status,
-          ...firing.map(({ id }) => `+${id}`),
-          ...resolved.map(({ id }) => `-${id}`),
-        ].join(' ')
-      })
-  return { start, stay, messages, path, clock }
+  return { run, broken, notifiers, start }
 }
 
-test('each new alert is sent, and so is its end, although the status stays the same', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['disk'] })
-  await stay(all, 14, { alerts: ['disk', 'web-2'] })
-  await stay(all, 14, { alerts: ['web-2'] })
-  await stay(all, 14)
-  expect(messages()).toEqual([
-    'lb-1 degraded +disk',
-    'lb-1 degraded +web-2',
-    'lb-1 degraded -disk',
-    'lb-1 ok -web-2',
+test('an alert that lasts gives one message with the count and the next step, and one for its end', async () => {
+  const { run } = openCluster('lb-1')
+  expect((await run(120, [WEB])).map(({ text }) => text)).toEqual([
+    'lb-1: 12 of 4,310 requests failed in the last 5 minutes. web has crashed: "Error: no database"\n' +
+      'warning: web ended 2 s ago. To read its log: muster logs web',
+  ])
+  expect(await run(120, [])).toMatchObject([
+    { status: 'ok', text: expect.stringMatching(/^lb-1: Resolved: web has crashed\.\n12 of/) },
   ])
 })
 
-test('an outage is two messages, although its failed requests count for some seconds after the repair', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 30, { alerts: ['no server'], inhibited: ['requests fail'], status: 'outage' })
-  await stay(all, 10, { alerts: ['requests fail'], status: 'outage' })
-  await stay(all, 30)
-  expect(messages()).toEqual(['lb-1 outage +no server', 'lb-1 ok -no server'])
+test('a short alert, an info and an inhibited alert wake nobody', async () => {
+  const { run } = openCluster('lb-1')
+  const quiet = [alertWith('a', { severity: 'info' }), alertWith('b', { isInhibited: true })]
+  expect([...(await run(8, [WEB])), ...(await run(60, quiet))]).toEqual([])
 })
 
-test('a short alert is not sent, and alerts that come together are one message', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 10, { alerts: ['one failed request'] })
-  await stay(all, 20)
-  await stay(all, 6, { alerts: ['web-1'] })
-  await stay(all, 30, { alerts: ['web-1', 'web-2'], status: 'outage' })
-  expect(messages()).toEqual(['lb-1 outage +web-1 +web-2'])
+test('short pauses neither hide an alert nor make it flap', async () => {
+  const { run } = openCluster('lb-1')
+  const messages = []
+  for (let round = 0; round < 20; round++)
+    messages.push(...(await run(4, [WEB])), ...(await run(2, [])))
+  expect([...messages, ...(await run(6, [])), ...(await run(30, [WEB]))]).toHaveLength(1)
 })
 
-test('an alert that comes back after short pauses is sent once', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  for (let i = 0; i < 6; i++) {
-    await stay(all, 5, { alerts: ['web-1'] })
-    await stay(all, 2)
-  }
-  expect(messages()).toEqual(['lb-1 degraded +web-1'])
+test('alerts of one fault that begin and end one by one are two messages', async () => {
+  const { run } = openCluster('lb-1')
+  const messages = [
+    ...(await run(5, [WEB])),
+    ...(await run(15, [EMPTY, WEB])),
+    ...(await run(20, [EMPTY, WEB, JOBS])),
+    ...(await run(20, [WEB])),
+    ...(await run(120, [])),
+  ]
+  expect(messages.map(({ status }) => status)).toEqual(['outage', 'ok'])
 })
 
-test('an inhibited alert is not sent, and one that was sent does not end by its inhibition', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-1'] })
-  await stay(all, 30, { alerts: ['cut-off'], inhibited: ['web-1', 'web-2'] })
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 degraded +cut-off'])
+test('a worse status is told without the pause between messages, and a further alert after it', async () => {
+  const { run } = openCluster('lb-1')
+  await run(15, [WEB])
+  expect(await run(12, [EMPTY, WEB])).toMatchObject([{ status: 'outage' }])
+  expect(await run(30, [EMPTY, WEB, JOBS])).toEqual([])
+  expect(await run(40, [EMPTY, WEB, JOBS])).toMatchObject([{ text: expect.stringContaining('jobs') }])
 })
 
-test('of two balancers the first one sends, and the second one takes over when the first is dead', async () => {
-  const { start, stay, messages } = cluster()
-  const [first, second] = [await start('lb-1'), await start('lb-2')]
-  await stay([first, second], 30, { alerts: ['web-1'] })
-  await stay([undefined, second], 30, { alerts: ['web-2'] })
-  await stay([await start('lb-1'), second], 30, { alerts: ['web-2'] })
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-2 -web-1'])
+test('an alert that stays does not hold back the end of another one', async () => {
+  const { run } = openCluster('lb-1')
+  await run(15, [WEB, JOBS])
+  expect(await run(70, [JOBS])).toMatchObject([
+    { status: 'degraded', text: expect.stringMatching(/Resolved: web.*Not resolved: jobs/s) },
+  ])
 })
 
-test('the alert of a dead balancer does not end before that balancer is back', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['disk'], nodes: ['lb-2'] })
-  await stay(all, 60, { alerts: ['lb-2'], unheard: ['lb-2'] })
-  await stay(all, 14)
-  expect(messages()).toEqual(['lb-1 degraded +disk', 'lb-1 degraded +lb-2', 'lb-1 ok -disk -lb-2'])
+test('two balancers send one message, and the second sends it if the first cannot', async () => {
+  const { run, broken } = openCluster('lb-1', 'lb-2')
+  expect(await run(60, [WEB])).toMatchObject([{ node: 'lb-1' }])
+  broken.add('lb-1')
+  expect(await run(120, [])).toMatchObject([{ node: 'lb-2', status: 'ok' }])
 })
 
-test('a balancer tells the end of an alert that it has shared with a dead balancer', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-1'], nodes: ['lb-1', 'lb-2'] })
-  await stay(all, 3, { alerts: ['web-1'], nodes: ['lb-2'] })
-  await stay(all, 14, { unheard: ['lb-2'] })
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
+test('a command that has failed runs again', async () => {
+  const { run, broken } = openCluster('lb-1')
+  broken.add('lb-1')
+  await run(20, [WEB])
+  broken.clear()
+  expect(await run(60, [WEB])).toHaveLength(1)
 })
 
-test('balancers that do not hear each other both send', async () => {
-  const { start, stay, messages } = cluster()
-  await stay([await start('lb-1'), await start('lb-2')], 30, { alerts: ['web-1'], isSplit: true })
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-1'])
+test('an alert that only a dead balancer had is not resolved', async () => {
+  const { run } = openCluster('lb-1')
+  await run(15, [WEB])
+  expect(await run(120, [], [WEB.id])).toEqual([])
 })
 
-test('if the command of the first balancer fails, the second one sends', async () => {
-  const { start, stay, messages } = cluster()
-  await stay([await start('lb-1', 'exit 1'), await start('lb-2')], 30, { alerts: ['web-1'] })
-  expect(messages()).toEqual(['lb-2 degraded +web-1'])
-})
-
-test('a command that fails runs again after a pause', async () => {
-  const { start, stay, messages, path } = cluster()
-  const all = [await start('lb-1', `cat >> ${path}; exit 1`)]
-  await stay(all, 40, { alerts: ['web-1'] })
-  expect(messages()).toHaveLength(1)
-  await stay(all, 10, { alerts: ['web-1'] })
-  expect(messages()).toHaveLength(2)
-})
-
-test('the next agent does not repeat an alert, and tells its end', async () => {
-  const { start, stay, messages } = cluster()
-  await stay([await start('lb-1')], 14, { alerts: ['web-1'] })
-  const next = [await start('lb-1')]
-  await stay(next, 20, { alerts: ['web-1'] })
-  await stay(next, 14)
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
-})
-
-test('requests of a quiet site that fail far apart add up, and the end waits for a response', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  for (let i = 0; i < 3; i++) {
-    await stay(all, 10, { alerts: ['web'], status: 'outage', hasFailedLast: true })
-    await stay(all, 40, { hasFailedLast: true })
-  }
-  expect(messages()).toEqual(['lb-1 outage +web'])
-  await stay(all, 3)
-  expect(messages()).toEqual(['lb-1 outage +web', 'lb-1 ok -web'])
-})
-
-test('a chat message says each thing once', async () => {
-  const { start, stay, path } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2. See: muster why web'] })
-  await stay(all, 14, { alerts: ['disk'], status: 'outage' })
-  const texts = readFileSync(path, 'utf8')
-    .trim()
-    .split('\n')
-    .map(line => JSON.parse(line).text)
-  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster why web')
-  // The summary of an outage can be about an earlier alert, so it is no repetition.
-  expect(texts[1]).toMatch(/^lb-1: A title\.\ndisk\nResolved: web-2 crashed\./)
-})
-
-test('the message about an end says which servers are out on purpose, because a drain ends an alert, too', async () => {
-  const { start, stay, path } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-2'] })
-  await stay(all, 14, { summary: { title: 'All is well.', detail: 'Earlier, web-2 crashed.' } })
-  const [begin = '', end = ''] = readFileSync(path, 'utf8').split('\n')
-  expect(begin).not.toContain('drained')
-  expect(JSON.parse(end).text).toBe(
-    'lb-1: Resolved: web-2 crashed.\nAll is well.\nweb-2 is drained on purpose.',
-  )
-})
-
-test('the message about an end counts the failed requests of its own fault, but not those of an earlier one', async () => {
-  const { start, stay, path, clock } = cluster()
-  const all = [await start('lb-1')]
-  const summary = { title: '1 request failed.', sinceMs: clock.wallMs() }
-  for (const alert of ['blog', 'web-2']) {
-    await stay(all, 14, { alerts: [alert] })
-    await stay(all, 14, { summary })
-  }
-  const [, ofBlog, , ofWeb] = readFileSync(path, 'utf8').split('\n')
-  expect(ofBlog).toContain('1 request failed')
-  expect(ofWeb).toMatch(/Resolved: web-2 crashed\.\\nNo trouble is known/)
-})
-
-test('in the body of a mail, a command has no full stop', async () => {
-  const { start, stay, path } = cluster()
-  const all = [await start('lb-1', `echo "$NOTIFY_DETAIL" >> ${path}`)]
-  await stay(all, 14, { alerts: ['See: muster why a', 'See: muster why b'] })
-  expect(readFileSync(path, 'utf8')).toBe('See: muster why a – See: muster why b\n')
-})
-
-test('the message about an end does not report an error that has only just begun', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-1'] })
-  await stay(all, 9)
-  await stay(all, 5, { alerts: ['web-2'] })
-  await stay(all, 20)
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
-})
-
-test('no message says ok between two errors, if the second one lasts', async () => {
-  const { start, stay, messages } = cluster()
-  const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-1'] })
-  await stay(all, 9)
-  await stay(all, 20, { alerts: ['web-2'] })
-  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 degraded +web-2 -web-1'])
+test('a new agent repeats no message, and tells the end', async () => {
+  const { run, notifiers, start } = openCluster('lb-1')
+  await run(15, [WEB])
+  notifiers[0] = start('lb-1')
+  await notifiers[0].load()
+  expect([...(await run(12, [])), ...(await run(60, [WEB]))]).toEqual([])
+  expect(await run(20, [])).toMatchObject([{ status: 'ok' }])
 })

@@ -1,50 +1,43 @@
 /**
- * Runs the command `notify` when an error begins or ends, as Alertmanager does. Errors that come
- * together are sent as one message. To avoid duplicates, the balancers share the last message that was
- * sent, and each balancer waits longer than the one before it. So the first working balancer sends the
- * message. If balancers cannot reach each other, each of them sends it.
+ * Runs the command `notify` when alerts begin or end, as Alertmanager does. Alerts that come together are
+ * one message. The balancers share the last message that was sent, and each waits longer than the one
+ * before it. So the first working balancer sends the message. If balancers cannot reach each other, each
+ * of them sends it.
  */
 import * as z from 'zod'
-import { type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
-import type { SharedAlert } from '../responses.ts'
 import {
+  type Alert,
+  alertHeadline,
+  NotFoundError,
+  type Status,
+  statusOf,
+  type Summary,
+} from '../../../cluster/api/index.ts'
+import {
+  alertText,
   backoffMs,
+  bySeverity,
   type Clock,
-  count,
-  groupBy,
-  ifKnown,
+  isFault,
   type Log,
   runHook,
   say,
   type StateFile,
-  withoutQuoted,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
-import type { ReportedAlert } from '../alerts/facts.ts'
-import { WINDOW_MS } from '../traffic/traffic-watch.ts'
-import { NO_TROUBLE } from './summary.ts'
+import { SentAlert } from '../responses.ts'
+import { Firing } from './firing.ts'
 
-/** The last notification, with the alerts that were firing then. Any balancer may have sent it. */
-export interface Notified {
-  /** Wall clock time. */
-  readonly atMs: number
-  readonly alerts: readonly { readonly id: string; readonly title: string }[]
-}
+/** The last message of any balancer: its wall clock time, and the alerts that were told and not resolved. */
+export const NOTIFIED = z.object({ atMs: z.number(), alerts: z.array(SentAlert) })
+export type Notified = z.output<typeof NOTIFIED>
 
 /** The state of the cluster in one second. */
 export interface NotifierInput {
-  readonly summary: Summary
-  /**
-   * The text that says how many servers take traffic, and which are out on purpose. It follows the end of
-   * an alert, because a drain or a removal ends an alert, too, without bringing the host back.
-   */
-  readonly serversSummary: string
-  /** The errors of all balancers, each with the balancer that has it. */
-  readonly alerts: readonly ReportedAlert[]
-  /** The balancers that have failed, or do not answer. */
-  readonly unheard: readonly string[]
-  /** True if no request was answered since the last one that failed. */
-  readonly hasFailedLast: boolean
+  /** The alerts that fire on any balancer. */
+  readonly alerts: readonly Alert[]
+  /** The ids of the last alerts of balancers that have failed, or do not answer. Nobody knows their end. */
+  readonly unknown: readonly string[]
   /** This balancer's position among the balancers with `notify`, sorted by name. The first has 0. */
   readonly position: number
   /** The last messages that the other balancers know. */
@@ -59,60 +52,38 @@ interface NotifierDeps {
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is active. */
   readonly command: () => string | undefined
+  /** Makes the summary of some alerts, with a fresh count. Never rejects. */
+  readonly summaryOf: (alerts: readonly Alert[]) => Promise<Summary>
+  /** Says how many servers take traffic. A drain or a removal ends an alert, too, but brings no host back. */
+  readonly serversSummary: () => string
 }
 
+/** An alert is told after it has fired for this long, and its end after it has been gone for this long. */
+const GROUP_WAIT_MS = 10_000
 /**
- * An error is notified only after it has lasted this long. Its end is notified only after it has been
- * gone this long. A single failed request must not wake anybody.
+ * A fault often brings further alerts, and they end one by one. So for this long, a message about more
+ * alerts waits, and so does a message that only a part has ended. A worse status never waits.
  */
-const FOR_MS = WINDOW_MS + 1_000
-/**
- * An error that disappears for up to this long has not ended. For example, a server that keeps crashing
- * is up for a moment after each restart.
- */
-const DIP_MS_MAX = 3_000
-/**
- * If no request was answered since the last failure, an error must be gone this long to count as ended.
- * On a quiet site, failed requests can be far apart.
- */
-const RESPONSE_WAIT_MS = 60_000
-/** A message waits this long for more changes. */
-const GROUP_WAIT_MS = 1_000
-/**
- * Each balancer waits this much longer than the one before it. In this time, the earlier balancer must
- * run its command, and the others must learn that it has done so.
- */
+const GROUP_INTERVAL_MS = 60_000
+/** In this time, the balancer before this one must run its command, and this one must learn of that. */
 const PEER_WAIT_MS = 5_000
 /** The pauses before a failed command runs again. The network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
 const NAMED_MAX = 10
+const SENT_MAX = 200
 /** The `actor` of the event log records for the command `notify`. */
 export const NOTIFY = 'notify'
-/** The id under which the status `outage` is tracked like an alert. No real alert has this id. */
-const OUTAGE = ''
-
-export const NOTIFIED = z.object({
-  atMs: z.number(),
-  alerts: z.array(z.object({ id: z.string(), title: z.string() })),
-})
-
-/** An alert that was firing recently. `totalMs` is how long it has fired, without pauses and inhibitions. */
-interface Seen {
-  readonly alert: SharedAlert
-  /** The balancers that have reported the alert. Only these balancers can confirm that it has ended. */
-  readonly nodes: ReadonlySet<string>
-  readonly firstWallMs: number
-  readonly totalMs: number
-  readonly lastMs: number
-}
 
 export class Notifier {
   readonly #deps: NotifierDeps
   readonly #stopped = new AbortController()
-  readonly #seen = new Map<string, Seen>()
+  /** Times the alerts that are not told yet. After a message of any balancer, they wait anew. */
+  #waiting = new Firing()
   #notified: Notified | undefined
-  /** The time at which `#notified` was set. Its alerts are treated as last seen at this time. */
-  #notifiedAtMs = 0
+  /** The time at which each alert of `#notified` has fired last. */
+  #seenAtMs = new Map<string, number>()
+  /** The time of the last message, if it has told of new alerts. */
+  #groupAtMs = Number.NEGATIVE_INFINITY
   #dueSinceMs: number | undefined
   #retry = { failures: 0, atMs: 0 }
   #isRunning = false
@@ -125,56 +96,64 @@ export class Notifier {
     return this.#notified
   }
 
-  /**
-   * Loads the last notification from the previous agent's file. Without that file, errors are sent
-   * again.
-   */
+  /** Loads the last message from the previous agent's file. Without that file, alerts are sent again. */
   async load(): Promise<void> {
-    const notified = await this.#deps.file.read().catch(() => undefined)
-    this.#notified = notified && {
-      ...notified,
-      atMs: Math.min(notified.atMs, this.#deps.clock.wallMs()),
-    }
-    this.#notifiedAtMs = this.#deps.clock.nowMs()
+    const { file, clock } = this.#deps
+    const notified = await file.read().catch(() => undefined)
+    this.#notified = notified && { ...notified, atMs: Math.min(notified.atMs, clock.wallMs()) }
+    // This agent finds some alerts only after their `for`.
+    const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
+    this.#seenAtMs = new Map(notified?.alerts.map(({ id }) => [id, seenAtMs]))
+  }
+
+  /** Runs the command if a message is due, and resolves when it has ended. Call this each second. Never rejects. */
+  async update({ alerts, unknown, position, notified }: NotifierInput): Promise<void> {
+    const { clock } = this.#deps
+    const nowMs = clock.nowMs()
+    for (const other of notified) if (other.atMs > (this.#notified?.atMs ?? 0)) this.#adopt(other)
+    const sent = this.#notified?.alerts ?? []
+    const faults = alerts.filter(isFault)
+    for (const id of [...faults.map(alert => alert.id), ...unknown])
+      if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
+    const begun = faults.filter(
+      alert =>
+        !alert.isInhibited && !sent.some(told => told.id === alert.id && bySeverity(told, alert) <= 0),
+    )
+    const lasting = this.#waiting.update(
+      begun.map(alert => ({ ...alert, forMs: GROUP_WAIT_MS })),
+      { nowMs, wallMs: clock.wallMs() },
+    )
+    const goneMsOf = ({ id }: SentAlert) => nowMs - (this.#seenAtMs.get(id) ?? nowMs)
+    const ended = sent.filter(told => goneMsOf(told) >= GROUP_WAIT_MS)
+    const remaining = sent.filter(told => !ended.includes(told))
+    const isWorse = lasting.some(alert => sent.every(told => bySeverity(alert, told) < 0))
+    const isBeginDue = lasting.length > 0 && (isWorse || nowMs - this.#groupAtMs >= GROUP_INTERVAL_MS)
+    const isWhole = (told: SentAlert) =>
+      begun.length === 0 && !remaining.some(({ group }) => group === told.group)
+    const isEndDue = ended.some(told => isWhole(told) || goneMsOf(told) >= GROUP_INTERVAL_MS)
+    this.#dueSinceMs = isBeginDue || isEndDue ? (this.#dueSinceMs ?? nowMs) : undefined
+    const command = this.#deps.command()
+    if (command === undefined || this.#dueSinceMs === undefined || this.#isRunning) return
+    if (nowMs - this.#dueSinceMs < position * PEER_WAIT_MS || nowMs < this.#retry.atMs) return
+    this.#isRunning = true
+    await this.#send(command, { alerts, begun, ended, remaining }).finally(
+      () => (this.#isRunning = false),
+    )
   }
 
   /**
-   * Tracks the errors, and runs the command if a notification is due. Call this each second. Never
-   * rejects. If it runs the command, it resolves when the command has ended.
+   * Sends a test message. It changes no state.
+   * @returns the problem of the command, if any
+   * @throws NotFoundError if `notify` is not set
    */
-  async update(state: NotifierInput): Promise<void> {
-    const nowMs = this.#deps.clock.nowMs()
-    for (const notified of state.notified)
-      if (notified.atMs > (this.#notified?.atMs ?? 0)) this.#adopt(notified)
-    this.#see(state, nowMs)
-    const command = this.#deps.command()
-    const sent = this.#notified?.alerts ?? []
-    const isNew = ({ alert }: Seen) => !alert.isInhibited && !sent.some(({ id }) => id === alert.id)
-    const goneMsOf = ({ id }: { readonly id: string }) =>
-      nowMs - (this.#seen.get(id)?.lastMs ?? this.#notifiedAtMs)
-    const begun = [...this.#seen.values()].filter(seen => seen.lastMs === nowMs && isNew(seen))
-    const endMs = state.hasFailedLast ? RESPONSE_WAIT_MS : FOR_MS
-    // An end waits for the alerts that may be ending right now, so that one message has them all.
-    const goneMs = sent.map(goneMsOf)
-    const isEndDue = goneMs.some(ms => ms >= endMs) && !goneMs.some(ms => ms > 0 && ms <= DIP_MS_MAX)
-    // An end also waits until a new error has lasted or gone. Each deploy has such errors for a moment.
-    const isDue = begun.length === 0 ? isEndDue : begun.some(({ totalMs }) => totalMs >= FOR_MS)
-    if (command === undefined || this.#isRunning) return
-    const isPending =
-      isDue || [...this.#seen.values()].some(seen => isNew(seen) && seen.totalMs >= FOR_MS)
-    this.#dueSinceMs = isPending ? (this.#dueSinceMs ?? nowMs) : undefined
-    const waitMs = GROUP_WAIT_MS + state.position * PEER_WAIT_MS
-    if (!isDue || nowMs - (this.#dueSinceMs ?? nowMs) < waitMs || nowMs < this.#retry.atMs) return
-    // The message also has the changes that are not due yet, so that they need no second one.
-    const ended = sent.filter(
-      alert => goneMsOf(alert) > (state.hasFailedLast ? RESPONSE_WAIT_MS - 1_000 : DIP_MS_MAX),
-    )
-    await this.#send(
-      command,
-      { ...state, summary: this.#withoutEarlierFault(state.summary, ended) },
-      begun.map(({ alert }) => alert),
-      ended,
-    )
+  async test(): Promise<string | undefined> {
+    const { command, node } = this.#deps
+    const line = command()
+    if (line === undefined)
+      throw new NotFoundError(`${node} has no setting notify; see docs/guides/notifications.md`)
+    const status = statusOf(this.#notified?.alerts ?? [])
+    const summary = 'This is a test of muster notify.'
+    return await this.#run(line, status, { status, summary, detail: '', firing: [], resolved: [] })
   }
 
   stop(): void {
@@ -182,161 +161,97 @@ export class Notifier {
   }
 
   /**
-   * Returns the summary for the message about an end. For ten minutes, a summary with the status `ok` counts
-   * the requests that the last fault has cost. If that was an earlier fault, the count would blame the wrong one.
-   */
-  #withoutEarlierFault(summary: Summary, ended: Notified['alerts']): Summary {
-    const { status, sinceMs = Number.POSITIVE_INFINITY } = summary
-    const beganLater = ({ id }: { readonly id: string }) =>
-      (this.#seen.get(id)?.firstWallMs ?? 0) > sinceMs + FOR_MS
-    const isEarlier = status === 'ok' && ended.length > 0 && ended.every(beganLater)
-    return isEarlier ? { status, title: NO_TROUBLE, impact: '', detail: '' } : summary
-  }
-
-  #see({ summary, alerts, unheard, hasFailedLast }: NotifierInput, nowMs: number): void {
-    const outage = {
-      id: OUTAGE,
-      code: 'outage',
-      subject: '',
-      title: '',
-      pastTitle: '',
-      sentence: '',
-      isInhibited: false,
-    }
-    // An alert counts unless it is inhibited on all balancers.
-    const all = alerts.toSorted((a, b) => Number(b.isInhibited) - Number(a.isInhibited))
-    const present = new Map(
-      [...all, ...(summary.status === 'outage' ? [outage] : [])].map(alert => [alert.id, alert]),
-    )
-    const byId = groupBy(alerts, ({ id }) => id)
-    for (const [id, alert] of present) {
-      const { totalMs = 0, lastMs = nowMs, nodes: before = [] } = this.#seen.get(id) ?? {}
-      const firstWallMs = this.#seen.get(id)?.firstWallMs ?? this.#deps.clock.wallMs()
-      const nodes = new Set([...before, ...(byId.get(id) ?? []).map(({ node }) => node)])
-      const stepMs = alert.isInhibited || nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
-      this.#seen.set(id, { alert, nodes, firstWallMs, totalMs: totalMs + stepMs, lastMs: nowMs })
-    }
-    const isSent = (id: string) => this.#notified?.alerts.some(alert => alert.id === id)
-    for (const [id, seen] of this.#seen) {
-      const isEndUnknown = isAlert(seen.alert) && [...seen.nodes].every(node => unheard.includes(node))
-      if (isSent(id) && isEndUnknown) this.#seen.set(id, { ...seen, lastMs: nowMs })
-      if (!isSent(id) && nowMs - seen.lastMs > (hasFailedLast ? RESPONSE_WAIT_MS : DIP_MS_MAX))
-        this.#seen.delete(id)
-    }
-  }
-
-  /**
-   * Stores a notification as the last one that was sent. Does nothing if the stored notification has the
-   * same alerts. The times are not compared, because a notification looks a little newer each time
-   * another balancer sends it back.
+   * Stores a message as the last one that was sent. The times are not compared, because a message looks a
+   * little newer each time another balancer sends it back.
    */
   #adopt(notified: Notified): void {
-    if (JSON.stringify(notified.alerts) === JSON.stringify(this.#notified?.alerts)) return
+    const before = this.#notified?.alerts ?? []
+    const keyOf = (alerts: readonly SentAlert[]) =>
+      alerts.map(({ id, group }) => `${id} ${group}`).join()
+    if (keyOf(notified.alerts) === keyOf(before)) return
+    const nowMs = this.#deps.clock.nowMs()
+    const hasNew = notified.alerts.some(({ group }) => !before.some(told => told.group === group))
+    this.#groupAtMs = hasNew ? nowMs : Number.NEGATIVE_INFINITY
     this.#notified = notified
-    this.#notifiedAtMs = this.#deps.clock.nowMs()
+    this.#waiting = new Firing()
+    this.#seenAtMs = new Map(notified.alerts.map(({ id }) => [id, this.#seenAtMs.get(id) ?? nowMs]))
     this.#dueSinceMs = undefined
     this.#retry = { failures: 0, atMs: 0 }
     this.#deps.file.write(notified).catch(() => undefined) // at worst, the next agent sends it again
   }
 
-  async #send(
-    command: string,
-    state: NotifierInput,
-    begun: readonly SharedAlert[],
-    ended: Notified['alerts'],
-  ): Promise<void> {
-    const { clock, log, eventLog, node } = this.#deps
-    const before = this.#notified?.alerts ?? []
-    const kept = before.filter(alert => !ended.includes(alert))
-    const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
-    const words = wordsOf(state, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
-    const message = { ...words, node, text: `${node}: ${words.text}` }
-    const env = {
-      NOTIFY_STATUS: message.status,
-      NOTIFY_STATUS_BEFORE: statusOf(before),
-      NOTIFY_NODE: node,
-      NOTIFY_SUMMARY: message.summary,
-      NOTIFY_DETAIL: message.detail.replaceAll('\n', ' – '), // a hook's variable has one line
-    }
-    const startedMs = clock.nowMs()
-    this.#isRunning = true
-    const problem = await runHook(
-      { command, env, input: `${JSON.stringify(message)}\n`, signal: this.#stopped.signal },
-      clock,
-    )
-    this.#isRunning = false
-    if (this.#stopped.signal.aborted) return
-    const tookMs = Math.round(clock.nowMs() - startedMs)
-    eventLog.append({
-      kind: 'command',
-      actor: NOTIFY,
-      command: `${message.status}: ${message.summary}`,
-      tookMs,
-      outcome: problem ?? 'done',
+  async #send(command: string, { alerts, begun, ended, remaining }: News): Promise<void> {
+    const { clock, log, summaryOf, serversSummary } = this.#deps
+    const group = Math.round(clock.wallMs())
+    const told = [
+      ...begun.map(({ id, severity, summary }) => ({ id, severity, summary, group })),
+      ...remaining.filter(({ id }) => !begun.some(alert => alert.id === id)),
+    ].slice(0, SENT_MAX)
+    // The headline is about the news, also while an older alert is worse. It may name a cause that was told.
+    const news = alerts.filter(alert => begun.some(({ id, cause }) => [id, cause].includes(alert.id)))
+    const { headline } = await summaryOf(news)
+    const resolved = limited(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))
+    const still = limited(remaining.map(alert => `Not resolved: ${alertHeadline(alert)}`))
+    const [summary = '', ...details] =
+      begun.length > 0
+        ? [
+            headline,
+            ...limited(begun.map(alert => `${alert.severity}: ${alertText(alert)}`)),
+            ...resolved,
+          ]
+        : [...resolved, headline, serversSummary(), ...still]
+    const problem = await this.#run(command, statusOf([...ended, ...remaining]), {
+      status: statusOf(told),
+      summary,
+      detail: details.filter(Boolean).join('\n'), // people copy a command, so nothing follows it on its line
+      firing: begun.slice(0, SENT_MAX),
+      resolved: ended.map(({ group: _, ...alert }) => alert),
     })
-    if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts })
+    if (this.#stopped.signal.aborted) return
+    if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts: told })
     const { failures } = this.#retry
     this.#retry = { failures: failures + 1, atMs: clock.nowMs() + backoffMs(RETRY_BACKOFF, failures) }
     log.error({ problem }, 'the command notify failed, so nobody may know of the alert; it runs again')
   }
-}
 
-function isAlert({ id }: { readonly id: string }): boolean {
-  return id !== OUTAGE
-}
-
-function statusOf(alerts: Notified['alerts']): Status {
-  if (alerts.length === 0) return 'ok'
-  return alerts.every(isAlert) ? 'degraded' : 'outage'
-}
-
-/**
- * Makes the content of a notification. Its `summary` says which alerts have begun or ended. During an
- * outage, `summary` gives the impact on users instead. `summary` and `detail` are like the subject and the
- * body of a mail. `text` is for a chat, and says each thing once.
- */
-function wordsOf(
-  { summary, serversSummary }: NotifierInput,
-  status: Status,
-  begun: readonly SharedAlert[],
-  ended: Notified['alerts'],
-) {
-  const limited = (texts: readonly string[]) => {
-    const more = texts.length > NAMED_MAX ? [`And ${texts.length - NAMED_MAX} more`] : []
-    return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}`)
+  async #run(command: string, before: Status, message: Message): Promise<string | undefined> {
+    const { clock, eventLog, node } = this.#deps
+    const { status, summary, detail } = message
+    const env = {
+      NOTIFY_STATUS: status,
+      NOTIFY_STATUS_BEFORE: before,
+      NOTIFY_NODE: node,
+      NOTIFY_SUMMARY: summary,
+      NOTIFY_DETAIL: detail.replaceAll('\n', ' – '), // a hook's variable has one line
+    }
+    const text = `${node}: ${summary}\n${detail}`.trim()
+    const input = `${JSON.stringify({ text, node, ...message })}\n`
+    const startedMs = clock.nowMs()
+    const problem = await runHook({ command, env, input, signal: this.#stopped.signal }, clock)
+    const tookMs = Math.round(clock.nowMs() - startedMs)
+    const record = { actor: NOTIFY, command: `${status}: ${summary}`, outcome: problem ?? 'done' }
+    if (!this.#stopped.signal.aborted) eventLog.append({ kind: 'command', ...record, tookMs })
+    return problem
   }
-  const [first] = begun
-  const over =
-    ended.length === 0 ? '' : `Resolved: ${limited(ended.map(({ title }) => title)).join('. ')}.`
-  const isSummaryNews = summary.status === 'outage' || (first === undefined && over === '')
-  const news =
-    first === undefined
-      ? over
-      : say`${first.title}${ifKnown`, and ${count(begun.length - 1 || undefined, 'more alert')}`}. ${summary.impact}`.trim()
-  const line = isSummaryNews ? summaryLine(summary) : news
-  const details =
-    first === undefined
-      ? // After the last alert, the summary's detail only names that alert again.
-        [
-          line !== summaryLine(summary) && summaryLine(summary),
-          summary.status !== 'ok' && summary.detail,
-        ]
-      : limited(withoutQuoted(begun.map(({ sentence }) => sentence)))
-  // A sentence can end with a command that people copy, so nothing follows it on its line.
-  const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join('\n')
-  const servers = over && serversSummary
-  const detail = joined(...details, line !== over && over, servers)
-  // The sentence of an alert says all that its title says.
-  const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
-  return {
-    status,
-    text:
-      first === undefined || hasOtherTitle
-        ? joined(line, detail)
-        : joined(...details, summary.impact, over, servers),
-    summary: line,
-    detail,
-    firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),
-    resolved: ended,
-  }
+}
+
+interface News {
+  readonly alerts: readonly Alert[]
+  readonly begun: readonly Alert[]
+  readonly ended: readonly SentAlert[]
+  readonly remaining: readonly SentAlert[]
+}
+
+/** `summary` and `detail` are like the subject and the body of a mail. */
+interface Message {
+  readonly status: Status
+  readonly summary: string
+  readonly detail: string
+  readonly firing: readonly Alert[]
+  readonly resolved: readonly Omit<SentAlert, 'group'>[]
+}
+
+function limited(texts: readonly string[]): string[] {
+  const more = texts.length > NAMED_MAX ? [`And ${texts.length - NAMED_MAX} more.`] : []
+  return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}`)
 }

@@ -1,14 +1,19 @@
-/** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
-import type { Summary } from '../../../cluster/api/index.ts'
-import type { BalancerView } from '../responses.ts'
-import { type Clock, say } from '../../../base/tools/index.ts'
+/** Balancers ask each other for their views: the faults that fire there, and their last notification. */
+import {
+  type Alert,
+  statusOf,
+  type SummaryResponse,
+  summaryWith,
+  unknownSummary,
+} from '../../../cluster/api/index.ts'
+import { bySeverity, type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
+import { fromShared, toPublic, toShared } from '../alerts/alert.ts'
+import type { BalancerView } from '../responses.ts'
 import { mayKeep } from '../why/other-agents.ts'
-import { statusOf } from './impact.ts'
 import type { Notified } from './notifier.ts'
-import { type NamedImpact, summaryOf } from './summary.ts'
 
 interface Deps {
   readonly serf: Pick<Serf, 'local' | 'members'>
@@ -17,22 +22,22 @@ interface Deps {
 }
 
 /** A balancer's view. Its ages are converted to times of this node's wall clock. */
-export type DatedBalancerView = NamedImpact &
-  Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
+export interface DatedBalancerView {
+  readonly balancer: string
+  readonly alerts: readonly Alert[]
+  readonly notifies: boolean
+  readonly notified: Notified | undefined
+}
 
 /**
- * The polling interval for the views of the other balancers. It depends on the status. Polling is needed
- * because the announcement of a change can get lost. A view expires after `VALID_REPEATS` intervals.
+ * The polling interval for the views of the other balancers, by the worst status. Polling renews the texts
+ * of alerts. While all is well, balancers only announce their changes.
  */
-const REPEAT_MS = { ok: 60_000, degraded: 10_000, outage: 2_000, unknown: 0 }
-/** A view expires after this many intervals of `REPEAT_MS`. */
-const VALID_REPEATS = 4
+const REPEAT_MS = { ok: Number.POSITIVE_INFINITY, degraded: 5_000, outage: 2_000, unknown: 0 }
 /** A balancer counts as unreachable after this many unanswered requests in a row. */
 const MISSES_MIN = 2
 /** An unanswered request is retried without a pause up to this many times. */
 const RETRIES_MAX = 5
-/** The pause between two questions while the rates of the other balancers are needed. */
-const WATCHED_MS = 2_000
 const TIMEOUT_MS = 1_000
 /**
  * The maximum number of balancers that are asked. A limit is needed, because any member can claim to be
@@ -40,10 +45,7 @@ const TIMEOUT_MS = 1_000
  */
 const BALANCERS_MAX = 16
 
-/**
- * Keeps the views of the other balancers. Does not poll them while there is no traffic, no error and no
- * open dashboard.
- */
+/** Keeps the views of the other balancers. */
 export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
@@ -65,20 +67,19 @@ export class OtherBalancerViews {
     this.#onChange = onChange
   }
 
-  /**
-   * Returns the last views of the other alive balancers.
-   * @param ageMsMax leaves out views that are older. Default: leaves out only expired views
-   */
-  views(ageMsMax?: number): DatedBalancerView[] {
-    const { serf, clock } = this.#deps
-    const alive = otherBalancers(serf)
-    for (const name of this.#heard.keys()) if (!alive.includes(name)) this.#heard.delete(name)
-    return [...this.#heard.values()]
-      .filter(
-        ({ view, atMs }) =>
-          clock.nowMs() - atMs < (ageMsMax ?? VALID_REPEATS * REPEAT_MS[statusOf(view)]),
-      )
-      .map(({ view }) => view)
+  /** Returns the last views of the other balancers that are alive, and answer. */
+  views(): DatedBalancerView[] {
+    const [alive, unheard] = [otherBalancers(this.#deps.serf), this.unheard()]
+    return this.#lastViews().filter(
+      ({ balancer }) => alive.includes(balancer) && !unheard.includes(balancer),
+    )
+  }
+
+  /** Returns the ids of the last alerts of the balancers that have failed, or do not answer. */
+  unknownAlerts(): string[] {
+    const heard = this.views()
+    const lost = this.#lastViews().filter(view => !heard.includes(view))
+    return lost.flatMap(({ alerts }) => alerts.map(({ id }) => id))
   }
 
   /**
@@ -105,22 +106,15 @@ export class OtherBalancerViews {
   }
 
   /**
-   * Fetches the views of the other balancers when they are old or needed. The same request announces a
+   * Fetches the views of the other balancers when they are old. The same request announces a
    * change of this balancer's own view. Never throws.
    */
-  async exchange(own: DatedBalancerView, needsRates: boolean): Promise<void> {
+  async exchange(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
     const others = otherBalancers(serf)
-    const alerts = own.alerts.map(({ id, title, isInhibited }) => [id, title, isInhibited])
-    const key = JSON.stringify([others, { ...own, alerts, rate: 0, detail: '', untilMs: 0 }])
-    const isIdle =
-      own.impact === 'none' && own.evidence === 'nothing' && own.title === '' && !own.gapUntilMs
+    const key = JSON.stringify([others, keyOf(own), own.notifies, own.notified?.alerts])
     const pauseMs = Math.min(
-      ...[own, ...this.views()].map(view =>
-        view.impact === 'none' ? Infinity : REPEAT_MS[statusOf(view)],
-      ),
-      isIdle ? Infinity : REPEAT_MS.ok,
-      needsRates ? WATCHED_MS : Infinity,
+      ...[own, ...this.views()].map(view => REPEAT_MS[statusOf(view.alerts)]),
       ...[...this.#misses.values()].map(misses => (misses <= RETRIES_MAX ? 0 : REPEAT_MS.degraded)),
     )
     if (others.length === 0 || (key === this.#told.key && clock.nowMs() - this.#told.atMs < pauseMs))
@@ -128,6 +122,14 @@ export class OtherBalancerViews {
     const hasChanged = key !== this.#told.key || this.#misses.size > 0
     this.#told = { key, atMs: clock.nowMs() }
     await this.#ask(others, hasChanged ? own.balancer : undefined)
+  }
+
+  #lastViews(): DatedBalancerView[] {
+    const known = this.#deps.serf.members().filter(({ status }) => status !== 'left')
+    for (const name of this.#heard.keys())
+      if (!known.some(member => member.name === name && isBalancer(member.tags)))
+        this.#heard.delete(name)
+    return [...this.#heard.values()].map(({ view }) => view)
   }
 
   async #ask(names: readonly string[], changed: string | undefined): Promise<void> {
@@ -149,68 +151,70 @@ export class OtherBalancerViews {
     const kept = fits ? view : { ...view, alerts: [], notified: undefined }
     this.#heard.set(view.balancer, { view: kept, atMs: askedAtMs, bytes: JSON.stringify(kept).length })
     const wasUnheard = this.#misses.delete(view.balancer)
-    const words = (known?: DatedBalancerView) =>
-      [known?.impact, known?.evidence, known?.title, known?.hasFailedLast].join()
-    if (view.impact !== 'none' || wasUnheard || words(view) !== words(before?.view)) this.#onChange()
+    if (wasUnheard || view.alerts.length + (before?.view.alerts.length ?? 0) > 0) this.#onChange()
   }
 }
 
-/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if the cluster has no balancer */
-export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
-  const balancers = balancersIn(deps.serf)
-  if (balancers.length === 0) return summaryWithoutBalancers(deps)
-  const hasKey = deps.peers.canAsk('GET /internal/view')
-  const views = hasKey ? await askForViews(deps, balancers, undefined) : []
-  if (views.length > 0) return summaryOf(views)
-  const why = hasKey
-    ? 'no balancer has answered'
-    : 'this host can ask the balancers only with a cluster key'
+/** Answers `GET /v1/summary` on a node that is not a balancer. The balancer with the worst alert counts. */
+export async function askForSummary({ serf, peers, clock }: Deps): Promise<SummaryResponse> {
+  const balancers = balancersIn(serf).slice(0, BALANCERS_MAX)
+  const hasKey = peers.canAsk('GET /internal/cluster-view')
+  const options = { timeoutMs: 2 * TIMEOUT_MS } // each of them asks the others for their counts
+  const { responses } = await peers.askEach(
+    hasKey ? balancers : [],
+    'GET /internal/cluster-view',
+    {},
+    options,
+  )
+  const worstOf = ({ alerts }: { alerts: readonly Pick<Alert, 'severity'>[] }) =>
+    alerts[0] ?? ({ severity: 'info' } as const)
+  const [view] = [...responses.values()].sort((a, b) => bySeverity(worstOf(a), worstOf(b)))
+  if (view !== undefined) {
+    const alerts = view.alerts.map(alert => toPublic(fromShared(alert, clock.wallMs())))
+    return { summary: summaryWith(alerts, view.count), alerts }
+  }
+  const known = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
+  if (known.length === 0) return { alerts: [] }
+  const why = hasKey ? 'No balancer answers' : 'This host can ask the balancers only with a cluster key'
+  const next =
+    balancers.length === 0
+      ? say`This host hears no balancer. Check that Muster runs on ${known}.`
+      : say`${why}. On ${balancers[0]}, run \`muster status\`.`
+  return { summary: unknownSummary(next), alerts: [] }
+}
+
+/** Converts a view for another balancer. Its wall clock times become ages. */
+export function toResponse(
+  view: DatedBalancerView,
+  nowMs: number,
+  isRestricted?: boolean,
+): BalancerView {
+  const { alerts, notifies, notified } = view
   return {
-    status: 'unknown',
-    title: `Not known: ${why}.`,
-    impact: '',
-    detail: say`On ${balancers[0]}, run \`muster status\`.`,
+    alerts: alerts.map(alert => toShared(alert, nowMs, isRestricted)),
+    notifies,
+    notified: notified && {
+      agoMs: Math.max(0, Math.round(nowMs - notified.atMs)),
+      alerts: notified.alerts,
+    },
   }
 }
 
-/** It is not called an outage, because this node may be cut off, and HAProxy serves without its agent. */
-function summaryWithoutBalancers({ serf }: Deps): Summary | undefined {
-  const absent = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
-  if (absent.length === 0) return undefined
+function fromResponse(balancer: string, view: BalancerView, nowMs: number): DatedBalancerView {
+  const { alerts, notifies, notified } = view
   return {
-    status: 'unknown',
-    title: 'The site may be down: this host hears no balancer.',
-    impact: '',
-    detail: say`Check that Muster runs on ${absent}.`,
-  }
-}
-
-/** Converts a view for sending to another balancer. Its wall clock times become ages. */
-export function toResponse(view: DatedBalancerView, nowMs: number): BalancerView {
-  const { balancer: _, sinceMs, untilMs, gapSinceMs, gapUntilMs, notified, ...rest } = view
-  const ago = (ms: number) => Math.max(0, Math.round(nowMs - ms))
-  const hasGap = gapSinceMs !== undefined && gapUntilMs !== undefined
-  return {
-    ...rest,
-    sinceAgoMs: sinceMs === undefined ? undefined : ago(sinceMs),
-    untilAgoMs: untilMs === undefined ? undefined : ago(untilMs),
-    gap: hasGap ? { sinceAgoMs: ago(gapSinceMs), untilAgoMs: ago(gapUntilMs) } : undefined,
-    notified: notified && { agoMs: ago(notified.atMs), alerts: notified.alerts },
-  }
-}
-
-function fromResponse(balancer: string, response: BalancerView, nowMs: number): DatedBalancerView {
-  const { sinceAgoMs, untilAgoMs, gap, notified, ...rest } = response
-  const at = (agoMs: number) => Math.max(0, Math.round(nowMs - agoMs))
-  return {
-    ...rest,
     balancer,
-    sinceMs: sinceAgoMs === undefined ? undefined : at(sinceAgoMs),
-    untilMs: untilAgoMs === undefined ? undefined : at(untilAgoMs),
-    gapSinceMs: gap && at(gap.sinceAgoMs),
-    gapUntilMs: gap && at(gap.untilAgoMs),
-    notified: notified && { atMs: at(notified.agoMs), alerts: notified.alerts },
+    alerts: alerts.map(alert => toPublic(fromShared(alert, nowMs))),
+    notifies,
+    notified: notified && {
+      atMs: Math.max(0, Math.round(nowMs - notified.agoMs)),
+      alerts: [...notified.alerts],
+    },
   }
+}
+
+function keyOf({ alerts }: DatedBalancerView) {
+  return alerts.map(({ id, code, severity, cause }) => [id, code, severity, cause])
 }
 
 async function askForViews(

@@ -1,6 +1,7 @@
 /** Makes the parts of the report from the facts and alerts of `muster doctor`. */
 import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import type {
+  Alert,
   ReportAddress,
   ReportBalancer,
   ReportJob,
@@ -11,12 +12,11 @@ import type {
   ReportServer,
 } from '../../../cluster/api/index.ts'
 import {
+  alertText,
   formatCount,
   groupBy,
   ifKnown,
-  isAtLeast,
-  joinNames,
-  parseHostPort,
+  isFault,
   say,
   shell,
 } from '../../../base/tools/index.ts'
@@ -28,20 +28,22 @@ import {
   type Case,
   hasOtherReadyInstance,
   isOff,
+  isWithinStartTime,
   makeCases,
   poolsOf,
   titleOf,
 } from '../alerts/cases.ts'
 import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
-import { type Alert, isStarting, sentenceOf } from '../alerts/alert.ts'
+import { serverIdOf } from '../alerts/alert.ts'
 import { caseAlerts } from '../alerts/alerts.ts'
-import { noteOf, sortedByName } from '../alerts/groups.ts'
 import { replicasOfInstance, sharedBy } from '../alerts/replicas.ts'
 import type { BackupServer } from '../../../balancer/metrics/index.ts'
-import type { NamedImpact } from './summary.ts'
+import { isPartition } from '../alerts/rules/node.ts'
+import { stateOf as stateText } from '../alerts/states.ts'
 
 const OFF_NAMED_MAX = 2
 const STARTING = 'starting'
+const STARTING_REASONS = ['container-starting', 'container-unchecked', 'container-not-taken']
 const REFUSALS_MAX = 100
 const NO_CLUSTER_KEY = 'Agents ask each other only with a cluster key (cluster.encrypt).'
 
@@ -90,6 +92,18 @@ function withTellingWeights(servers: readonly ReportServer[]): readonly ReportSe
   return weights.size > 1 ? servers : servers.map(server => ({ ...server, weight: undefined }))
 }
 
+/**
+ * Sorts by name, with `web-2` before `web-10`. Avoids `Intl.Collator`, which would add 30 ms to the
+ * start of each agent.
+ */
+export function sortedByName<T extends { readonly name: string }>(items: readonly T[]): T[] {
+  const padded = (name: string) => name.replace(/\d+/g, digits => digits.padStart(10, '0'))
+  return items
+    .map(item => ({ item, key: padded(item.name) }))
+    .sort((a, b) => (a.key < b.key ? -1 : Number(a.key !== b.key)))
+    .map(({ item }) => item)
+}
+
 function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
   return {
     id: `${pool}/${name}`,
@@ -114,7 +128,7 @@ export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
   const refusals = worstFirst.slice(0, REFUSALS_MAX).flatMap(labeled => {
     const { container, routes, reason } = labeled
     const [alert] = caseAlerts({ facts, name: container.name, labeled })
-    return alert && reason ? { container, routes, code: reason.code, sentence: sentenceOf(alert) } : []
+    return alert && reason ? { container, routes, code: reason.code, sentence: alertText(alert) } : []
   })
   return refusals.length === 0 ? undefined : refusals
 }
@@ -138,45 +152,37 @@ function isMissing(about: Case): boolean {
   const isReplica =
     service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
   if (isReplica || (service?.state === 'stopping' && hasOtherReadyInstance(about)))
-    return caseAlerts(about).some(alert => alert.level === 'error' || isStarting(alert))
+    return isStarting(about) || caseAlerts(about).some(isFault)
   return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
-}
-
-function idOf(pool: string, { name, server, service, member, labeled }: Case): string {
-  const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
-  const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
-  const owner = labeled === undefined ? (member?.name ?? name) : `${labeled.container.host}/${name}`
-  return `${pool}/${owner}${port === undefined ? '' : `:${port}`}`
 }
 
 function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
   const { name, server, member, labeled } = about
-  // HAProxy's fault is shown at the balancer, not at each server.
-  const alerts = caseAlerts(about).filter(({ code }) => code !== 'haproxy-down')
-  const error = alerts.find(({ level }) => level === 'error')
-  const notable = error ?? alerts.find(alert => isAtLeast('intended', alert))
-  const noted = error ?? alerts.find(({ code }) => code === 'container-out')
+  const alerts = caseAlerts(about)
+  const fault = alerts.find(isFault)
+  const shown = fault ?? alerts.find(({ code }) => code === 'drained' || code === 'container-out')
+  const isCutOff = member?.status === 'failed' && isPartition(about.facts)
   const state = stateOf(about)
   const sessions = server?.traffic?.sessions ?? 0
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
   const off = state === 'drained' && isOff(about) ? ', off' : ''
-  const stateNote =
-    state === 'ready' ? '' : alerts.some(isStarting) ? STARTING : `${state}${off || left}`
+  const stateNote = state === 'ready' ? '' : isStarting(about) ? STARTING : `${state}${off || left}`
+  const usual = state === 'ready' ? undefined : stateText(about)
   return {
-    id: idOf(pool, about),
+    id: serverIdOf(pool, about),
     name: server?.name ?? name,
     member: member?.name ?? labeled?.container.host,
     container: labeled?.container,
     address: server?.address,
     state,
-    needsLook: error !== undefined,
-    note: noted === undefined ? stateNote : noteOf(noted),
-    sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
-    errorLine: error && about.service?.errorLine,
-    isSlow: alerts.some(({ code }) => code === 'slow') || undefined,
+    needsLook: fault !== undefined && !isStarting(about),
+    note: fault === undefined || isStarting(about) ? stateNote : fault.code.replaceAll('-', ' '),
+    sentence: isCutOff ? unheardText(about) : shown ? alertText(shown) : usual,
+    errorLine: fault?.errorLine,
+    isSlow: about.detection?.detector === 'slow server' || undefined,
     weight: state === 'ready' ? server?.weight : undefined,
     isBackup: server?.isBackup || undefined,
-    isCutOff: error?.code === 'partition' || undefined,
+    isCutOff: isCutOff || undefined,
     unreachable: whyUnreachable(about, canAskOthers),
   }
 }
@@ -207,26 +213,14 @@ function whyUnreachable(
   return canAskOthers || member.name === facts.node ? undefined : NO_CLUSTER_KEY
 }
 
-/** Returns the `id` of the server that an alert is about. */
-export function serverOf({ about, root }: Alert): string | undefined {
-  const subject = root?.about ?? about
-  const [pool] = subject === undefined ? [] : poolsOf(subject)
-  return subject === undefined || pool === undefined ? undefined : idOf(pool, subject)
-}
-
-/**
- * For a server that is out of traffic, returns a sentence such as `web-2 and web-3 carry the traffic.`
- */
-export function remainingServers(pools: readonly ReportPool[], id: string | undefined): string {
-  const servers = pools.find(pool =>
-    pool.servers.some(server => server.id === id && server.state !== 'ready'),
-  )?.servers
-  const names = (servers ?? [])
-    .filter(({ state, isBackup }) => state === 'ready' && !isBackup)
-    .map(server => (server.container ?? server).name)
-  if (names.length === 0) return ''
-  const subject = names.length > 3 ? `${names.length} other servers` : joinNames(names)
-  return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
+/** True for a service or container that is on its way into traffic, and not overdue. */
+function isStarting(about: Case): boolean {
+  const { labeled, service } = about
+  if (labeled !== undefined) return STARTING_REASONS.includes(labeled.reason?.code ?? '')
+  if (service?.state !== 'starting') return false
+  return caseAlerts(about).every(
+    alert => !isFault(alert) || (alert.code === 'not-ready' && isWithinStartTime(about)),
+  )
 }
 
 /** Counts the servers in traffic, and names those that are out on purpose: `2 of 3 servers take traffic. web-2 is…` */
@@ -264,22 +258,16 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
 }
 
 /** Lists this node, then the other balancers that have not left, each with its own problem. */
-export function balancersFor(
-  { node, members }: Facts,
-  all: readonly NamedImpact[],
-  alerts: readonly Alert[],
-): ReportBalancer[] {
-  const [ownProblem] = alerts.flatMap(({ type }) => type.balancerNote ?? [])
+export function balancersFor({ node, members }: Facts, alerts: readonly Alert[]): ReportBalancer[] {
   const others = members.filter(
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
     if (status === 'failed') return { name, problem: 'is not heard' }
-    const isDown = all.some(
-      ({ balancer, impact }) => balancer === name && (impact === 'down' || impact === 'backup-down'),
-    )
-    if (isDown) return { name, problem: 'HAProxy is down', isDown }
-    return { name, problem: name === node ? ownProblem : undefined }
+    const own = alerts.filter(({ labels }) => labels.subject === name && labels.server === undefined)
+    if (own.some(({ code }) => code === 'haproxy-down'))
+      return { name, problem: 'HAProxy is down', isDown: true }
+    return { name, problem: own.find(isFault)?.code.replaceAll('-', ' ') }
   })
 }
 
@@ -292,13 +280,9 @@ export function sharedAddressesFor(
   return addresses.map((address, index) => {
     const { ip, active } = address
     // A problem of all addresses is shown only at the first one.
-    const isMinorProblem = ({ code, level, fields }: Alert) => {
-      const { ip: ownIp } = fields as { readonly ip?: string }
-      return (
-        code.startsWith('vip-') &&
-        level !== 'error' &&
-        (ownIp === undefined ? index === 0 : ownIp === ip)
-      )
+    const isNote = ({ code, severity, labels: { subject } }: Alert) => {
+      const isOfAll = !addresses.some(other => other.ip === subject)
+      return code.startsWith('vip-') && severity === 'info' && (isOfAll ? index === 0 : subject === ip)
     }
     const balancers = address.balancers.map(balancer => {
       const { name, role, health, isSilent } = balancer
@@ -310,7 +294,7 @@ export function sharedAddressesFor(
         needsLook: !isWell,
       }
     })
-    const notes = alerts.filter(isMinorProblem).map(sentenceOf)
+    const notes = alerts.filter(isNote).map(alertText)
     return { ip, active, moves: moves.get(ip) ?? 0, balancers, notes }
   })
 }
@@ -396,10 +380,8 @@ export function jobsFor(facts: Facts): ReportJob[] {
       note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
     }))
   const starts = makeCases(facts)
-    .filter(about => about.service !== undefined)
-    .flatMap(about => caseAlerts(about).slice(0, 1))
     .filter(isStarting)
-    .flatMap(({ about }) => about?.service ?? [])
+    .flatMap(({ service }) => service ?? [])
     .map(({ name, node }) => ({
       title: `Starting ${name} on ${node}`,
       note: 'it gets requests when it is ready',

@@ -1,114 +1,68 @@
 import {
-  summaryLine,
+  type Alert,
+  type HealthReport,
   NotFoundError,
   type ReportMoment,
-  type HealthReport,
   type ReportServer,
-  type Summary,
+  type Status,
+  statusOf,
 } from '../../../cluster/api/index.ts'
-import { groupBy } from '../../../base/tools/index.ts'
-import type { EventLog, EventLogQuery, PoolServer } from '../../../base/event-log/index.ts'
-import { type Impact, IMPACTS } from '../alerts/impacts.ts'
-import { pack, Timeline, unpack } from './timeline.ts'
-import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
+import { bySeverity, type Clock, groupBy, isFault } from '../../../base/tools/index.ts'
+import type { EventLog, PoolServer } from '../../../base/event-log/index.ts'
+import { PAUSE_MS_MAX } from './firing.ts'
 
-/**
- * The limit for the summaries in memory, and that for the reports. Reports are kept as compressed JSON,
- * which is about 3 kB for 200 servers. Older history is read from the event log.
- */
-const HISTORY_BYTES_MAX = 2 ** 20
-/**
- * The shortest pause between two event log records for minor changes of the summary. A record for each
- * failed request would push all other records out of the event log.
- */
-const RECORD_PAUSE_MS = 60_000
-/** After this time, even a fault without a known cause goes into the event log. */
-const NOTABLE_MS = 10_000
+/** A new agent needs this long to find the alerts again that the previous one had. */
+const RETURN_MS = 15_000
+/** The start of an alert is searched in this many records. */
+const RECORDS_MAX = 1_000
 
-interface Recorded {
-  readonly summary: Summary
-  readonly impact: Impact | 'unknown'
-  readonly isSymptom: boolean
-  readonly atMs: number
-}
-
-/** Remembers what the dashboard has shown: all of it in memory, and the summaries also in the event log. */
+/** Writes into the event log when a warning or a critical alert begins and ends, and reads that list back. */
 export class Past {
   readonly #eventLog: EventLog
-  readonly #summaries = new Timeline<Summary>(HISTORY_BYTES_MAX)
-  readonly #reports = new Timeline<string>(HISTORY_BYTES_MAX)
-  #lastJson = { summary: '', report: '' }
-  #recorded: Recorded | undefined
+  readonly #clock: Clock
+  /** The alerts that have begun in the event log, and not ended. `endsAtMs` is set while one is away. */
+  readonly #open = new Map<string, { readonly alert: Alert; endsAtMs?: number | undefined }>()
 
-  constructor(eventLog: EventLog) {
+  constructor(eventLog: EventLog, clock: Clock) {
     this.#eventLog = eventLog
+    this.#clock = clock
   }
 
-  add({ atMs, report: whole }: ReportMoment): void {
-    const report = { ...whole, sinks: undefined, providers: undefined } // their counts change all the time
-    // Sentences have ages and rates, so they change each second. They alone are no reason for a new copy.
-    const isLeftOut = (key: string) => ['summary', 'sentence', 'need'].includes(key)
-    const reportJson = JSON.stringify(report, (key, value: unknown) =>
-      isLeftOut(key) ? undefined : value,
-    )
-    const summary = JSON.stringify(report.summary)
-    if (reportJson !== this.#lastJson.report) {
-      const packed = pack(report)
-      this.#reports.add(atMs, packed, packed.length)
+  /** Takes over the alerts of the previous agent. Call this before `record`. */
+  async load(): Promise<void> {
+    const endsAtMs = this.#clock.nowMs() + RETURN_MS
+    for (const alert of (await this.#read()).alerts) this.#open.set(alert.id, { alert, endsAtMs })
+  }
+
+  /** Call this each second, and at each change. @param alerts all that fire now */
+  record(alerts: readonly Alert[]): void {
+    const nowMs = this.#clock.nowMs()
+    const firing = new Map(alerts.filter(isFault).map(alert => [alert.id, alert]))
+    const keyOf = ({ code, severity, cause }: Alert) => `${code} ${severity} ${cause}`
+    for (const [id, alert] of firing) {
+      const known = this.#open.get(id)?.alert
+      const isNews = known === undefined || keyOf(known) !== keyOf(alert)
+      this.#open.set(id, { alert: isNews ? alert : known })
+      if (isNews) this.#write(known === undefined ? 'firing' : 'changed', alert)
     }
-    if (summary !== this.#lastJson.summary) this.#summaries.add(atMs, report.summary, summary.length)
-    this.#lastJson = { summary, report: reportJson }
+    for (const [id, open] of this.#open) {
+      if (firing.has(id)) continue
+      open.endsAtMs ??= nowMs + PAUSE_MS_MAX
+      if (nowMs < open.endsAtMs) continue
+      this.#open.delete(id)
+      this.#write('resolved', open.alert)
+    }
   }
 
-  /**
-   * Records a period in which the agent did not run. Call it before the first summary after that period.
-   */
-  addGap(node: string, gap: Gap): void {
-    const summary = summaryOfGap(node, gap)
-    this.#summaries.add(gap.sinceMs, summary)
-    this.#lastJson.summary = ''
-    this.#write(summary, 'unknown', gap.untilMs)
-  }
-
-  /**
-   * Writes a changed summary to the event log. If only the numbers in the summary have changed, writes
-   * at most once a minute.
-   * @param impact the worst impact on any balancer
-   * @param isSymptom true if no alert names a cause
-   */
-  record(summary: Summary, impact: Impact, isSymptom: boolean, atMs: number): void {
-    const last = this.#recorded
-    // Each normal start has symptoms. They are recorded only if they last, or affect users.
-    const isBrief =
-      isSymptom && atMs - (summary.sinceMs ?? 0) < NOTABLE_MS && IMPACTS[impact].isUnnoticed
-    if (isBrief && summary.status === 'degraded' && (last?.summary.status ?? 'ok') === 'ok') return
-    const kept = withoutEvidence(summary)
-    if (last === undefined || last.impact === 'unknown')
-      return this.#write(kept, impact, atMs, isSymptom)
-    const isOld = atMs - last.atMs >= RECORD_PAUSE_MS
-    const hasNewWords =
-      impact !== last.impact || (impact !== 'none' && kept.title !== last.summary.title)
-    // Single requests can fail again and again. It is their end that waits, so that history hides no failure.
-    const canWait = last.impact === 'failing' && last.isSymptom && isSymptom && kept.status !== 'outage'
-    const isDue =
-      (hasNewWords && !canWait) || (isOld && summaryLine(kept) !== summaryLine(last.summary))
-    if (isDue) this.#write(kept, impact, atMs, isSymptom)
-  }
-
-  /** Returns the summary of a time. Older times come from the event log, which has only the notable summaries. */
-  async summaryAt(atMs: number): Promise<Summary | undefined> {
-    const known = this.#summaries.at(atMs)
-    if (known !== undefined) return known
-    const read = async (query: EventLogQuery) =>
-      (await this.#eventLog.read({ kinds: ['status'], limit: 1, ...query })).records[0]
-    const record = await read({ untilMs: atMs })
-    if (record?.kind !== 'status') return undefined
-    // The record of a gap is written at its end.
-    const next = await read({ after: record.index })
-    if (next?.kind === 'status' && next.status === 'unknown' && (next.sinceMs ?? 0) <= atMs)
-      return summaryIn(next)
-    const detail = `${record.detail} This is the event log's last summary before that time.`.trim()
-    return { ...summaryIn(record), detail }
+  /** Returns the alerts that fired at a time. Undefined for a time before the event log. */
+  async alertsAt(atMs: number): Promise<Pick<HealthReport, 'status' | 'alerts'> | undefined> {
+    if (atMs < (this.#eventLog.beginsAt ?? Number.POSITIVE_INFINITY)) return undefined
+    // An absence is recorded at its end.
+    const query = { kinds: ['agent'], sinceMs: atMs, after: 0, limit: 10 } as const
+    const wasAbsent = (await this.#eventLog.read(query)).records.some(
+      record => record.kind === 'agent' && record.event === 'absent' && (record.sinceMs ?? 0) <= atMs,
+    )
+    return wasAbsent ? { status: 'unknown', alerts: [] } : await this.#read(atMs)
   }
 
   /**
@@ -117,20 +71,8 @@ export class Past {
    * @throws NotFoundError if nothing is known of that time
    */
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
-    const summary = await this.summaryAt(atMs)
-    if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
-    const packed = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
-    const report =
-      packed === undefined ? await this.#reportInEventLog(atMs, now) : (unpack(packed) as HealthReport)
-    return { atMs, report: { ...report, summary } }
-  }
-
-  #write(summary: Summary, impact: Impact | 'unknown', atMs: number, isSymptom = false): void {
-    this.#recorded = { summary, impact, isSymptom, atMs }
-    this.#eventLog.append({ kind: 'status', ...summaryIn(summary) })
-  }
-
-  async #reportInEventLog(atMs: number, now: HealthReport): Promise<HealthReport> {
+    const past = await this.alertsAt(atMs)
+    if (past === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
     const byPool = groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
     const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
     const pools = [...names].map(name => ({
@@ -138,34 +80,38 @@ export class Past {
       title: now.pools.find(pool => pool.name === name)?.title ?? name,
       servers: (byPool.get(name) ?? []).map(toReportServer),
     }))
-    const changes = now.changes.filter(change => change.atMs <= atMs)
-    return {
+    const report = {
       ...now,
-      next: undefined,
-      alerts: [],
+      ...past,
       jobs: [],
       balancers: [{ name: now.node }],
+      sharedAddresses: undefined,
       pools,
       scale: [],
       sinks: undefined,
       providers: undefined,
       refusals: undefined,
-      changes,
+      changes: now.changes.filter(change => change.atMs <= atMs),
+    }
+    return { atMs, report }
+  }
+
+  #write(event: 'firing' | 'changed' | 'resolved', alert: Alert): void {
+    const status = statusOf([...this.#open.values()].map(open => open.alert))
+    this.#eventLog.append({ kind: 'alert', event, alert, status })
+  }
+
+  /** The status is the last record's, so it is right even if an alert's start is too old to be found. */
+  async #read(untilMs?: number): Promise<{ status: Status; alerts: Alert[] }> {
+    const page = await this.#eventLog.read({ kinds: ['alert'], untilMs, limit: RECORDS_MAX })
+    const records = page.records.filter(record => record.kind === 'alert')
+    const last = new Map(records.map(record => [record.alert?.id, record]))
+    const open = [...last.values()].filter(({ event, alert }) => event !== 'resolved' && alert?.labels)
+    return {
+      status: records.at(-1)?.status ?? 'ok',
+      alerts: open.map(({ alert }) => alert as Alert).sort(bySeverity),
     }
   }
-}
-
-function summaryIn({ status, title, impact, detail, sinceMs }: Summary): Summary {
-  return { status, title, impact, detail, sinceMs }
-}
-
-/**
- * Replaces the summary `ALL_IS_WELL` by `NO_TROUBLE`. The two differ only in whether requests came
- * lately. On a quiet site, that changes from minute to minute, and is not worth a record.
- */
-function withoutEvidence(summary: Summary): Summary {
-  const isCalm = [ALL_IS_WELL, NO_TROUBLE].includes(summary.title)
-  return isCalm ? { ...summary, title: NO_TROUBLE, impact: '' } : summary
 }
 
 function toReportServer({ pool, server, address, state, reason }: PoolServer): ReportServer {

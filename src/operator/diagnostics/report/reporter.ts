@@ -1,65 +1,63 @@
 import { join } from 'node:path'
-import type {
-  AlertReport,
-  HealthReport,
-  ReportEvent,
-  ReportJob,
-  ReportMoment,
-  RequestSender,
-  Summary,
-  TrafficHistory,
-  TrafficSample,
-} from '../../../cluster/api/index.ts'
-import type { BalancerView, SharedAlert } from '../responses.ts'
 import {
-  isAtLeast,
+  type Alert,
+  type HealthReport,
+  type ReportEvent,
+  type ReportJob,
+  type ReportMoment,
+  type RequestSender,
+  statusOf,
+  type Summary,
+  summaryOf,
+  type SummaryResponse,
+  type TrafficHistory,
+  type TrafficSample,
+} from '../../../cluster/api/index.ts'
+import type { BalancerView, ClusterView } from '../responses.ts'
+import {
+  bySeverity,
+  groupBy,
+  isFault,
   JobQueue,
   Listeners,
   messageOf,
-  MusterError,
   readProcess,
   type Scope,
   sleep,
   StateFile,
-  sumOf,
 } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
-import type { Supervisor } from '../../../host/supervisor/index.ts'
-import { WINDOW_MS } from '../traffic/traffic-watch.ts'
-import { titleText, toShared } from '../alerts/groups.ts'
-import type { RequestAlert } from '../alerts/request-alert.ts'
+import type { Sample } from '../../../balancer/metrics/index.ts'
+import { toPublic, toShared } from '../alerts/alert.ts'
+import { alertsOf } from '../alerts/alerts.ts'
+import { lostMembers, makeCases } from '../alerts/cases.ts'
+import type { Facts, RaisedAlert } from '../alerts/facts.ts'
+import { withCauses } from '../alerts/inhibition.ts'
+import { reachesNoServer } from '../alerts/rules/node.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
 import { watchLink } from '../drivers/link.ts'
-import { lostMembers } from '../alerts/cases.ts'
-import { byImpact } from '../alerts/impacts.ts'
-import { reachesNoServer } from '../alerts/rules.ts'
-import type { Facts, ReportedAlert } from '../alerts/facts.ts'
-import { type Alert, codeOf, isStarting, nextStepOf } from '../alerts/alert.ts'
-import { alertsOf, sleepingPools } from '../alerts/alerts.ts'
-import { rateOf, type Sample } from '../../../balancer/metrics/index.ts'
+import { TrafficWatch } from '../traffic/traffic-watch.ts'
 import { collectFacts } from '../why/collect.ts'
-import { SHARED_ALERTS_MAX, withoutSentence } from '../why/own-facts.ts'
+import { SHARED_ALERTS_MAX } from '../why/own-facts.ts'
 import { scaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
+import type { ClusterTraffic } from './cluster-traffic.ts'
 import { ContainerChanges } from './container-changes.ts'
-import { type BalancerImpact, ImpactTracker, NO_IMPACT } from './impact.ts'
+import { Firing } from './firing.ts'
 import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
-import { OtherBalancerViews, toResponse, type DatedBalancerView } from './other-balancers.ts'
-import { Past } from './past.ts'
-import type { ClusterTraffic } from './cluster-traffic.ts'
-import { summaryOf } from './summary.ts'
+import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
 import * as parts from './parts.ts'
+import { Past } from './past.ts'
 
 export interface ReporterDeps {
   readonly sources: Sources
   readonly balancing: BalancerSource
   readonly traffic: ClusterTraffic
   readonly peers: Peers
-  readonly supervisor: Supervisor
   readonly eventLog: EventLog
   /** The active configuration. */
   readonly config: () => {
@@ -86,7 +84,7 @@ const SERVERS_PER_SECOND = 40
  * The reason: a pass over 5,000 servers reads 4 MB, and delays changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
-/** The time between two passes while there is no error, no job and no change. */
+/** The time between two passes while there is no fault, no job and no change. */
 const QUIET_PASS_SECONDS = 10
 /**
  * An agent with an alert is asked for its facts again after this time. The time is `watched` while a
@@ -95,34 +93,32 @@ const QUIET_PASS_SECONDS = 10
 const RESPONSE_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** A client can poll instead of keeping a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000
-/** The request rate that another balancer has reported is valid for this long. */
-const RATE_VALID_MS = 5_000
-const ALERTS_MAX = 20
+/** HAProxy is down after it has missed this many samples in a row. A reload can miss one. */
+const MISSES_MIN = { halted: 2, running: 3 }
 
-/** Keeps the report of the whole cluster up to date: observe the facts, find the alerts and their impact, tell everybody. */
+/** Keeps the report of the whole cluster up to date: observe the facts, find the alerts, tell everybody. */
 export class Reporter {
   readonly past: Past
+  readonly notifier: Notifier
   readonly #deps: ReporterDeps
-  readonly #tracker = new ImpactTracker()
+  readonly #traffic = new TrafficWatch()
+  readonly #firing = new Firing()
   readonly #changes = new Changes()
   readonly #containers = new ContainerChanges()
   readonly #others: OtherBalancerViews
-  readonly #notifier: Notifier
   readonly #gaps: Gaps
   readonly #isLinkDown: () => boolean
-  #cutOff: readonly RequestAlert[] = []
-  #alerts: readonly Alert[] = []
-  /** The errors of this balancer, in the form that is sent to other balancers. */
-  #shared: readonly SharedAlert[] = []
-  /** The balancers that had failed or did not answer in the last pass. */
-  #unheard: readonly string[] = []
+  #cutOff: readonly RaisedAlert[] = []
+  #haproxyDown: readonly RaisedAlert[] = []
+  #misses = 0
+  /** The alerts that fire on this balancer. */
+  #own: readonly Alert[] = []
+  /** True if a fault is pending, or fires. */
+  #hasFault = false
   #serversSummary = ''
   readonly #listeners: Listeners<ReportEvent>
-  #own: BalancerImpact = NO_IMPACT
   #moment: ReportMoment | undefined
   #momentJson = ''
-  /** This balancer's requests per second. Undefined until the first sample. */
-  #rate: number | undefined
   #seconds = 0
   #watchers = 0
   #askedAtMs = Number.NEGATIVE_INFINITY
@@ -142,51 +138,42 @@ export class Reporter {
     const { clock, log, serf } = deps.sources
     const { eventLog, config } = deps
     this.#deps = deps
-    this.past = new Past(eventLog)
+    this.past = new Past(eventLog, clock)
     this.#others = new OtherBalancerViews({ serf, clock, peers: deps.peers }, () => this.wake())
-    this.#notifier = new Notifier({
+    this.notifier = new Notifier({
       clock,
       log,
       eventLog,
       node: serf.local().name,
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
+      summaryOf: alerts => this.#summaryOf(alerts),
+      serversSummary: () => this.#serversSummary,
     })
     this.#gaps = new Gaps({
       clock,
       eventLog,
       heartbeat: new Heartbeat(config()),
-      onGap: gap => {
-        this.past.addGap(serf.local().name, gap)
-        this.#momentJson = ''
-        if (this.#moment !== undefined) this.wake()
-      },
+      node: serf.local().name,
     })
     this.#isLinkDown = watchLink(serf.local().ip)
     this.#listeners = new Listeners('report', log)
   }
 
   async start(scope: Scope): Promise<void> {
-    const { sources, balancing, supervisor, eventLog } = this.#deps
+    const { sources, balancing, eventLog } = this.#deps
     const wake = () => this.wake()
     for (const record of (await eventLog.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
       this.#changes.add(record)
-    await this.#notifier.load()
+    await this.notifier.load()
     // Each change of a member, a service or a server has a record.
     scope.defer(eventLog.listeners.add(wake))
     scope.defer(eventLog.listeners.add(record => this.#changes.add(record)))
     scope.defer(eventLog.listeners.add(record => this.#countMove(record)))
     scope.defer(sources.serf.onChange(wake))
-    scope.defer(
-      supervisor.onChange(({ owner, state }) => {
-        if (owner === 'balancer' && state === 'backoff') this.#tracker.haproxyEnded(this.#wallMs())
-      }),
-    )
     await this.#gaps.start()
+    await this.past.load()
     await this.#pass()
-    // HAProxy has served without an agent, and `ok` promises that no request has just failed.
-    const earlier = balancing.metrics.earlierFailures(WINDOW_MS)
-    if (earlier !== undefined && this.#tracker.addSecond(earlier.wallMs, earlier, 0)) wake()
     scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
     scope.defer(balancing.metrics.onMiss(() => this.#tick(undefined)))
     scope.defer(async () => {
@@ -199,7 +186,7 @@ export class Reporter {
   end(why: 'handover' | 'stop'): void {
     if (this.#bye !== undefined) return
     this.#bye = { event: 'bye', data: { why } }
-    this.#notifier.stop()
+    this.notifier.stop()
     this.#listeners.notify(this.#bye)
   }
 
@@ -212,7 +199,7 @@ export class Reporter {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
     const { traffic } = this.#deps
     if (atMs !== undefined && atMs < this.#wallMs())
-      return { ...(await this.past.momentAt(atMs, this.report())), traffic: await traffic.at(atMs) }
+      return await this.past.momentAt(atMs, this.report())
     await traffic.ask()
     return { ...this.#now(), traffic: this.#sample() }
   }
@@ -221,13 +208,19 @@ export class Reporter {
     return this.#now().report
   }
 
-  /**
-   * Updates the report, and returns its summary. So the summary is as fresh as the alerts of
-   * `muster status`.
-   */
-  async summary(): Promise<Summary> {
+  /** Answers `GET /v1/summary`. It updates the report first, so it is as fresh as `GET /v1/status`. */
+  async summary(): Promise<SummaryResponse> {
     await this.#passQueue.run(() => this.#pass())
-    return this.#now().report.summary
+    const { alerts } = this.report()
+    return { summary: await this.#summaryOf(alerts), alerts }
+  }
+
+  /** Answers `GET /internal/cluster-view`. */
+  async clusterView({ isRestricted }: RequestSender): Promise<ClusterView> {
+    const { alerts } = this.report()
+    const { count } = await this.#summaryOf(alerts)
+    const shared = alerts.filter(isFault).map(alert => toShared(alert, this.#wallMs(), isRestricted))
+    return { alerts: shared, count }
   }
 
   traffic(): TrafficHistory {
@@ -257,28 +250,19 @@ export class Reporter {
     }
   }
 
-  /** Returns the alerts that are derived from this balancer's requests, and `cut-off` if it applies. */
-  raised(): RequestAlert[] {
-    return [...this.#tracker.traffic.alerts(), ...this.#cutOff]
+  /** Returns the conditions that only the samples show, and `cut-off` if it applies. */
+  raised(): RaisedAlert[] {
+    return [...this.#haproxyDown, ...this.#cutOff, ...this.#traffic.alerts]
   }
 
-  /** Returns the errors of the other balancers. */
-  reported(): ReportedAlert[] {
-    return this.#others.views().flatMap(reportedBy)
+  /** Returns the faults of the other balancers. */
+  reported(): Alert[] {
+    return this.#others.views().flatMap(({ alerts }) => alerts)
   }
 
-  /** Returns the alerts of the last pass that `muster status` shows. */
-  alerts(): Pick<AlertReport, 'code' | 'level'>[] {
-    const shown = this.#alerts.filter(alert => alert.level !== 'error' && isAtLeast('notice', alert))
-    return [...this.#tracker.firing.alerts, ...shown].map(alert => ({
-      code: codeOf(alert),
-      level: alert.level,
-    }))
-  }
-
-  /** Returns the wall clock time since which an error has fired. */
+  /** Returns the wall clock time since which a firing alert has held. */
   sinceOf(id: string): number | undefined {
-    return this.#tracker.firing.sinceOf(id)
+    return this.#moment?.report.alerts.find(alert => alert.id === id)?.sinceMs
   }
 
   /**
@@ -287,10 +271,7 @@ export class Reporter {
    */
   view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.follow(changed)
-    const view = toResponse(this.#ownView(), this.#wallMs())
-    return isRestricted === true
-      ? { ...view, detail: '', alerts: view.alerts.map(withoutSentence) }
-      : view
+    return toResponse(this.#ownView(), this.#wallMs(), isRestricted)
   }
 
   wake(): void {
@@ -316,48 +297,48 @@ export class Reporter {
     if (this.#bye !== undefined) return
     const second = ++this.#seconds
     this.#gaps.beat()
-    const otherRate = sumOf(this.#others.views(RATE_VALID_MS), 'rate')
-    const mayChangeSummary = this.#tracker.addSecond(
-      this.#wallMs(),
-      sample ?? this.#silenceOfHaproxy(),
-      otherRate,
-    )
-    const ended = this.#tracker.traffic.silence.takeNews()
-    if (ended !== undefined) this.#changes.addEndedTraffic(ended)
+    const conditions = () => JSON.stringify(this.raised().map(({ code }) => code))
+    const before = conditions()
+    this.#traffic.add(this.#deps.sources.clock.nowMs(), sample)
+    this.#watchHaproxy(sample)
     const areServersDue = second % this.#secondsForAllServers() === 0
-    const { jobs, scale = [] } = this.#now().report
+    const { jobs, scale = [], alerts, pools } = this.report()
     // The reason for a number of replicas has the rate of requests.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
-    const isQuiet = this.#own.impact === 'none' && jobs.length === 0 && !showsRate
+    const isQuiet = !this.#hasFault && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet
       ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
       : areServersDue
-    if (this.#haveAddressesChanged() || mayChangeSummary || isPassDue || ended) this.wake()
-    if (sample !== undefined && this.#tracker.addBackups(this.#wallMs(), sample.backups)) this.wake()
-    this.#rate = sample === undefined ? 0 : rateOf(sample)
-    this.#deps.traffic.add(sample, this.report().pools)
+    if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
+    this.#deps.traffic.add(sample, pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
     this.#askOthers()
-    void this.#others.exchange(
-      this.#ownView(),
-      this.#isWatched() || this.#tracker.traffic.silence.isBeginning,
-    )
-    this.#notify()
-  }
-
-  #notify(): void {
-    const own = this.#ownView()
-    const others = this.#others.views()
-    const all = [own, ...others]
-    void this.#notifier.update({
-      summary: this.#now().report.summary,
-      serversSummary: this.#serversSummary,
-      alerts: all.flatMap(reportedBy),
-      unheard: this.#unheard,
-      hasFailedLast: all.some(({ hasFailedLast }) => hasFailedLast),
+    const [own, others] = [this.#ownView(), this.#others.views()]
+    void this.#others.exchange(own)
+    this.past.record(alerts)
+    void this.notifier.update({
+      alerts,
+      unknown: this.#others.unknownAlerts(),
       position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
       notified: others.flatMap(({ notified }) => notified ?? []),
     })
+  }
+
+  /** The samples come each second, so they know sooner than the facts that HAProxy does not answer. */
+  #watchHaproxy(sample: Sample | undefined): void {
+    this.#misses = sample === undefined ? this.#misses + 1 : 0
+    this.#haproxyDown = []
+    if (this.#misses < MISSES_MIN.halted) return
+    const { workerPid } = this.#deps.balancing.status().haproxy
+    const state = workerPid === undefined ? undefined : readProcess(workerPid)?.state
+    const isHalted = state === undefined || /[TtZX]/.test(state)
+    if (isHalted || this.#misses >= MISSES_MIN.running)
+      this.#haproxyDown = [{ code: 'haproxy-down', isHalted }]
+  }
+
+  async #summaryOf(alerts: readonly Alert[]): Promise<Summary> {
+    await this.#deps.traffic.ask(false)
+    return summaryOf({ ...this.report(), alerts, recent: this.#deps.traffic.now(false).recent })
   }
 
   /**
@@ -378,7 +359,7 @@ export class Reporter {
   #logFailure(failure: unknown): void {
     this.#deps.sources.log.error(
       { reason: messageOf(failure) },
-      'cannot find the alerts and their impact; requests are not affected',
+      'cannot find the alerts; HAProxy keeps running',
     )
   }
 
@@ -391,9 +372,7 @@ export class Reporter {
   }
 
   #sample(withServers = true): TrafficSample | undefined {
-    if (this.#rate === undefined) return undefined
-    const rates = this.#others.views(RATE_VALID_MS).map(({ balancer, rate }) => [balancer, rate])
-    return this.#deps.traffic.now(withServers, Object.fromEntries(rates))
+    return this.#seconds === 0 ? undefined : this.#deps.traffic.now(withServers)
   }
 
   /** Asks the agents of servers for their facts. Does not wait for their responses. */
@@ -405,46 +384,28 @@ export class Reporter {
   }
 
   async #pass(): Promise<void> {
-    const { balancing } = this.#deps
     const facts = await this.#collectFacts()
-    const alerts = alertsOf(facts)
-    // Count failures now. Otherwise the summary could say "not affected" until the next sample.
-    const mayHaveFailures = alerts.some(({ level }) => level === 'error') && this.#tracker.isReadable
-    const newFailures = mayHaveFailures
-      ? await balancing.metrics.countNewFailures().catch(ignoreHaproxyError)
-      : 0
     if (this.#bye !== undefined) return
-    this.#gaps.beat()
     const atMs = this.#wallMs()
-    this.#unheard = this.#unheardBalancers(facts)
-    this.#own = this.#tracker.judge({
-      atMs,
-      facts,
-      alerts,
-      newFailures: newFailures ?? 0,
-      sleepingPools: sleepingPools(facts),
-      waitingPools: [...balancing.balancer.countWaiting()]
-        .filter(([, { now }]) => now > 0)
-        .map(([pool]) => pool),
-      unheard: this.#unheard,
+    const active = alertsOf(facts)
+    const firing = this.#firing.update(active, {
+      nowMs: this.#deps.sources.clock.nowMs(),
+      wallMs: atMs,
     })
-    const down = alerts.filter(({ about }) => about?.server?.state === 'down')
-    this.#downMembers = new Set(down.flatMap(({ about }) => about?.member?.name ?? []))
+    this.#hasFault = active.some(isFault)
+    this.#own = withCauses(firing).map(toPublic)
+    const down = makeCases(facts).filter(({ server }) => server?.state === 'down')
+    this.#downMembers = new Set(down.flatMap(({ member }) => member?.name ?? []))
     const alive = facts.members.filter(({ status }) => status === 'alive').map(({ name }) => name)
     for (const change of this.#containers.since(facts.containers ?? [], alive, Math.floor(facts.nowMs)))
       this.#changes.addChange(change)
-    const { own } = this.#tracker.firing
-    this.#alerts = alerts
-    this.#shared = own.slice(0, SHARED_ALERTS_MAX).map(alert => toShared(alert, alert.isInhibited))
+    const alerts = merged([...this.#own, ...this.reported()])
+    this.past.record(alerts)
     const report = this.#reportOf(facts, alerts)
-    const [{ impact } = this.#own] = [this.#own, ...this.#others.views()].toSorted(byImpact)
-    const isSymptom = own.every(({ type }) => type.isSymptom)
-    this.past.record(report.summary, impact, isSymptom, atMs)
     const json = JSON.stringify(report)
     if (json === this.#momentJson) return
     this.#momentJson = json
     this.#moment = { atMs, report }
-    this.past.add(this.#moment)
     if (this.#watchers > 0)
       this.#listeners.notify({ event: 'report', data: { ...this.#moment, traffic: this.#sample() } })
   }
@@ -456,13 +417,18 @@ export class Reporter {
   async #collectFacts(): Promise<Facts> {
     const { sources } = this.#deps
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
-    const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
+    // Other balancers have applied `for` and the inhibitions to their alerts already.
+    const own = { ...sources, fileProblem, reported: () => [] }
+    const facts = await collectFacts(own, undefined, { isQuick: true })
     const unheard = this.#unheardBalancers(facts)
     const others = facts.cluster.balancers.filter(name => name !== facts.node)
     const hearsNoBalancer = unheard.length > 0 && others.every(name => unheard.includes(name))
-    const isLinkDown = this.#isLinkDown()
-    const isCutOff = isLinkDown || (hearsNoBalancer && reachesNoServer(facts))
-    this.#cutOff = isCutOff ? [{ code: 'cut-off', isLinkDown }] : []
+    const evidence = this.#isLinkDown()
+      ? 'the network: its interface is down, or has no cable'
+      : hearsNoBalancer &&
+        reachesNoServer(facts) &&
+        'the network: no server and no other balancer answers it'
+    this.#cutOff = evidence ? [{ code: 'cut-off', evidence }] : []
     return {
       ...facts,
       raised: [...facts.raised.filter(({ code }) => code !== 'cut-off'), ...this.#cutOff],
@@ -475,19 +441,8 @@ export class Reporter {
     return [...failed.map(({ name }) => name), ...this.#others.unheard()]
   }
 
-  /**
-   * Classifies why HAProxy has not answered. `halted`: its process is gone or frozen. `silent`: its
-   * process runs, and may only be too busy.
-   */
-  #silenceOfHaproxy(): 'halted' | 'silent' {
-    const { workerPid } = this.#deps.balancing.status().haproxy
-    const state = workerPid === undefined ? undefined : readProcess(workerPid)?.state
-    return state === undefined || /[TtZX]/.test(state) ? 'halted' : 'silent'
-  }
-
   #reportOf(facts: Facts, alerts: readonly Alert[]): HealthReport {
     const { sources, balancing, config, peers, deploys } = this.#deps
-    const { firing } = this.#tracker
     const { node, cluster, nowMs } = facts
     const pools = parts.poolsFor(
       facts,
@@ -495,47 +450,22 @@ export class Reporter {
       balancing.metrics.backups(),
       peers.canAsk('GET /internal/facts'),
     )
-    const all = [this.#ownView(), ...this.#others.views()]
-    const summary = summaryOf(all)
-    // The summary can also be that of another balancer.
-    const isOwn = summary.title === `${this.#own.title}.`
-    const named = isOwn ? this.#tracker.named : undefined
-    const isNamed = (alert: Alert) =>
-      named?.alerts.some(({ id }) => id === alert.id) ??
-      (isOwn ? alert.code === 'requests-fail' : `${titleText([alert], 'present')}.` === summary.title)
-    const alert =
-      firing.alerts.find(({ id, code }) => id === named?.alerts[0].id && code === named.code) ??
-      firing.alerts.find(isNamed)
-    const server = alert && parts.serverOf(alert)
-    const remaining = alert?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
     this.#serversSummary = parts.serversSummary(pools, facts)
-    const servers = summary.status === 'ok' ? this.#serversSummary : remaining
-    const others = firing.groupsOf(firing.alerts.filter(other => !isNamed(other)))
-    const emptyPools = new Set(
-      alerts
-        .filter(({ code, level }) => code === 'pool-empty' && level === 'error')
-        .map(({ subject }) => subject),
-    )
+    const emptyPools = alerts.flatMap(({ code, labels }) => (code === 'pool-empty' ? labels.pools : []))
     const sinks = sources.sinks()
     return {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
       node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
-      summary: { ...summary, detail: `${summary.detail} ${servers}`.trim(), server },
-      next: alert === undefined || isStarting(alert) ? undefined : nextStepOf(alert),
-      alerts: others.slice(0, ALERTS_MAX).map(({ alerts, present, detail }) => ({
-        title: `${present}.`,
-        sentence: `${present}. ${detail}`,
-        server: parts.serverOf(alerts[0]),
-        isRefusal: alerts.every(({ about }) => parts.isRefused(about?.labeled)) || undefined,
-      })),
+      status: statusOf(alerts),
+      alerts,
       addresses: parts.addressesFor(balancing.settings()),
-      balancers: parts.balancersFor(facts, all, firing.own),
+      balancers: parts.balancersFor(facts, alerts),
       ...(facts.addresses.length > 0 && {
         sharedAddresses: parts.sharedAddressesFor(facts, alerts, this.#moves),
       }),
-      pools: pools.map(pool => ({ ...pool, needsServer: emptyPools.has(pool.name) || undefined })),
+      pools: pools.map(pool => ({ ...pool, needsServer: emptyPools.includes(pool.name) || undefined })),
       scale: facts.scaled.map(scaleReport),
       ...(sinks.length > 0 && { sinks }),
       providers: parts.providersFor(balancing.providers(), facts.raised),
@@ -557,17 +487,11 @@ export class Reporter {
   }
 
   #ownView(): DatedBalancerView {
-    const balancer = this.#deps.sources.serf.local().name
-    const { sinceMs: gapSinceMs, untilMs: gapUntilMs } = this.#gaps.recent ?? {}
     return {
-      ...this.#own,
-      balancer,
-      gapSinceMs,
-      gapUntilMs,
-      rate: Math.ceil(this.#rate ?? 0),
-      alerts: this.#shared,
+      balancer: this.#deps.sources.serf.local().name,
+      alerts: this.#own.filter(isFault).slice(0, SHARED_ALERTS_MAX),
       notifies: this.#deps.config().notify !== undefined,
-      notified: this.#notifier.notified,
+      notified: this.notifier.notified,
     }
   }
 
@@ -590,12 +514,11 @@ export class Reporter {
   }
 }
 
-function reportedBy({ balancer: node, alerts }: DatedBalancerView): ReportedAlert[] {
-  return alerts.map(alert => ({ ...alert, node }))
-}
-
-/** Ignores a `MusterError`, and throws all other errors. HAProxy does not answer while it restarts. */
-function ignoreHaproxyError(failure: unknown): undefined {
-  if (!(failure instanceof MusterError)) throw failure
-  return undefined
+/** Joins the alerts of all balancers. Of those with one id, the worst counts, and else the first that is not inhibited. */
+function merged(alerts: readonly Alert[]): Alert[] {
+  const sorted = alerts.toSorted(
+    (a, b) => bySeverity(a, b) || Number(a.isInhibited ?? false) - Number(b.isInhibited ?? false),
+  )
+  const unique = [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
+  return unique.slice(0, SHARED_ALERTS_MAX)
 }

@@ -3,43 +3,44 @@ import { sampleOf } from '../../../../test/support/sample-traffic.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
 import { TrafficWatch } from './traffic-watch.ts'
 
-const GAVE_UP = { ending: 'CH', status: 400, isStalledUpload: false }
-const STALLED = { ending: 'sH', status: 504, isStalledUpload: true }
-
-/** Returns the watch after a second in which 4 of 10 requests have ended in this way. */
-function watchAfter(end: typeof GAVE_UP, clients: readonly string[], isAnswering = true): TrafficWatch {
-  const request = { atMs: 1_000, method: 'GET', path: '/$(evil)', durationMs: 2_000, isSuspect: false }
-  const earlyEnds = clients.map(
-    (client): AccessRecord => ({ ...request, ...end, client, pool: 'web', server: 'web-1' }),
-  )
-  const web = {
-    requests: 10,
-    failed: 4,
-    abandoned: end === GAVE_UP ? 4 : 0,
-    responses: isAnswering ? 6 : 0,
-  }
+/** Returns the alerts after some seconds. Each second has its requests, and the failures of each visitor. */
+function alertsAfter(...seconds: (readonly [requests: number, ...failures: number[]])[]) {
   const watch = new TrafficWatch()
-  watch.add(1_000, sampleOf({ web }, { earlyEnds }), 0)
-  return watch
+  for (const [index, [requests, ...failures]] of seconds.entries()) {
+    const failedByVisitor = new Map(failures.map((count, visitor) => [String(visitor), count]))
+    const failed = failures.reduce((sum, count) => sum + count, 0)
+    watch.add(
+      index * 1_000,
+      sampleOf({ web: { requests, failed, failedByVisitor } }, { atMs: index * 1_000 }),
+    )
+  }
+  return watch.alerts
 }
+const quiet = (seconds: number) => Array.from({ length: seconds }, () => [0] as const)
 
-const failsOften = (watch: TrafficWatch) => watch.outcomes()[0]?.failsOften
+test('failures are widespread only if they hit several visitors, however much one of them sends', () => {
+  expect(alertsAfter([20, 2, 2, 2])).toMatchObject([{ requests: 20, failed: 6, isWidespread: true }])
+  expect(alertsAfter([1_000, 1_000])).toMatchObject([{ isWidespread: false }])
+  expect(alertsAfter([1_000, 990, 1, 1])).toMatchObject([{ isWidespread: false }])
+  expect(alertsAfter([9_000, 8_980, 5, 5])).toMatchObject([{ isWidespread: true }])
+})
 
-test('one visitor who gives up or stalls is no reason for a pager, but several are, and so is a silent pool', () => {
-  const [same, different] = [
-    ['a', 'a', 'a', 'a'],
-    ['a', 'b', 'c', 'd'],
-  ]
-  for (const end of [GAVE_UP, STALLED])
-    expect([failsOften(watchAfter(end, same)), failsOften(watchAfter(end, different))]).toEqual([
-      false,
-      true,
-    ])
-  expect(failsOften(watchAfter(GAVE_UP, same, false))).toBe(true)
+test('two failures are no alert, and neither is a tiny share', () => {
+  expect([...alertsAfter([2, 2]), ...alertsAfter([1_000, 3, 3, 3])]).toEqual([])
+})
+
+test('on a quiet site, failures count for a minute, or until enough requests have succeeded', () => {
+  expect(alertsAfter([1, 1], ...quiet(20), [1, 1], ...quiet(20), [1, 1])).toHaveLength(1)
+  expect(alertsAfter([3, 3], ...quiet(60))).toEqual([])
+  expect(alertsAfter([3, 3], ...quiet(10), [20])).toEqual([])
 })
 
 test("a sentence has nothing from a visitor's path that a shell would run", () => {
-  expect(watchAfter(GAVE_UP, ['a']).alerts()).toMatchObject([{ cause: { requests: ['GET /__evil_'] } }])
+  const request = { atMs: 1_000, method: 'GET', path: '/$(evil)', durationMs: 2_000, pool: 'web' }
+  const earlyEnds = [{ ...request, ending: 'CH', status: 400, server: 'web-1' } as AccessRecord]
+  const watch = new TrafficWatch()
+  watch.add(0, sampleOf({ web: { requests: 4, failed: 4 } }, { earlyEnds, wallMs: 1_000 }))
+  expect(watch.alerts).toMatchObject([{ cause: { requests: ['GET /__evil_'] } }])
 })
 
 test('many requests that HAProxy cannot read raise an alert, and a few do not', () => {
@@ -49,8 +50,8 @@ test('many requests that HAProxy cannot read raise an alert, and a few do not', 
       { length: count },
       () => ({ method: '<BADREQ>', ending: 'PR', status: 400 }) as never,
     )
-    watch.add(atMs, sampleOf({}, { earlyEnds }), 0)
-    return watch.alerts().map(({ code }) => code)
+    watch.add(atMs, sampleOf({}, { earlyEnds, wallMs: atMs }))
+    return watch.alerts.map(({ code }) => code)
   }
   expect(codesAfter(1_000, 3)).toEqual([])
   expect(codesAfter(2_000, 20)).toEqual(['request-too-large'])

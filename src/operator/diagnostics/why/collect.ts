@@ -10,12 +10,15 @@ import { drainedAmong, memberOf, SERVER_NAME, toNamedServer } from '../../../bal
 import { findReplicas } from '../../../replicas/autoscaler/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
+  applicationsIn,
   balancersIn,
+  isBalancer,
   isServerAddress,
   otherBalancers,
   readPortRanges,
   traefikAgentsIn,
 } from '../../../cluster/tags/index.ts'
+import { fromShared } from '../alerts/alert.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -117,7 +120,7 @@ export async function collectFacts(
       ...checked,
     ],
     reported: [
-      ...last.flatMap(([node, { alerts }]) => alerts.map(alert => ({ ...alert, node }))),
+      ...last.flatMap(([, { alerts }]) => alerts.map(alert => fromShared(alert, clock.wallMs()))),
       ...sources.reported(),
     ],
     environments: environments.flatMap(([node, host]) =>
@@ -139,13 +142,15 @@ function findLocalService({ services, serf, balancer }: Sources, searchTerm: str
 
 /**
  * Finds the members that the search term concerns. Without a term, a balancer returns all members, and
- * any other node returns only itself.
+ * any other node returns only itself and those that have failed.
  */
 function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
   const { serf, balancer } = sources
   const all = serf.members().filter(({ status }) => status !== 'none')
   if (searchTerm === undefined)
-    return balancer === undefined ? all.filter(({ name }) => name === serf.local().name) : all
+    return balancer === undefined
+      ? all.filter(({ name, status }) => name === serf.local().name || status === 'failed')
+      : all
   const names = new Set([
     ...own.services.map(({ node }) => node),
     ...own.servers.flatMap(({ pool, name, address }) => [
@@ -252,7 +257,9 @@ async function readRecords(
   query: EventLogQuery,
 ): Promise<HistoryRecord[]> {
   const page = await withLimit(clock, eventLog.read({ ...query, limit: RECORDS_MAX }))
-  return (page?.records ?? []).map(record => ({ ...record, at: new Date(record.at).toISOString() }))
+  return (page?.records ?? []).map(
+    record => ({ ...record, at: new Date(record.at).toISOString() }) as HistoryRecord,
+  )
 }
 
 function memberFacts(
@@ -300,12 +307,19 @@ function clusterFacts(sources: Sources): ClusterFacts {
   const { serf, clock, hasJoinList } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')
+  const applicationsOf = (hosts: readonly SerfMember[]) => [
+    ...new Set(hosts.flatMap(({ tags }) => applicationsIn(tags))),
+  ]
   return {
     alive: members.filter(({ status }) => status === 'alive').length,
     failed: failed.map(({ name }) => name),
     failedTogether: countFailedTogether(failed, clock.nowMs()),
     left: members.filter(({ status }) => status === 'left').length,
     balancers: balancersIn(serf),
+    applications: applicationsOf(members),
+    routedApplications: applicationsOf(
+      members.filter(({ status, tags }) => status === 'alive' && isBalancer(tags)),
+    ),
     ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
     isAlone: members.length <= 1 && hasJoinList,
   }

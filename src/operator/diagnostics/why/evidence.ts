@@ -11,7 +11,7 @@ import type { Detection } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import { addressBalancerText, addressRole } from '../../../balancer/vip/sentences.ts'
 import { addressesIn } from '../alerts/addresses.ts'
-import { fromRaised, sentenceOf } from '../alerts/alert.ts'
+import { makeAlert } from '../alerts/alert.ts'
 import type {
   BalancerFacts,
   DrainFacts,
@@ -214,7 +214,7 @@ function balancerEvidence({ node }: Facts, balancer: BalancerFacts): WhyEvidence
 function clusterEvidence(facts: Facts): WhyEvidence {
   const { node, cluster, raised } = facts
   const { alive, failed, left, balancers } = cluster
-  const alerts = raised.map(alert => sentenceOf(fromRaised(alert, facts)))
+  const alerts = raised.map(alert => makeAlert(alert, facts).description)
   return block('cluster', node, node, { alive, left, failed, balancers, alerts })
 }
 

@@ -58,9 +58,11 @@ export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, 
 
 function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
   const { name: node, ip } = sources.serf.local()
-  const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
+  const matches = ({ name, endpoint, owner, spec, state, failure }: ServiceStatus) => {
     if (name === searchTerm) return true
-    // HAProxy and keepalived have alerts of their own.
+    // HAProxy and keepalived have alerts of their own. But those end when HAProxy runs again after a crash.
+    if (owner === 'balancer' && searchTerm === undefined)
+      return state === 'ready' && failure !== undefined
     if (owner === 'balancer' || owner === 'vip') return false
     if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
     return matchesServer(searchTerm, { name: node, ip, ...endpoint })

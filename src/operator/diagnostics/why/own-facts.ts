@@ -2,9 +2,10 @@
 import type { Handlers } from '../../../cluster/api/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
-import { fromRaised } from '../alerts/alert.ts'
+import { isFault } from '../../../base/tools/index.ts'
+import { toShared } from '../alerts/alert.ts'
+import { raisedAlerts } from '../alerts/alerts.ts'
 import { isWell } from '../alerts/facts.ts'
-import { toShared } from '../alerts/groups.ts'
 import { collectFacts } from './collect.ts'
 import { environmentsOf, localFacts } from './local-facts.ts'
 import type { Sources } from './sources.ts'
@@ -18,7 +19,7 @@ const PROBE_MS = 600
 const PROBING_MAX = 4
 /** The limits of the schema `HostFacts`. */
 const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
-/** The maximum number of errors that an agent sends to another agent. */
+/** The maximum number of alerts that an agent sends to another agent. */
 export const SHARED_ALERTS_MAX = 100
 
 export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
@@ -37,7 +38,9 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
       },
     )
     const alerts =
-      sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : []
+      sources.balancer === undefined && what === undefined
+        ? await raisedFaults(sources, isRestricted)
+        : []
     // Parsing drops the fields that only this agent needs.
     return (await import('../responses.ts')).HostFacts.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
@@ -48,14 +51,9 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
       pools: pools.slice(0, LISTED_MAX.pools),
       environments: isRestricted === true ? [] : environmentsOf(sources).slice(0, LISTED_MAX.services),
       sinks: sources.ownSinks(),
-      alerts: isRestricted === true ? alerts.map(withoutSentence) : alerts,
+      alerts,
     })
   }
-}
-
-/** Replaces the sentence of an alert by its title, because a sentence can quote a log. */
-export function withoutSentence(alert: SharedAlert): SharedAlert {
-  return { ...alert, sentence: alert.title }
 }
 
 function withoutOutput(service: ServiceStatus): ServiceStatus {
@@ -72,12 +70,10 @@ function withoutOutput(service: ServiceStatus): ServiceStatus {
   }
 }
 
-async function raisedErrors(sources: Sources): Promise<SharedAlert[]> {
+async function raisedFaults(sources: Sources, isRestricted?: boolean): Promise<SharedAlert[]> {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
-  const errors = facts.raised
-    .map(raised => fromRaised(raised, facts))
-    .filter(({ level }) => level === 'error')
-  return errors.slice(0, SHARED_ALERTS_MAX).map(alert => toShared(alert, false))
+  const faults = raisedAlerts(facts).filter(isFault).slice(0, SHARED_ALERTS_MAX)
+  return faults.map(alert => toShared(alert, facts.nowMs, isRestricted))
 }
 
 function wellLast<T>(all: readonly T[], isGood: (item: T) => boolean, countMax: number): T[] {

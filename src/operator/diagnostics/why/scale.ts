@@ -1,11 +1,11 @@
 /** Formats the replicas for the API. */
 import type { ScaleList, ScaleReport } from '../../../cluster/api/index.ts'
-import { isAtLeast } from '../../../base/tools/index.ts'
+import { alertText } from '../../../base/tools/index.ts'
 import { type Replicas, replicasSentence } from '../../../replicas/autoscaler/index.ts'
-import { fromRaised, sentenceOf } from '../alerts/alert.ts'
+import { makeAlert } from '../alerts/alert.ts'
 import { replicaAlerts } from '../alerts/alerts.ts'
 import { isBlocked, isSetByHand } from '../alerts/replicas.ts'
-import { hostNote } from '../alerts/types/replicas.ts'
+import { hostNote } from '../alerts/rules/replicas.ts'
 import { collectFacts } from './collect.ts'
 import type { Sources } from './sources.ts'
 
@@ -61,10 +61,10 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
             ? raised.purpose === 'scale'
             : 'caller' in raised && raised.pool === replicas.pool,
         )
-        .map(raised => fromRaised(raised, facts)),
+        .map(raised => makeAlert(raised, facts)),
     ]
-      .filter(alert => isAtLeast('notice', alert))
-      .map(sentenceOf),
+      .filter(({ code }) => code !== 'set-by-hand') // `sentence` says that
+      .map(alertText),
   }))
   return { scale }
 }

@@ -12,7 +12,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { SinkStatus } from '../../../host/logs/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import type { SinkAlert } from '../alerts/types/sinks.ts'
+import type { SinkAlert } from '../alerts/rules/sinks.ts'
 import type { OtherAgents } from './other-agents.ts'
 
 interface Deps {

@@ -1,6 +1,7 @@
 import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import type {
   AddressReport,
+  Alert,
   DrainReport,
   ReportProvider,
   SinkReport,
@@ -22,12 +23,12 @@ import type {
 } from '../../../balancer/haproxy/index.ts'
 import type { Metrics } from '../../../balancer/metrics/index.ts'
 import type { AddressStatus } from '../../../balancer/vip/index.ts'
-import type { RaisedAlert, ReportedAlert } from '../alerts/facts.ts'
+import type { RaisedAlert } from '../alerts/facts.ts'
 import type { OtherAgents } from './other-agents.ts'
 
 /** The facts that the balancer of this node provides. */
 export interface BalancerSource {
-  readonly balancer: Pick<Balancer, 'countWaiting' | 'onReceipt'>
+  readonly balancer: Pick<Balancer, 'onReceipt'>
   readonly metrics: Metrics
   readonly drains: BalancerDrains
   providers(): readonly ReportProvider[]
@@ -55,9 +56,9 @@ export interface Sources {
   readonly containers: () => readonly LabeledServerStatus[]
   /** The alerts that the parts of this agent raise. */
   readonly raised: () => RaisedAlert[]
-  /** The errors of the other balancers. Empty if this node is not a balancer. */
-  readonly reported: () => readonly ReportedAlert[]
-  /** Returns the wall clock time since which an error has fired. Only a balancer knows it. */
+  /** The faults of the other balancers. Empty if this node is not a balancer. */
+  readonly reported: () => readonly Alert[]
+  /** Returns the wall clock time since which a firing alert has held. Only a balancer knows it. */
   readonly sinceOf: (id: string) => number | undefined
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>

@@ -105,7 +105,10 @@ function sources(...others: SerfMember[]): Sources {
 }
 
 test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
-  expect((await whyReport(sources(), 'app')).answer).toMatchObject({ code: 'serving', level: 'ok' })
+  expect(await whyReport(sources(), 'app')).toMatchObject({
+    alerts: [],
+    states: [expect.stringContaining('takes traffic')],
+  })
 })
 
 test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
@@ -113,12 +116,10 @@ test('why, doctor and status show the same alerts: an unknown pool, and a servic
     member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
   ]
-  const codes = ['unknown-pool', 'withdrawn']
+  const codes = ['no-route', 'not-ready']
   const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
-  const inWhy = async () => {
-    const { answer, also } = await whyReport(sources(...cluster), undefined)
-    return [answer, ...also].map(({ code }) => code)
-  }
+  const inWhy = async () =>
+    (await whyReport(sources(...cluster), undefined)).alerts.map(({ code }) => code)
   expect([await inStatus(), await inWhy()]).toEqual([codes, codes])
   expect(await withRandomSentences(async () => [await inStatus(), await inWhy()])).toEqual([
     codes,

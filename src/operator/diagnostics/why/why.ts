@@ -1,16 +1,34 @@
 /** Answers `muster why`, `muster doctor` and the alerts of `muster status`. */
 import {
-  type AlertReport,
+  type Alert,
   type HistoryRecord,
   NotFoundError,
   type ServerReport,
   type WhyReport,
 } from '../../../cluster/api/index.ts'
-import { formatAddress, hintFor, isAtLeast, parseHostPort, quote } from '../../../base/tools/index.ts'
-import { type Case, changesIn, lastProofOfExistence, makeCases, poolsOf } from '../alerts/cases.ts'
-import type { Facts } from '../alerts/facts.ts'
-import { type Alert, codeOf, fromRaised, makeAlert, sentenceOf } from '../alerts/alert.ts'
+import {
+  formatAddress,
+  hintFor,
+  isFault,
+  parseHostPort,
+  quote,
+  say,
+  shell,
+} from '../../../base/tools/index.ts'
+import { isCertificateFault } from '../../../balancer/acme/sentences.ts'
+import { type ActiveAlert, makeAlert, toPublic } from '../alerts/alert.ts'
 import { alertsOf, missingServers } from '../alerts/alerts.ts'
+import {
+  type Case,
+  changesIn,
+  lastProofOfExistence,
+  lastRemoval,
+  makeCases,
+  poolsOf,
+} from '../alerts/cases.ts'
+import type { Facts } from '../alerts/facts.ts'
+import { ago } from '../alerts/rules/parts.ts'
+import { type Answer, answerFrom } from '../alerts/states.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
 import type { AllMetrics } from '../traffic/cluster-metrics.ts'
 import { collectFacts } from './collect.ts'
@@ -23,7 +41,7 @@ import { nameInEventLog } from './search-term.ts'
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
 const HINTS_MAX = 5
-const FURTHER_ALERTS_MAX = 32
+const ALERTS_MAX = 50
 
 /**
  * Makes the answer of `muster why`.
@@ -36,16 +54,21 @@ export async function whyReport(
   askForMetrics?: () => Promise<AllMetrics>,
 ): Promise<WhyReport> {
   const [facts, metrics] = await Promise.all([collectFacts(sources, searchTerm), askForMetrics?.()])
-  const alerts = withCertificate(alertsOf(facts), facts, sources)
-  const answer = alerts[0] ?? goneAlert(facts)
-  if (answer === undefined) throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
+  const { alerts, states, related } = withCertificate(answerFrom(facts), facts, sources)
+  const isGone = alerts.length + states.length === 0
+  if (isGone && lastProofOfExistence(facts) === undefined)
+    throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
+  const listed = (all: readonly ActiveAlert[]) =>
+    all.slice(0, ALERTS_MAX).map(alert => alertReport(alert, sources))
   return {
     what: searchTerm,
     node: facts.node,
-    answer: alertReport(answer, sources),
-    also: alerts.slice(1, 1 + FURTHER_ALERTS_MAX).map(alert => alertReport(alert, sources)),
+    alerts: listed(alerts),
+    states: isGone ? [goneText(facts)] : states.slice(0, ALERTS_MAX),
+    related: listed(related),
+    isGone: isGone || undefined,
     failures: metrics && (await import('./failing-requests.ts')).failingRequests(metrics, facts),
-    evidence: evidenceOf(facts, answer.level !== 'error'),
+    evidence: evidenceOf(facts, !isGone && !alerts.some(isFault)),
     records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
     silent: facts.silent,
     needsKey: facts.needsKey || undefined,
@@ -62,7 +85,7 @@ export async function quickReport(sources: Sources) {
     sources.balancer && sources.others.askUnready(),
   ])
   const facts = { ...(await collectFacts(sources, undefined, { isQuick: true })), scaled }
-  const alerts = alertsOf(facts).filter(alert => isAtLeast('intended', alert))
+  const alerts = alertsOf(facts)
   const missing = missingServers(makeCases(facts)).flatMap(about =>
     poolsOf(about).map(pool => ({ pool, server: missingServerReport(about) })),
   )
@@ -73,18 +96,23 @@ export async function quickReport(sources: Sources) {
   }
 }
 
-/**
- * Adds the alert of the certificate whose name is the search term. The other alerts stay, because a
- * member can have the same name.
- */
-function withCertificate(alerts: Alert[], facts: Facts, { certificates }: Sources): Alert[] {
-  const found = certificates().find(
-    ({ name }) => name === facts.searchTerm?.toLowerCase() || name === facts.searchTerm,
+/** A member can have the name of a certificate, so the answer is about both. */
+function withCertificate(
+  { alerts, states, related }: Answer,
+  facts: Facts,
+  { certificates }: Sources,
+): Answer {
+  const { searchTerm = '' } = facts
+  const named = certificates().filter(({ name }) =>
+    [searchTerm, searchTerm.toLowerCase()].includes(name),
   )
-  if (found === undefined) return alerts
-  const alert = fromRaised(found, facts)
-  const others = alerts.filter(({ id }) => id !== alert.id)
-  return alert.level === 'ok' ? [...others, alert] : [alert, ...others]
+  const faults = named.filter(isCertificateFault).map(message => makeAlert(message, facts))
+  const valid = named.filter(message => !isCertificateFault(message)).map(toSentence)
+  return {
+    alerts: [...faults, ...alerts.filter(({ id }) => !faults.some(fault => fault.id === id))],
+    states: [...states, ...valid],
+    related,
+  }
 }
 
 function missingServerReport({ name, member, service, labeled }: Case): ServerReport {
@@ -106,17 +134,16 @@ function missingServerReport({ name, member, service, labeled }: Case): ServerRe
   }
 }
 
-function alertReport(alert: Alert, { sinceOf }: Sources): AlertReport {
-  const { subject, level, id } = alert
-  const sinceMs = level === 'error' ? sinceOf(id) : undefined
-  return { code: codeOf(alert), subject, level, sinceMs, sentence: sentenceOf(alert) }
+function alertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
+  const sinceMs = sinceOf(alert.id)
+  const isPending = sinceMs === undefined && alert.forMs !== undefined
+  return { ...toPublic(alert), sinceMs, isPending: isPending || undefined }
 }
 
-/** Returns the alert `gone` if the search term no longer exists, but the event log shows that it did. */
-function goneAlert(facts: Facts): Alert | undefined {
-  if (lastProofOfExistence(facts) === undefined) return undefined
-  const name = nameInEventLog(facts.searchTerm ?? '', facts.servers)
-  return makeAlert('gone', { facts, name })
+/** Says that the search term no longer exists, although the event log shows that it did. */
+function goneText(facts: Facts): string {
+  const about = { facts, name: nameInEventLog(facts.searchTerm ?? '', facts.servers) }
+  return say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'} any more; its last record is from ${ago(about, lastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
 }
 
 function notFoundMessage(

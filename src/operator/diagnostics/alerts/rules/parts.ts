@@ -1,31 +1,26 @@
-/** Helpers and text fragments that the alert types of this module share. */
-import { age, type AlertType, ifKnown, say, shell, type Topic } from '../../../../base/tools/index.ts'
+/** Text fragments that the alerts of this module share. */
+import { age, ifKnown, type NextStep, say, shell } from '../../../../base/tools/index.ts'
 import type { Detection } from '../../../../balancer/pool/index.ts'
 import { type Case, hostOf, type Named, poolsOf, poolText, titleOf } from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import { toSentence } from '../to-sentence.ts'
 
-/** Makes alert types with the same topic and the same fields. Their subject is the field `name`. */
-export function typesOf<Fields extends Named>(topic: Topic) {
-  return <Code extends string>(rows: Record<Code, Omit<AlertType<Fields>, 'topic'>>) => {
-    const entries = Object.entries<Omit<AlertType<Fields>, 'topic'>>(rows)
-    const types = entries.map(([code, row]) => [code, { topic, subject: nameIn, ...row }])
-    return Object.fromEntries(types) as Record<Code, AlertType<Fields>>
-  }
-}
-
-function nameIn({ name }: Named): string {
+/** The `subject` of an alert about a `Case`. */
+export function nameIn({ name }: Named): string {
   return name
 }
 
-/** Returns the command that shows all about a subject. */
-export function whyCommand({ name, facts }: Named): string {
-  return shell`muster why ${titleOf(facts, name)}`
+/** Adds the command that shows all about a subject to some advice. */
+export function withWhy(advice: string, { name, facts }: Named): NextStep {
+  return [`${advice}. To see all that is known`, shell`muster why ${titleOf(facts, name)}`]
 }
 
-/** Says how to remove a failed member. */
-export function forceLeaveHint(member: string | undefined): string {
-  return say`Check that host. If it does not come back: ${shell`muster force-leave ${member}`}`
+/** Names a server for a summary. A host can serve many pools, so the name says which one is meant. */
+export function serverText(about: Case): string {
+  const { name, server, labeled, facts } = about
+  if (labeled !== undefined) return say`${name} on ${labeled.container.host}`
+  const pool = facts.pools.length > 1 ? server?.pool : undefined
+  return say`${name}${ifKnown` in ${poolText(facts, pool)}`}`
 }
 
 /** Says what outlier detection does now. */

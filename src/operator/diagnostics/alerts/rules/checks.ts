@@ -1,7 +1,6 @@
-/** Diagnoses of a server that fails HAProxy's checks, or the agent's own probe. */
-import { type Advice, ifKnown, NO_RESPONSE, quoteLine, say } from '../../../../base/tools/index.ts'
-import { type Case, type CaseWith, hasPart, type Named } from '../cases.ts'
-import { nameAndTraffic, typesOf, whyCommand } from './parts.ts'
+/** Says how a server fails HAProxy's checks, or the agent's own probe. */
+import { ifKnown, quoteLine, say } from '../../../../base/tools/index.ts'
+import { type Case, type CaseWith, hasPart } from '../cases.ts'
 
 type ServerCase = CaseWith<'server'>
 
@@ -27,47 +26,6 @@ const FAILURES = {
   },
 } satisfies Record<string, (about: ServerCase) => string>
 type CheckFailure = keyof typeof FAILURES
-
-export const CHECK_ALERTS = typesOf<ServerCase>('server')({
-  'check-fails': {
-    level: 'error',
-    sentence: checkSentence,
-    title: {
-      present: ['fails the health check', 'fail the health check'],
-      past: 'failed the health check',
-    },
-    cause: about =>
-      checkFailureOf(about) === 'status'
-        ? say`The health check of ${about.name} answered ${response(about)}${ifKnown`: ${quoteLine(about.server.probe?.body)}`}`
-        : undefined,
-    advice: about => [
-      'Repair or restart the application, or correct its health check.',
-      whyCommand(about),
-    ],
-  },
-  'refused-connection': {
-    level: 'error',
-    sentence: checkSentence,
-    title: {
-      present: ['does not take connections', 'do not take connections'],
-      past: 'did not take connections',
-    },
-    cause: ({ server }) => say`Nothing listens on ${server.address}`,
-  },
-  timeout: {
-    level: 'error',
-    sentence: checkSentence,
-    title: NO_RESPONSE,
-    cause: ({ name }) => say`The health check of ${name} gets no response in time`,
-  },
-  unreachable: {
-    level: 'error',
-    sentence: checkSentence,
-    title: NO_RESPONSE,
-    cause: about => say`HAProxy gets no connection to ${about.server.address}${haproxyWords(about)}`,
-    advice: checkTheHost,
-  },
-})
 
 /**
  * Maps HAProxy's `check_status` to the kind of failure. Any other failed status is of the kind `response`.
@@ -123,15 +81,6 @@ export function checkFailureText(about: Case): string | undefined {
   if (!hasPart(about, 'server')) return undefined
   const failure = checkFailureOf(about)
   return failure && FAILURES[failure](about)
-}
-
-/** The advice for a host that does not answer at all. */
-export function checkTheHost(about: Named): Advice {
-  return [say`Check that the host of ${about.name} is on, and its network.`, whyCommand(about)]
-}
-
-function checkSentence(about: ServerCase): string {
-  return say`${nameAndTraffic(about)}: ${checkFailureText(about)}`
 }
 
 function request({ server }: ServerCase): string {

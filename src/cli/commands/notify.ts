@@ -1,0 +1,23 @@
+import { apiRequest } from '../../cluster/api/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+import { report } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const command: CommandSpec = {
+  options: [option('--test', "run a balancer's command notify with a test message")],
+  notes: 'Exit status 1: the command has failed.',
+  examples: ['muster notify --test'],
+  connection: 'api',
+  remote: {},
+  run: runNotify,
+}
+
+async function runNotify(options: ApiOptions & { readonly test?: boolean }): Promise<void> {
+  if (options.test !== true) throw new UsageError('to send a test message, add --test')
+  const { node, problem } = await apiRequest(socketOf(options), 'POST /internal/notify-test')
+  if (problem !== undefined)
+    throw new Error(printable(`the command notify has failed on ${node}: ${problem}`))
+  report(options, printable(`${node} has run its command notify with a test message`), { node })
+}

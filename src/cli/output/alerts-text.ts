@@ -1,0 +1,34 @@
+import { type Alert, alertHeadline, type Summary } from '../../cluster/api/index.ts'
+import { bySeverity, formatAge, groupBy, isFault, alertText, stepText } from '../../base/tools/index.ts'
+import { printable } from './table.ts'
+
+/** Of the alerts with one code, so many are shown. */
+const ALIKE_MAX = 3
+
+export function headlineText({ headline, status }: Summary): string {
+  return printable(`${headline} (status: ${status})`)
+}
+
+/** Lists the alerts that are not inhibited, the worst first. A fault has three lines, and other alerts one. */
+export function alertsText(alerts: readonly Alert[], nowMs: number): string {
+  const shown = alerts.filter(({ isInhibited }) => !isInhibited).toSorted(bySeverity)
+  const lines = [...groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
+    alike => {
+      const more = alike.length - ALIKE_MAX
+      const rest = more > 0 ? [`  and ${more} more like that; to see them: muster doctor`] : []
+      return [...alike.slice(0, ALIKE_MAX).flatMap(alert => linesOf(alert, nowMs)), ...rest]
+    },
+  )
+  return lines.map(printable).join('\n')
+}
+
+function linesOf(alert: Alert, nowMs: number): string[] {
+  const { severity, sinceMs, description, next } = alert
+  if (!isFault(alert)) return [`${severity}: ${alertText(alert)}`]
+  const since = sinceMs === undefined ? '' : `, for ${formatAge(Math.max(0, nowMs - sinceMs))}`
+  return [
+    `${severity}${since}: ${alertHeadline(alert)}`,
+    `  ${description}`,
+    `  Next: ${stepText(next)}`,
+  ]
+}

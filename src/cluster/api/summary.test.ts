@@ -1,0 +1,58 @@
+import { expect, test } from 'vitest'
+import { alertWith } from '../../../test/support/sample-facts.ts'
+import type { Alert } from './responses/index.ts'
+import { summaryOf } from './summary.ts'
+
+const CRASH = alertWith('web', {
+  summary: 'web keeps crashing on web-2',
+  errorLine: 'Error: no database',
+})
+const FAILING = alertWith('failing', { severity: 'critical', cause: 'web' })
+
+function reportWith(alerts: Alert[], failed: { web: number; blog: number; total: number }) {
+  const counts = (requests: number, count: number) => ({ requests, failed: count, clientErrors: 0 })
+  return {
+    alerts,
+    pools: ['web', 'blog'].map(name => ({ name, title: name, servers: [] })),
+    routes: [{ host: 'shop.example.org', pool: 'web' }],
+    recent: {
+      total: counts(6_000, failed.total),
+      pools: { web: counts(4_310, failed.web), blog: counts(90, failed.blog) },
+    },
+  }
+}
+
+test('the status is that of the worst alert, and the headline has a count and its cause', () => {
+  expect(summaryOf(reportWith([FAILING, CRASH], { web: 12, blog: 1, total: 13 }))).toMatchObject({
+    status: 'outage',
+    headline:
+      'shop.example.org: 12 of 4,310 requests failed in the last 5 minutes. web keeps crashing on web-2: "Error: no database"',
+  })
+})
+
+test('the count of one pool never hides that most failures are elsewhere', () => {
+  const { headline } = summaryOf(reportWith([CRASH], { web: 0, blog: 0, total: 1_166 }))
+  expect(headline).toMatch(/^1,166 of 6,000 requests failed/)
+})
+
+test('an info leaves the status ok, and the headline is only the count', () => {
+  const report = reportWith([alertWith('a', { severity: 'info' })], { web: 0, blog: 0, total: 0 })
+  const missing = [{ name: 'lb-2', why: 'does not answer' }]
+  expect(summaryOf({ ...report, recent: { ...report.recent, missing } })).toMatchObject({
+    status: 'ok',
+    headline: '0 of 6,000 requests failed in the last 5 minutes, without those of lb-2.',
+  })
+})
+
+test("an application's summary has only its own alerts and requests", () => {
+  const report = reportWith([CRASH], { web: 12, blog: 1, total: 13 })
+  expect(summaryOf(report, { name: 'blog', pools: ['blog'] })).toMatchObject({
+    status: 'ok',
+    headline: 'blog: 1 of 90 requests failed in the last 5 minutes.',
+  })
+})
+
+test('causes that another agent has put into a circle do no harm', () => {
+  const report = reportWith([FAILING, { ...CRASH, cause: 'failing' }], { web: 0, blog: 0, total: 0 })
+  expect(summaryOf(report).status).toBe('outage')
+})

@@ -1,0 +1,100 @@
+/** Alerts about containers with labels. */
+import {
+  type AlertType,
+  type AlertTypes,
+  ifKnown,
+  quoteLine,
+  say,
+  shell,
+  textsOf,
+} from '../../../../base/tools/index.ts'
+import { type ContainerReason, ROUTE_ALERTS } from '../../../../balancer/routes/sentences.ts'
+import { type CaseWith, poolText } from '../cases.ts'
+import { toSentence } from '../to-sentence.ts'
+import { nameIn, serverText } from './parts.ts'
+
+type ContainerCase = CaseWith<'labeled'>
+
+export type ContainerAlert = ContainerCase & {
+  readonly code: 'container-out' | 'admission-refused' | 'container-unknown'
+}
+
+/** Somebody must repair a container with one of these reasons, even if another replica serves. */
+const BROKEN: readonly string[] = [
+  'container-no-address',
+  'container-unhealthy',
+  'container-check-broken',
+  'container-port-silent',
+  'container-port-outer',
+] satisfies ContainerReason['code'][]
+
+const REFUSED = {
+  code: 'refused',
+  topic: 'container',
+  severity: 'warning',
+  subject: nameIn,
+  summary: (about: ContainerCase) => say`The balancer refuses ${serverText(about)}`,
+} as const
+
+export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
+  'container-out': {
+    topic: 'container',
+    severity: ({ labeled }) =>
+      BROKEN.includes(labeled.reason?.code ?? '') || labeled.isBlocked ? 'warning' : 'info',
+    subject: nameIn,
+    summary: about => say`Container ${serverText(about)} gets no requests`,
+    description: containerState,
+    next: ({ labeled: { pool, container, unlistedHost } }) => {
+      if (unlistedHost !== undefined)
+        return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts: until then, this balancer treats it like any unknown name`
+      if (pool === undefined) return 'See docs/reference/labels.md'
+      return [
+        say`To read its log, on ${container.host}`,
+        shell`docker logs --tail 50 ${container.name}`,
+      ]
+    },
+  },
+  'admission-refused': {
+    ...REFUSED,
+    description: about => refusalOf(about).description,
+    next: about => refusalOf(about).next.advice,
+  },
+  'container-unknown': {
+    ...REFUSED,
+    description: about =>
+      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not accepted its route labels`,
+    next: ['To see why, on that balancer', 'muster doctor'],
+  },
+}
+
+export function containerRule(about: ContainerCase): ContainerAlert | undefined {
+  const { labeled, facts } = about
+  const { reason, pool } = labeled
+  if (reason?.code === 'container-off') return undefined
+  if (reason !== undefined)
+    return { ...about, code: 'member' in reason ? 'admission-refused' : 'container-out' }
+  const isUnknown = pool !== undefined && !facts.pools.some(({ name }) => name === pool)
+  const hasAskedBalancers = facts.balancer === undefined && facts.pools.length > 0
+  return isUnknown && hasAskedBalancers ? { ...about, code: 'container-unknown' } : undefined
+}
+
+/** Says whether a container is ready, or why it gets no requests. */
+export function containerState(about: ContainerCase): string {
+  const { reason } = about.labeled
+  return reason === undefined
+    ? say`${containerText(about)} is ready for ${wantedText(about)}. \`muster why\` on a balancer says whether it gets requests`
+    : say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${toSentence(reason)}`
+}
+
+function refusalOf({ labeled: { reason } }: ContainerCase) {
+  return textsOf(ROUTE_ALERTS[reason?.code as keyof typeof ROUTE_ALERTS] as AlertType<unknown>, reason)
+}
+
+export function containerText({ labeled }: ContainerCase): string {
+  const kind = labeled.reason?.code === 'container-of-swarm' ? 'service' : 'container'
+  return say`${kind} ${labeled.container.name} on ${labeled.container.host}`
+}
+
+function wantedText({ labeled, facts }: ContainerCase) {
+  return labeled.routes.length ? labeled.routes : poolText(facts, labeled.pool)
+}

@@ -1,0 +1,226 @@
+/** Alerts about a member and its tags. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  ifKnown,
+  say,
+  shell,
+  USUAL_START_MS,
+} from '../../../../base/tools/index.ts'
+import { applicationOf, hasLease, isBalancer, poolsIn } from '../../../../cluster/tags/index.ts'
+import {
+  type Case,
+  type CaseWith,
+  FLAPS_MIN,
+  isServing,
+  poolsOf,
+  recentFailures,
+  unreadyPool,
+} from '../cases.ts'
+import { sharedBy } from '../replicas.ts'
+import { checkFailureText } from './checks.ts'
+import { nameAndTraffic, nameIn, trafficState } from './parts.ts'
+
+type MemberCase = CaseWith<'member'>
+
+export type MemberAlert = MemberCase &
+  (
+    | {
+        readonly code:
+          | 'host-failed'
+          | 'agent-silent'
+          | 'member-flaps'
+          | 'tags-refused'
+          | 'no-balancer'
+          | 'withdrawn'
+      }
+    | { readonly code: 'no-route'; readonly pool: string }
+  )
+
+const MEMBER = {
+  topic: 'member',
+  severity: 'warning',
+  subject: ({ member }: MemberCase) => member.name,
+} as const
+
+export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
+  'host-failed': {
+    ...MEMBER,
+    summary: ({ member }) => say`${member.name} does not answer`,
+    description: about => {
+      const { member, server, facts } = about
+      const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`}, its agent or host does not respond`
+      if (sharedBy(about).length > 0 || poolsIn(member.tags).length > 1)
+        return say`${member.name} ${start}${ifKnown`; ${replacement(about)}`}`
+      if (server === undefined) return say`${member.name} ${start}`
+      const checks = ifKnown`, and HAProxy's checks fail: ${checkFailureText(about)}`
+      const probes =
+        server.why === 'failed-silent' ? say`, and the server does not answer ${facts.node}` : ''
+      return say`${about.name} ${trafficState(about)}: its member ${start}${checks}${probes}`
+    },
+    next: ({ member }) => [
+      'Check that host. If it does not come back',
+      shell`muster force-leave ${member.name}`,
+    ],
+  },
+  'agent-silent': {
+    ...MEMBER,
+    summary: ({ member }) => say`The agent of ${member.name} does not answer`,
+    description: about =>
+      about.member.status === 'failed'
+        ? say`${nameAndTraffic(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
+        : say`${nameAndTraffic(about)}, but the agent of ${about.member.name} does not answer: it is frozen, disconnected, or shutting down, or a firewall closes its port for other agents (api.peer_port)`,
+    next: ({ member }) => say`Restart the agent on ${member.name}. Its services keep running`,
+  },
+  'member-flaps': {
+    ...MEMBER,
+    code: 'flapping',
+    summary: ({ member }) => say`${member.name} keeps failing`,
+    description: about =>
+      about.member.isUnstable
+        ? say`${nameAndTraffic(about)}: its member had ${count(about.member.failures, 'failure')} recently, and counts as failed until it is stable`
+        : say`${nameAndTraffic(about)}, but it flaps: its member failed and came back ${recentFailures(about)} times in 10 m`,
+    next: ({ member }) => [
+      'Check the load and the network of that host. To see the times',
+      shell`muster history ${member.name}`,
+    ],
+  },
+  'tags-refused': {
+    ...MEMBER,
+    code: 'refused',
+    summary: ({ member }) => say`The balancer refuses ${member.name}`,
+    description: about => {
+      const { refused, rival } = about.member
+      return refused.length > 0
+        ? say`${about.name} is in no pool: balancers refuse its announcement: ${refused[0]}`
+        : say`${nameAndTraffic(about)}: ${rival?.name} already has ${rival?.endpoint}; one of the two announces a wrong address or port`
+    },
+    next: 'Correct its address, name or tags',
+  },
+  'no-balancer': {
+    ...MEMBER,
+    summary: ({ facts }) => say`${facts.node} hears no balancer`,
+    description: ({ name, facts }) =>
+      facts.cluster.isAlone
+        ? say`${name} gets no traffic: ${facts.node} has found no member to join`
+        : facts.members.some(({ status, tags }) => status === 'failed' && isBalancer(tags))
+          ? say`${name} may get no traffic: ${facts.node} hears no balancer. One that still runs keeps its servers`
+          : say`${name} gets no traffic: no balancer is alive in the cluster`,
+    next: 'Start a balancer, or check the network to it',
+  },
+  withdrawn: {
+    ...MEMBER,
+    code: 'not-ready',
+    forMs: USUAL_START_MS,
+    subject: nameIn,
+    summary: ({ name }) => say`${name} is not ready`,
+    description: about =>
+      say`${about.name} is not in pool ${unreadyPool(about)}: its service is not ready, so it gets no traffic`,
+    next: ({ member }) => [say`Ask on ${member.name}`, 'muster doctor'],
+  },
+  'no-route': {
+    topic: 'pool',
+    severity: about => (unroutedApplication(about) === undefined ? 'warning' : 'critical'),
+    forMs: USUAL_START_MS,
+    subject: ({ pool }) => pool,
+    summary: about =>
+      say`${unroutedApplication(about) ?? `Pool ${about.pool}`} has no route on ${balancerOf(about)}`,
+    description: about => {
+      const known = [...new Set(about.facts.pools.map(({ name }) => name))]
+      return say`${about.member.name} gets no requests for pool ${about.pool}, because ${balancerOf(about)} does not have it${ifKnown`; its pools are ${known}`}`
+    },
+    // A host does not know whether `muster deploy` needs `--file`, so this names no command.
+    next: ({ facts, pool }) =>
+      facts.cluster.applications.includes(applicationOf(pool))
+        ? say`Deploy ${applicationOf(pool)} again, with that balancer in its file. That brings its routes and certificates`
+        : 'Add the pool to balancer.pools, or correct the pool of the service',
+  },
+}
+
+/** Finds out whether a member has failed. That explains all else that is wrong with its servers. */
+export function failureRule(about: MemberCase): MemberAlert | undefined {
+  if (about.member.status !== 'failed') return undefined
+  return { ...about, code: isServing(about) ? 'agent-silent' : 'host-failed' }
+}
+
+/** Finds out why a member's server is not in a pool. */
+export function tagsRule(about: MemberCase): MemberAlert | undefined {
+  const { member, server } = about
+  if (member.isUnstable) return { ...about, code: 'member-flaps' }
+  if (server !== undefined) return undefined
+  if (member.refused.length > 0 || member.rival) return { ...about, code: 'tags-refused' }
+  if (lacksBalancer(about)) return { ...about, code: 'no-balancer' }
+  return isWithdrawn(about) ? { ...about, code: 'withdrawn' } : undefined
+}
+
+/** Finds the faults of an agent whose server may well be in traffic. */
+export function agentRule(about: MemberCase): MemberAlert | undefined {
+  if (recentFailures(about) >= FLAPS_MIN) return { ...about, code: 'member-flaps' }
+  return about.facts.silent.includes(about.member.name) ? { ...about, code: 'agent-silent' } : undefined
+}
+
+/**
+ * Finds the pools that an alive member announces, but no balancer has. A deploy adds and removes pools, so
+ * the pools of its application do not count meanwhile.
+ */
+export function routeRule(about: MemberCase): MemberAlert[] {
+  const { facts, member, service } = about
+  if (member.status !== 'alive' || (facts.balancer === undefined && facts.pools.length === 0)) return []
+  return member.endpoints
+    .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // containers have alerts of their own
+    .filter(({ pool }) => !facts.pools.some(({ name }) => name === pool))
+    .filter(({ pool }) => !hasLease(member.tags, applicationOf(pool)))
+    .filter(({ pool }) => !facts.isAboutService || service?.pool === pool)
+    .map(({ pool }) => ({ ...about, code: 'no-route', pool }))
+}
+
+/** Returns the pool's application, if no alive balancer has it. */
+function unroutedApplication({ facts, pool }: MemberAlert & { code: 'no-route' }): string | undefined {
+  const { applications, routedApplications } = facts.cluster
+  return applications.find(name => name === applicationOf(pool) && !routedApplications.includes(name))
+}
+
+function balancerOf({ facts }: Case): string {
+  return facts.pools[0]?.balancer ?? facts.node
+}
+
+function lacksBalancer({ facts, member, service }: MemberCase): boolean {
+  const hasPool = service === undefined ? member.endpoints.length > 0 : service.pool !== undefined
+  const hasBalancer = facts.balancer !== undefined || facts.cluster.balancers.length > 0
+  return hasPool && !hasBalancer && facts.cluster.hasTraefik !== true
+}
+
+/** True if an alive member announces nothing, because its service is not ready. */
+function isWithdrawn(about: MemberCase): boolean {
+  const { member, service } = about
+  if (service !== undefined || member.status !== 'alive' || isBetweenReplicas(about)) return false
+  return member.endpoints.length === 0 && unreadyPool(about) !== undefined
+}
+
+/**
+ * True if the member hosts a service with `scale`, and serves only the pools of such services. Replicas
+ * come and go, so it is normal that this member runs none at the moment.
+ */
+export function isBetweenReplicas(c: Case): boolean {
+  const shared = sharedBy(c).map(({ pool }) => pool)
+  return shared.length > 0 && poolsOf(c).every(pool => shared.includes(pool))
+}
+
+/** Says how many replicas and servers are left without a failed member. */
+function replacement(about: MemberCase): string {
+  const { facts, member } = about
+  const scaled = sharedBy(about).filter(({ desired }) => desired > 0)
+  const unscaled = facts.pools.filter(
+    ({ name }) =>
+      poolsIn(member.tags).includes(name) && !facts.scaled.some(({ pool }) => pool === name),
+  )
+  const states = [
+    ...scaled.map(
+      ({ name, serving, desired }) => say`${name} has ${serving} of ${count(desired, 'replica')}`,
+    ),
+    ...unscaled.map(({ name, ready }) => say`pool ${name} has ${count(ready, 'server')} left`),
+  ]
+  const isReplaced = unscaled.length === 0 && scaled.every(({ serving, desired }) => serving >= desired)
+  return ifKnown`${isReplaced ? 'other hosts have replaced it:' : 'without it,'} ${states}`
+}

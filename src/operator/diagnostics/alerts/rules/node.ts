@@ -1,0 +1,145 @@
+/** Alerts about this node, its HAProxy, and its place in the cluster. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  ifKnown,
+  say,
+  UNWRITABLE_DISK,
+  USUAL_START_MS,
+} from '../../../../base/tools/index.ts'
+import { isBalancer } from '../../../../cluster/tags/index.ts'
+import type { MissingSetting } from '../../../../balancer/haproxy/index.ts'
+import { lostMembers, RECENT_MS } from '../cases.ts'
+import type { BalancerFacts, Facts, RaisedAlert, ServerFacts } from '../facts.ts'
+import { toSentence } from '../to-sentence.ts'
+import { checkFailureOf } from './checks.ts'
+
+export type NodeAlert =
+  | Extract<RaisedAlert, { code: 'haproxy-down' | 'cut-off' }>
+  | { readonly code: 'alone' }
+  | { readonly code: 'event-log'; readonly problem: string }
+  | { readonly code: 'drift'; readonly drift: BalancerFacts['drifts'][number] }
+  | {
+      readonly code: 'vip-no-backup'
+      readonly ips: readonly string[]
+      readonly left: readonly string[]
+    }
+  | { readonly code: 'missing-setting'; readonly settings: readonly MissingSetting[] }
+
+export const NODE_ALERTS: AlertTypes<NodeAlert> = {
+  'haproxy-down': {
+    topic: 'host',
+    severity: ({ isHalted }) => (isHalted ? 'critical' : 'warning'),
+    summary: ({ node, isHalted }) =>
+      say`HAProxy on ${node} ${isHalted ? 'is down' : 'does not answer'}`,
+    description: ({ node, isHalted, state }) =>
+      isHalted
+        ? say`the process of HAProxy on ${node} has ended, or is frozen${ifKnown`; it is ${state}`}`
+        : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'runs, but does not report its counts in time. The host may be overloaded'}`,
+    next: ({ node }) => [say`To read its log, on ${node}`, 'muster logs haproxy'],
+  },
+  'cut-off': {
+    topic: 'host',
+    severity: 'warning',
+    summary: ({ node }) => say`${node} hears no other host`,
+    description: ({ node, evidence }) => say`${node} is likely cut off by ${evidence}`,
+    next: ({ node }) => say`Check the network of ${node}, and its gossip port for UDP and TCP`,
+  },
+  alone: {
+    topic: 'member',
+    severity: 'warning',
+    forMs: USUAL_START_MS,
+    summary: ({ node }) => say`${node} is alone`,
+    description: ({ node }) => say`${node} is alone: no address in its join list has answered`,
+    next: ({ node }) => say`Check cluster.join in muster.yaml on ${node}`,
+  },
+  'event-log': {
+    ...UNWRITABLE_DISK,
+    description: ({ node, problem }) => say`the event log of ${node} cannot be written: ${problem}`,
+  },
+  drift: {
+    topic: 'server',
+    severity: ({ drift }) => (drift.outcome === 'restored' ? 'info' : 'warning'),
+    summary: ({ node }) => say`Somebody has changed HAProxy on ${node} by hand`,
+    description: ({ drift }) =>
+      say`somebody changed ${drift.what} by hand ${age(drift.agoMs)} ago: ${toSentence(drift)}`,
+    next: 'Change muster.yaml or the template instead',
+  },
+  'vip-no-backup': {
+    topic: 'host',
+    severity: 'info', // a balancer leaves on purpose
+    summary: ({ ips }) => say`${ips} has no backup`,
+    description: ({ ips, left, node }) =>
+      say`${ips} has no backup, because ${left} has left the cluster. If ${node} fails now, no balancer holds it`,
+    next: 'Start another balancer',
+  },
+  'missing-setting': {
+    topic: 'host',
+    severity: 'warning',
+    summary: ({ node }) => say`The template of ${node} lacks a setting`,
+    description: ({ settings }) => settings.map(toSentence).join('; '),
+    next: 'Add that to the template',
+  },
+}
+
+export function nodeRule(facts: Facts): NodeAlert[] {
+  const { balancer, cluster, eventLogProblem: problem, node } = facts
+  const hasOtherKey = facts.raised.some(({ code }) => code === 'key-mismatch')
+  const drift = balancer?.drifts.at(-1)
+  const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
+  const alone = facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === node))
+  const alerts: NodeAlert[] = []
+  if (balancer !== undefined && isHaproxyDown(facts)) {
+    const state = say`${balancer.haproxy}${ifKnown`: ${balancer.problem?.message}`}`
+    alerts.push({ code: 'haproxy-down', isHalted: false, state })
+  }
+  if (isPartition(facts)) {
+    const evidence = say`${hasOtherKey ? 'another cluster key' : 'the network'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
+    alerts.push({ code: 'cut-off', evidence })
+  }
+  // A response with a wrong cluster key is a response, too.
+  if (cluster.isAlone && !hasOtherKey) alerts.push({ code: 'alone' })
+  if (problem !== undefined) alerts.push({ code: 'event-log', problem })
+  if (drift !== undefined && drift.agoMs <= RECENT_MS) alerts.push({ code: 'drift', drift })
+  if (alone.length > 0 && left.length > 0)
+    alerts.push({
+      code: 'vip-no-backup',
+      ips: alone.map(({ ip }) => ip),
+      left: left.map(({ name }) => name),
+    })
+  if (balancer?.missingSettings.length)
+    alerts.push({ code: 'missing-setting', settings: balancer.missingSettings })
+  return alerts
+}
+
+/** True if this node is a balancer, and its HAProxy neither works nor starts. */
+export function isHaproxyDown({ balancer }: Facts): boolean {
+  return balancer !== undefined && balancer.haproxy !== 'ready' && balancer.haproxy !== 'starting'
+}
+
+/**
+ * True if this node is probably cut off by the network: at least two members failed together, and no
+ * other member is alive. False if a remote host refuses a connection, because that proves that the
+ * network works.
+ */
+export function isPartition(facts: Facts): boolean {
+  const { failedTogether, alive } = facts.cluster
+  if (failedTogether < 2 || alive > 1 || lostMembers({ facts }).length < 2) return false
+  return !checksOfOtherHosts(facts).includes('refused')
+}
+
+/** True if this balancer has servers on other hosts, and can connect to none of them. */
+export function reachesNoServer(facts: Facts): boolean {
+  const checks = checksOfOtherHosts(facts)
+  return checks.length > 0 && checks.every(code => code === 'unreachable')
+}
+
+function checksOfOtherHosts(facts: Facts) {
+  const own = facts.members.find(({ name }) => name === facts.node)?.address.replace(/\d+$/, '')
+  const isRemote = ({ address }: ServerFacts) =>
+    !/^127\.|^\[::1]/.test(address) && !address.startsWith(own ?? ' ')
+  return facts.servers
+    .filter(server => server.balancer === facts.node && isRemote(server))
+    .map(server => checkFailureOf({ facts, name: server.name, server }))
+}

@@ -1,0 +1,76 @@
+/** Alerts about a pool. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  ifKnown,
+  say,
+  USUAL_START_MS,
+} from '../../../../base/tools/index.ts'
+import { applicationOf, completeNumberIn } from '../../../../cluster/tags/index.ts'
+import { type Named, poolText, titleOf } from '../cases.ts'
+import type { PoolFacts } from '../facts.ts'
+import { maySleep } from '../replicas.ts'
+import { nameIn, withWhy } from './parts.ts'
+
+export interface PoolCase extends Named {
+  readonly counts: PoolFacts
+  /** True if the pool has a member, even if the member is not ready. */
+  readonly hasMembers: boolean
+  /** True if one of its servers has a fault. */
+  readonly hasFault: boolean
+}
+
+export type PoolAlert = PoolCase & { readonly code: 'pool-empty' | 'too-few-servers' }
+
+export const POOL_ALERTS: AlertTypes<PoolAlert> = {
+  'pool-empty': {
+    topic: 'pool',
+    severity: 'critical',
+    forMs: 5_000, // requests wait meanwhile, and most restarts are shorter
+    subject: nameIn,
+    summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has no server`,
+    description: about => {
+      const { backup, holdMs, servers } = about.counts
+      const requests =
+        ifKnown`, requests go to the backup server ${backup}` ||
+        ifKnown`, requests wait up to ${age(holdMs)}`
+      const cause = !about.hasMembers && servers === 0 ? ': no member announces it' : ''
+      return say`${poolText(about.facts, about.name)} has no server in traffic${onOtherBalancer(about)}${requests}${cause}`
+    },
+    next: about => withWhy('Start a server', about),
+  },
+  'too-few-servers': {
+    topic: 'pool',
+    severity: 'warning',
+    forMs: USUAL_START_MS,
+    subject: nameIn,
+    summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has too few servers`,
+    description: about =>
+      say`${poolSummary(about)} and should have ${about.counts.minServers} (min_servers)`,
+    next: about => withWhy('Start another server', about),
+  },
+}
+
+export function poolRule(about: PoolCase): PoolAlert | undefined {
+  const { ready, minServers, isDisabled } = about.counts
+  if (ready >= Math.max(1, minServers) || isInFirstDeploy(about)) return undefined
+  if (ready > 0) return { ...about, code: 'too-few-servers' }
+  const isUnused = isDisabled || about.facts.unusedPools?.includes(about.name)
+  return isUnused || (maySleep(about) && !about.hasFault) ? undefined : { ...about, code: 'pool-empty' }
+}
+
+function isInFirstDeploy({ facts, name }: Named): boolean {
+  const tags = facts.members.find(member => member.name === facts.node)?.tags ?? {}
+  return completeNumberIn(tags, applicationOf(name)) === 0
+}
+
+/** Returns for example `pool web has 1 of 2 servers in traffic`. */
+export function poolSummary(about: Named & Pick<PoolCase, 'counts'>): string {
+  const { name, counts } = about
+  return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in traffic${onOtherBalancer(about)}`
+}
+
+function onOtherBalancer({ counts, facts }: Named & Pick<PoolCase, 'counts'>): string {
+  return counts.balancer === facts.node ? '' : ifKnown` on ${counts.balancer}`
+}

@@ -1,0 +1,147 @@
+/** Alerts about the requests of this balancer. `traffic/traffic-watch.ts` has their conditions. */
+import {
+  age,
+  type AlertType,
+  type AlertTypes,
+  count,
+  ifKnown,
+  type NextStep,
+  OF_POOL,
+  say,
+  shell,
+  valueFor,
+} from '../../../../base/tools/index.ts'
+import { checksOnlyPort, poolText, titleOf } from '../cases.ts'
+import type { Facts } from '../facts.ts'
+import type { RequestAlert, RequestCause } from '../request-alert.ts'
+
+type Cause = RequestCause & { readonly facts: Facts }
+
+/** Says why requests have failed, and what helps. */
+const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'description' | 'next'>>> = {
+  'request-crashes': {
+    description: ({ requests, pool }) =>
+      say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without a response. Muster does not retry such a request for ten minutes`,
+    next: lookAtRequests,
+  },
+  'request-timed-out': {
+    description: ({ requests, tookMs }) =>
+      say`${requests} got no response in ${age(tookMs)}, so the client got a 504`,
+    next: raiseTimeout,
+  },
+  'response-timed-out': {
+    description: ({ requests, tookMs }) =>
+      say`${requests} was cut after ${age(tookMs)}, because the server paused in its response`,
+    next: raiseTimeout,
+  },
+  'upload-timed-out': {
+    description: ({ requests, tookMs }) =>
+      say`${requests} got a 504 after ${age(tookMs)}: the client stopped sending its upload, or the server did not answer`,
+    next: raiseTimeout,
+  },
+  'response-refused': {
+    description: ({ requests }) => say`${requests} got a 502, because HAProxy refused the response`,
+    next: ({ pool }) =>
+      say`If its headers have more than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
+  },
+  'response-broken': {
+    description: ({ requests }) => say`The server broke off its response to ${requests}`,
+    next: lookAtRequests,
+  },
+  'call-failed': {
+    description: ({ requests }) => say`The server answered ${requests} with a gRPC error`,
+    next: ['To see its grpc-status', 'muster logs access'],
+  },
+  'request-abandoned': {
+    description: ({ requests, tookMs }) =>
+      say`Clients gave up on ${requests} after ${age(tookMs)} without a response. The application hangs, or is too slow`,
+    next: lookAtRequests,
+  },
+  'error-response': {
+    description: ({ requests, facts, pool }) => {
+      const servers = facts.servers.filter(server => server.pool === pool)
+      const isUnchecked = servers.length > 0 && servers.every(checksOnlyPort)
+      return say`The application answers ${requests} with an error${isUnchecked ? '. The health check only tests the port' : ''}`
+    },
+    next: lookAtRequests,
+  },
+}
+
+/** These alerts stay after the requests have stopped failing, so they are no warnings. */
+const LASTING = { ...OF_POOL, severity: 'info' } as const
+const TIMED_OUT = {
+  ...LASTING,
+  code: 'request-timed-out',
+  summary: ({ facts, pool }: Cause) => say`Requests for ${titleOf(facts, pool)} have timed out`,
+} as const
+
+export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }> = {
+  'requests-fail': {
+    ...OF_POOL,
+    severity: ({ isWidespread }) => (isWidespread ? 'critical' : 'warning'),
+    forMs: 5_000,
+    summary: ({ facts, pool }) => say`Requests for ${titleOf(facts, pool)} fail`,
+    description: ({ facts, pool, failed, requests, cause }) =>
+      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
+    next: ({ cause, facts, pool }) =>
+      cause ? valueFor(CAUSES[cause.code].next, { ...cause, facts }) : lookAtRequests({ facts, pool }),
+  },
+  'request-crashes': {
+    ...LASTING,
+    ...CAUSES['request-crashes'],
+    summary: ({ facts, pool }) => say`A request may crash the servers of ${titleOf(facts, pool)}`,
+  },
+  'request-timed-out': { ...TIMED_OUT, ...CAUSES['request-timed-out'] },
+  'upload-timed-out': { ...TIMED_OUT, ...CAUSES['upload-timed-out'] },
+  'response-timed-out': { ...TIMED_OUT, ...CAUSES['response-timed-out'] },
+  'response-refused': {
+    ...LASTING,
+    ...CAUSES['response-refused'],
+    summary: ({ facts, pool }) => say`HAProxy has refused responses of ${titleOf(facts, pool)}`,
+  },
+  'requests-queue': {
+    ...OF_POOL,
+    code: 'overloaded',
+    severity: 'warning',
+    forMs: 3_000, // each short peak makes a queue
+    summary: ({ facts, pool }) => say`Pool ${titleOf(facts, pool)} is overloaded`,
+    description: ({ facts, pool, queued }) =>
+      say`all servers of ${poolText(facts, pool)} are full, and its queue has ${count(queued, 'request')}`,
+    next: 'Add servers. If they can take more, raise max_connections or concurrency',
+  },
+  'request-too-large': {
+    topic: 'server',
+    severity: 'info',
+    summary: ({ node }) => say`HAProxy on ${node} has refused large requests`,
+    description: ({ refused }) =>
+      say`HAProxy has refused ${count(refused, 'request')} in the last ten minutes, because they were too large, or not HTTP. The headers of a request can have 15 kB by default`,
+    next: 'If visitors with a large cookie get a 400, add tune.bufsize 32768 to balancer.extra.global',
+  },
+  'connections-full': {
+    topic: 'server',
+    severity: 'warning',
+    summary: ({ node }) => say`HAProxy on ${node} is nearly full`,
+    description: ({ used, max, largest }) =>
+      say`HAProxy has ${used} of its ${max} connections${ifKnown`, and ${largest?.address} has ${largest?.connections} of them`}. An address gets no more connections than are free, unless it is in balancer.trusted_proxies`,
+    next: 'If these are your users, raise balancer.max_connections',
+  },
+  'unlisted-proxy': {
+    topic: 'server',
+    severity: 'info',
+    summary: ({ node }) => say`A proxy in front of ${node} is not trusted`,
+    description: ({ addresses }) =>
+      say`most requests come with X-Forwarded-For, from ${addresses}. Muster ignores that header, so applications see the sender as the visitor`,
+    next: 'If the sender is your own proxy or CDN, add its addresses to balancer.trusted_proxies',
+  },
+}
+
+function lookAtRequests({ facts, pool }: Pick<Cause, 'facts' | 'pool'>): NextStep {
+  const service = facts.services.find(found => found.pool === pool)?.name.replace(/\.\d+$/, '')
+  return service === undefined
+    ? ['To see which requests fail', shell`muster why ${titleOf(facts, pool)}`]
+    : ["To read the application's log", shell`muster logs ${service} --all-hosts`]
+}
+
+function raiseTimeout({ pool }: Cause): string {
+  return say`If the application needs longer, raise balancer.pools.${pool}.timeouts.server`
+}

@@ -1,0 +1,317 @@
+/** Alerts about a server in a pool: its drains, its checks, its traffic, and its state in HAProxy. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  groupBy,
+  ifKnown,
+  memoize,
+  type NextStep,
+  quoteLine,
+  say,
+  shell,
+  sumOf,
+  USUAL_START_MS,
+} from '../../../../base/tools/index.ts'
+import { RECENT_REQUESTS_MIN } from '../../../../balancer/metrics/index.ts'
+import { type Detection, failsMoreOften } from '../../../../balancer/pool/index.ts'
+import { addressUseText } from '../../../../balancer/vip/sentences.ts'
+import {
+  type Case,
+  type CaseWith,
+  checksOnlyPort,
+  FLAPS_MIN,
+  haproxyState,
+  isOff,
+  isServing,
+  poolText,
+  RECENT_MS,
+  titleOf,
+} from '../cases.ts'
+import type { Facts } from '../facts.ts'
+import { sharedBy } from '../replicas.ts'
+import { checkFailureOf, checkFailureText } from './checks.ts'
+import { ago, detectionSentence, nameAndTraffic, nameIn, serverText, withWhy } from './parts.ts'
+
+type ServerCase = CaseWith<'server'>
+
+export type ServerAlert =
+  | (CaseWith<'drain'> & { readonly code: 'drained' | 'drain-held-back' })
+  | (ServerCase & {
+      readonly code:
+        | 'check-fails'
+        | 'entering'
+        | 'unclaimed'
+        | 'flapping'
+        | 'outlier'
+        | 'errors'
+        | 'changed-by-hand'
+    })
+  | (ServerCase & {
+      readonly code: 'pool-silent'
+      readonly silence: Detection & { detector: 'silent pool' }
+    })
+
+const ERROR_SHARE_MIN = 0.1
+
+const SERVER = { topic: 'server', severity: 'warning', subject: nameIn } as const
+
+export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
+  drained: {
+    topic: 'member',
+    severity: 'info',
+    subject: ({ drain }) => drain.server,
+    summary: ({ drain }) => say`${drain.server} is drained`,
+    description: about => {
+      const { sessions, silent, addresses } = about.drain
+      if (isOff(about)) return say`${wasDrained(about)} and is off`
+      const left =
+        addresses && about.server === undefined
+          ? addressUseText(addresses)
+          : count(sessions, 'open session')
+      return say`${wasDrained(about)}: ${left}${ifKnown`, no response from ${silent}`}`
+    },
+    next: ({ drain: { server, pool } }) => [
+      'To undo',
+      shell`muster drain --undo ${server}` + (pool === undefined ? '' : shell` --pool ${pool}`),
+    ],
+  },
+  'drain-held-back': {
+    ...SERVER,
+    summary: ({ name }) => say`${name} is drained, but still needed`,
+    description: about =>
+      say`${wasDrained(about)}, but still gets traffic, because ${poolText(about.facts, about.drain.heldBack)} has no other live server`,
+    next: 'Start another server',
+  },
+  'check-fails': {
+    ...SERVER,
+    summary: about => say`${serverText(about)} fails its health check`,
+    description: about =>
+      say`${nameAndTraffic(about)}: ${(isLostByList(about) ? undefined : checkFailureText(about)) ?? about.server.reason}`,
+    next: about =>
+      checkFailureOf(about) === 'unreachable'
+        ? withWhy('Check that its host is on, and its network', about)
+        : withWhy('Repair or restart the application, or correct its health check', about),
+  },
+  entering: {
+    ...SERVER,
+    code: 'not-ready',
+    forMs: USUAL_START_MS,
+    summary: about => say`${serverText(about)} is not ready`,
+    description: enteringText,
+    next: about => withWhy('If that lasts, look at the application', about),
+  },
+  unclaimed: {
+    ...SERVER,
+    code: 'agent-silent',
+    forMs: USUAL_START_MS,
+    summary: ({ name }) => say`The agent of ${name} is not found`,
+    description: about =>
+      say`${nameAndTraffic(about)}, and no member announces it: ${about.server.reason}`,
+    next: about => withWhy('Start the agent on that host', about),
+  },
+  flapping: {
+    ...SERVER,
+    summary: about => say`${serverText(about)} keeps failing`,
+    description: about => {
+      const { name, server, facts } = about
+      return server.state === 'drain'
+        ? say`${name} is kept out of ${poolText(facts, server.pool)}: ${server.reason}${ifKnown`; now ${checkFailureText(about)}`}`
+        : say`${nameAndTraffic(about)}, but it flaps: HAProxy's checks failed and passed again ${server.downs} times, last ${age(server.statusAgeMs)} ago`
+    },
+    next: about => withWhy('Look at the application and its host', about),
+  },
+  outlier: {
+    ...SERVER,
+    summary: about => say`${serverText(about)} ${outlierWords(about)}`,
+    description: outlierText,
+    next: about =>
+      about.detection?.detector === 'slow server'
+        ? withWhy('Look at its host and its data', about)
+        : withWhy('Muster replaces a service that it runs. Restart any other server yourself', about),
+  },
+  errors: {
+    ...SERVER,
+    code: 'outlier',
+    summary: about => say`${serverText(about)} answers with errors`,
+    description: about => {
+      const { errors5xx, requests, connectErrors } = about.server.traffic ?? {}
+      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server) ? 'its port is open' : 'its checks pass'}, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
+    },
+    next: about =>
+      checksOnlyPort(about.server)
+        ? say`The health check only tests the port; to test a page, set balancer.pools.${about.server.pool}.check.http`
+        : withWhy('Look at the requests that fail', about),
+  },
+  'changed-by-hand': {
+    ...SERVER,
+    code: 'drift',
+    severity: about => (isOutByHand(about) ? 'warning' : 'info'),
+    summary: about => say`Somebody has changed ${serverText(about)} in HAProxy`,
+    description: byHandText,
+    next: ['Change muster.yaml or the template instead. To restore HAProxy', 'muster apply'],
+  },
+  'pool-silent': {
+    topic: 'pool',
+    severity: ({ silence }) => (silence.hasOpenRequests ? 'critical' : 'warning'),
+    subject: ({ server }) => server.pool,
+    summary: ({ facts, server }) => say`No server of ${titleOf(facts, server.pool)} answers`,
+    description: ({ facts, silence }) => detectionSentence(silence, facts),
+    next: silenceAdvice,
+  },
+}
+
+export function drainRule(about: CaseWith<'drain'>): ServerAlert {
+  // A drained server still gets traffic if its pool has no other live server.
+  const isHeldBack = about.drain.heldBack !== undefined && (!isOff(about) || isServing(about))
+  return { ...about, code: isHeldBack ? 'drain-held-back' : 'drained' }
+}
+
+export function serverRule(about: ServerCase): ServerAlert | undefined {
+  const { facts, server } = about
+  const silence = facts.balancer?.detections
+    .filter(found => found.detector === 'silent pool')
+    .find(({ pool }) => pool === server.pool)
+  if (silence !== undefined && server.state === 'ready')
+    return { ...about, code: 'pool-silent', silence }
+  const code = codeOf(about)
+  return code && { ...about, code }
+}
+
+function codeOf(about: ServerCase) {
+  const { server, detection } = about
+  const { state, why = '', drift, downs = 0, statusAgeMs = RECENT_MS } = server
+  if (isOutByHand(about)) return 'changed-by-hand'
+  if (detection?.detector === 'outlier' || why === 'ejected') return 'outlier'
+  if (state === 'drain' && why === 'ejected-flapping') return 'flapping'
+  // While a pool's list of servers has not been read, another alert says so.
+  if (why.startsWith('unclaimed') && why !== 'unclaimed-unread') return 'unclaimed'
+  if (isLostByList(about) || (state === 'down' && checkFailureOf(about))) return 'check-fails'
+  if (isEntering(about)) return 'entering'
+  if (detection?.detector === 'slow server') return 'outlier'
+  if (downs >= FLAPS_MIN && statusAgeMs < RECENT_MS) return 'flapping'
+  if (hasErrors(about)) return 'errors'
+  return drift !== undefined && drift.agoMs <= RECENT_MS ? 'changed-by-hand' : undefined
+}
+
+/** True if the server is out of traffic on purpose: it is new in its list, a backup, or disabled. */
+export function standsBy({ server }: ServerCase): boolean {
+  return ['list-new', 'backup', 'disabled'].includes(server.why ?? '')
+}
+
+function isLostByList({ server }: ServerCase): boolean {
+  return server.why === 'list-lost-down' || server.why === 'list-unknown-down'
+}
+
+/** True if HAProxy has the server, and it is not in maintenance. */
+function isPlaced({ server }: ServerCase): boolean {
+  return server.status !== undefined && haproxyState(server) !== 'maint'
+}
+
+/** True if the server is on its way into traffic. The host of a new replica watches that by itself. */
+function isEntering(about: ServerCase): boolean {
+  const { server, member } = about
+  if (server.state !== 'entering' && server.state !== 'down') return false
+  if (server.state === 'down' && isPlaced(about)) return haproxyState(server) !== 'up'
+  const hosts = sharedBy(about).flatMap(({ pool, hosts }) => (pool === server.pool ? hosts : []))
+  return !standsBy(about) && !hosts.some(({ name, starting }) => name === member?.name && starting > 0)
+}
+
+function enteringText(about: ServerCase): string {
+  const { name, server, facts } = about
+  if (server.state === 'entering')
+    return (
+      ifKnown`${nameAndTraffic(about)}: it is ${ifKnown`listed in ${server.source?.list}` || 'announced'}, but its first probe fails: ${checkFailureText(about)}` ||
+      say`${nameAndTraffic(about)}: ${server.reason}`
+    )
+  return isPlaced(about)
+    ? say`${nameAndTraffic(about)}: it answers again, and gets traffic after HAProxy's next good checks`
+    : say`${name} is not in HAProxy yet for ${poolText(facts, server.pool)}: ${facts.balancer?.problem?.message || server.reason}`
+}
+
+/** True if somebody took the server out of traffic by hand, and Muster has not restored it. */
+function isOutByHand({ server }: ServerCase): boolean {
+  if (server.state === 'ready' && server.weight > 0 && server.haproxyWeight === 0) return true
+  // A new server is in maintenance or drained for a moment, until Muster's next command switches it on.
+  if (server.state === 'maint' || server.state === 'entering' || server.drift === undefined)
+    return false
+  const inHaproxy = haproxyState(server)
+  return inHaproxy === 'maint' || (inHaproxy === 'drain' && server.state !== 'drain')
+}
+
+function byHandText(about: ServerCase): string {
+  const { name, server, facts } = about
+  const when = ifKnown`, ${age(server.drift?.agoMs)} ago, ${server.drift?.outcome}`
+  if (!isOutByHand(about))
+    return say`${nameAndTraffic(about)}: somebody changed it in HAProxy by hand${when}`
+  const what = haproxyState(server) === 'maint' ? 'switched it off' : 'drained it'
+  return say`${name} gets no traffic in ${poolText(facts, server.pool)}: somebody has ${what} in HAProxy by hand${when}`
+}
+
+/**
+ * True if a server in traffic often fails requests, and more often than the rest of its pool. The share
+ * comes from recent requests, because the total counters also include old errors.
+ */
+function hasErrors(c: Case): boolean {
+  const { errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
+  const { requests = 0, failed = 0 } = c.server?.recent ?? {}
+  const isOften = requests >= RECENT_REQUESTS_MIN && failed / requests >= ERROR_SHARE_MIN
+  return isServing(c) && errors5xx + connectErrors > 0 && isOften && isWorseThanOthers(c)
+}
+
+/**
+ * True if the server fails more often than the other servers of its pool.
+ * If all servers fail equally often, the application is to blame, not this server.
+ */
+function isWorseThanOthers({ server, facts }: Case): boolean {
+  const { requests = 0, failed = 0 } = server?.recent ?? {}
+  const pool = recentOfPools(facts).get(`${server?.balancer} ${server?.pool}`)
+  if (pool === undefined || pool.requests === requests) return true
+  const peersBad = pool.failed - failed
+  const peersGood = pool.requests - requests - peersBad
+  return failsMoreOften({ bad: failed, good: requests - failed, peersBad, peersGood })
+}
+
+/** Adds up each pool's recent requests, once. Otherwise 5,000 failing servers would need 25 million steps. */
+const recentOfPools = memoize((facts: Facts) => {
+  const serving = facts.servers.filter(({ state }) => state === 'ready')
+  const sums = [...groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
+    ([key, servers]) => {
+      const recent = servers.flatMap(server => server.recent ?? [])
+      return [key, { requests: sumOf(recent, 'requests'), failed: sumOf(recent, 'failed') }] as const
+    },
+  )
+  return new Map(sums)
+})
+
+function wasDrained(about: CaseWith<'drain'>): string {
+  const { by, since, reason } = about.drain
+  return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
+}
+
+function outlierWords({ detection }: ServerCase): string {
+  if (detection?.detector === 'slow server') return 'is slow'
+  if (detection?.detector !== 'outlier') return 'is ejected'
+  return detection.cause === 'hung' ? 'hangs' : 'answers with errors'
+}
+
+/**
+ * Explains why a server is an outlier. On the server's balancer, it uses the details of the detection.
+ * Other nodes lack these details, so they use `server.reason`.
+ */
+function outlierText(about: ServerCase): string {
+  const { detection, server, service } = about
+  const fault =
+    detection === undefined
+      ? say`${nameAndTraffic(about)}: ${server.reason}`
+      : detectionSentence(detection, about.facts)
+  return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
+}
+
+function silenceAdvice({ facts, server }: ServerCase): NextStep {
+  const hasLimit = facts.pools.some(({ name, hasLimit }) => name === server.pool && hasLimit)
+  const remedy = hasLimit
+    ? ''
+    : '. Against overload, set scale.concurrency of the service, or max_connections of the pool'
+  return [`Look at the database${remedy}. To see the requests`, 'muster logs access']
+}

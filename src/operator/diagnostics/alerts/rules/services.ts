@@ -1,0 +1,252 @@
+/** Alerts about a service and its process. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  ifKnown,
+  type NextStep,
+  quoteLine,
+  say,
+  shell,
+  USUAL_START_MS,
+} from '../../../../base/tools/index.ts'
+import {
+  type Case,
+  type CaseWith,
+  hasOtherReadyInstance,
+  isWithinStartTime,
+  RECENT_MS,
+} from '../cases.ts'
+import type { EnvironmentDifference } from '../environments.ts'
+import { replicasOfInstance } from '../replicas.ts'
+import { nameAndTraffic, nameIn, trafficState } from './parts.ts'
+
+type ServiceCase = CaseWith<'service'>
+
+export type ServiceAlert =
+  | (ServiceCase & {
+      readonly code:
+        | 'crashed'
+        | 'ended'
+        | 'frozen'
+        | 'not-ready'
+        | 'wrong-port'
+        | 'too-large'
+        | 'replaced'
+    })
+  | (EnvironmentDifference & { readonly code: 'env-differs' })
+
+/** From this many restarts, a service keeps crashing. */
+const CRASHES_MIN = 2
+/** One crash is a warning until the service has been ready for this long. It may crash again at once. */
+const SETTLE_MS = 5_000
+
+const SERVICE = { topic: 'service', severity: 'warning', subject: nameIn } as const
+
+export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
+  crashed: {
+    ...SERVICE,
+    severity: about => (hasRecovered(about) ? 'info' : 'warning'),
+    summary: about => onItsHost(about, crashWords(about)),
+    description: about => {
+      const { name, node, state } = about.service
+      const isLoop = state === 'ready' && keepsCrashing(about)
+      const end = isLoop ? say`. This alert ends after ${age(RECENT_MS)} without a crash` : ''
+      return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${end}`
+    },
+    next: about =>
+      isKilledSilently(about)
+        ? [say`To read the system's log, on ${about.service.node}`, 'sudo journalctl -e']
+        : readTheLog(about),
+  },
+  ended: {
+    ...SERVICE,
+    summary: about => onItsHost(about, 'does not run'),
+    description: endedText,
+    next: ({ service, facts }) => [
+      'Read its log. To start it',
+      shell`muster restart ${service.name}` +
+        (service.node === facts.node ? '' : shell` --on ${service.node}`),
+    ],
+  },
+  frozen: {
+    ...SERVICE,
+    summary: about => onItsHost(about, 'is frozen'),
+    description: about =>
+      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) is stopped by a signal or a debugger`,
+    next: ({ service }) => [say`To continue it, on ${service.node}`, shell`kill -CONT ${service.pid}`],
+  },
+  'not-ready': {
+    ...SERVICE,
+    forMs: USUAL_START_MS,
+    summary: about => onItsHost(about, 'is not ready'),
+    description: about => {
+      const { probe, stateAgeMs } = about.service
+      // Without a problem, the response has come after the service's reason, and does not explain it.
+      const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
+      return say`${theService(about)} has run for ${age(stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
+    },
+    next: about => {
+      const { probe, listens, port = 0 } = about.service
+      return probe?.failure === 'refused' && listens?.includes(port)
+        ? say`It listens on port ${port} only for this host, so let it listen on 0.0.0.0`
+        : readTheLog(about)
+    },
+  },
+  'wrong-port': {
+    ...SERVICE,
+    summary: about => onItsHost(about, 'listens on the wrong port'),
+    description: about => {
+      const { port, pid, listens } = about.service
+      return say`${theService(about)} is configured for port ${port}, and its process (pid ${pid}) listens on port ${listens}`
+    },
+    next: 'Correct the port in the application, or in muster.yaml',
+  },
+  'too-large': {
+    ...SERVICE,
+    summary: about => onItsHost(about, 'needs more than its mem_limit'),
+    description: ({ service }) => say`${service.name} on ${service.node} ${service.tooLarge}`,
+    next: readTheLog,
+  },
+  replaced: {
+    ...SERVICE,
+    severity: 'info',
+    summary: about => onItsHost(about, 'is replaced'),
+    description: ({ service }) => say`${service.name} on ${service.node} ${service.replacement}`,
+    next: readTheLog,
+  },
+  'env-differs': {
+    topic: 'service',
+    severity: 'info', // some variables are meant to differ, and Muster cannot know which
+    subject: ({ name }) => name,
+    summary: ({ name }) => say`${name} has different variables on its hosts`,
+    description: ({ name, variables, groups }) =>
+      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}`,
+    next: ({ name }) => [
+      'If they should be equal, correct env or env_file, then run',
+      shell`muster restart ${name} --all-hosts`,
+    ],
+  },
+}
+
+export function serviceRule(about: ServiceCase): ServiceAlert | undefined {
+  const code = codeOf(about)
+  return code && { ...about, code }
+}
+
+function codeOf(about: ServiceCase) {
+  const { state, failure, failureCode, pool, isFrozen, stateAgeMs, ...service } = about.service
+  if (state === 'quarantined') return 'ended'
+  // A job without a pool may end.
+  if (state === 'ended') return (failureCode ?? pool) === undefined ? undefined : 'ended'
+  if (state === 'stopped') return isStoppedByPlan(about) ? undefined : 'ended'
+  if (isFrozen) return 'frozen'
+  if (state === 'backoff' || (state === 'starting' && failure !== undefined)) return 'crashed'
+  if (isOnWrongPort(about)) return 'wrong-port'
+  if (state === 'starting') return isPlannedStart(about) ? undefined : 'not-ready'
+  if (state !== 'ready') return undefined
+  if (service.tooLarge !== undefined) return 'too-large'
+  if (service.restarts > 0 && stateAgeMs <= RECENT_MS) return 'crashed'
+  return service.replacement === undefined ? undefined : 'replaced'
+}
+
+function keepsCrashing({ service }: ServiceCase): boolean {
+  return service.restarts >= CRASHES_MIN
+}
+
+function hasRecovered(about: ServiceCase): boolean {
+  const { state, failure, stateAgeMs } = about.service
+  return (
+    state === 'ready' && !keepsCrashing(about) && (failure === undefined || stateAgeMs >= SETTLE_MS)
+  )
+}
+
+/** A service is `stopped` before its start, and before a reboot while the host's servers still drain. */
+function isStoppedByPlan(about: ServiceCase): boolean {
+  const { status, endpoints = [] } = about.member ?? {}
+  const isHostDraining = status === 'leaving' || endpoints.some(({ state }) => state === 'draining')
+  return isWithinStartTime(about) || isHostDraining || replicasOfInstance(about) !== undefined
+}
+
+/**
+ * True for a replica, or the successor of an instance, that is starting normally. A slow start of a
+ * replica is a fault only while no other replica serves.
+ */
+function isPlannedStart(about: Case): boolean {
+  const replicas = replicasOfInstance(about)
+  if (replicas === undefined) return hasOtherReadyInstance(about) && isWithinStartTime(about)
+  return replicas.serving > 0 || isWithinStartTime(about)
+}
+
+function isOnWrongPort({ service }: Case): boolean {
+  if (service?.state !== 'starting' || service.port === undefined) return false
+  // A process that listens on no port is still starting.
+  return service.listens?.[0] !== undefined && !service.listens.includes(service.port)
+}
+
+function onItsHost({ service }: ServiceCase, words: string): string {
+  return say`${service.name} ${words} on ${service.node}`
+}
+
+function crashWords(about: ServiceCase): string {
+  const { failureCode } = about.service
+  if (failureCode === 'out-of-memory') return 'runs out of memory'
+  if (failureCode === 'ready-timeout') return 'does not get ready'
+  return keepsCrashing(about) ? 'keeps crashing' : 'has crashed'
+}
+
+/** Returns for example `web-2 is not in pool web: its service app`. */
+export function theService(about: ServiceCase): string {
+  return say`${nameAndTraffic(about)}: ${serviceName(about)}`
+}
+
+function serviceName({ name, service }: ServiceCase): string {
+  return service.name === name ? 'the service' : say`its service ${service.name}`
+}
+
+function lastOutput({ service }: ServiceCase): string {
+  return ifKnown`; its last output: ${quoteLine(service.lastLine)}`
+}
+
+/**
+ * Says that a service does not run. The setting `restart` is not always the cause: Muster also does not
+ * restart a job that may have succeeded, but whose exit status is unknown.
+ */
+export function endedText(about: ServiceCase): string {
+  const { name, state, pool, reason, restarts, stateAgeMs } = about.service
+  if (state === 'quarantined')
+    return say`${theService(about)} was given up after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
+  if (state === 'stopped')
+    return say`${theService(about)} has been stopped for ${age(stateAgeMs)}${ifKnown`: ${reason}`}`
+  return say`${pool === undefined ? name : theService(about)} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself`
+}
+
+function restartText(about: ServiceCase): string {
+  const { state, failure, reason, stateAgeMs, restarts } = about.service
+  const soFar = ifKnown`, ${count(restarts || undefined, 'restart')} so far`
+  if (state === 'backoff')
+    return say`ended ${age(stateAgeMs)} ago and will be started again${ifKnown`: ${reason}`}${soFar}${lastOutput(about)}`
+  const pause = about.server?.why === 'ejected-flapping' ? ifKnown` (${about.server.reason})` : ''
+  const notReady = state === 'ready' ? '' : '; it is not ready yet'
+  return say`ended and was started again ${age(stateAgeMs)} ago${ifKnown`: ${failure}`}${soFar}${pause}${notReady}`
+}
+
+function whyNotReady({ service }: ServiceCase): string | undefined {
+  const { request, problem, failure, code = 0 } = service.probe ?? {}
+  if (problem === undefined) return service.reason
+  // If the request is to blame, the service's own reason names the setting.
+  if (code >= 400 && code < 500 && service.reason !== undefined) return service.reason
+  return failure === 'refused' ? problem : `${request} ${problem}`
+}
+
+/**
+ * True if a signal has ended the service, and no line explains it. Older errors in its log would mislead.
+ * The system's log has the usual senders: the kernel, systemd, earlyoom and sudo.
+ */
+function isKilledSilently({ service }: ServiceCase): boolean {
+  return service.failureCode === 'killed' && service.errorLine === undefined
+}
+
+function readTheLog({ service }: ServiceCase): NextStep {
+  return ['To read its log', shell`muster logs ${service.name} --all-hosts`]
+}

@@ -1,0 +1,145 @@
+/** Says what a server, a pool or a node does while it has no fault. A good state is no alert. */
+import { age, count, ifKnown, isFault, say } from '../../../base/tools/index.ts'
+import { isBalancer } from '../../../cluster/tags/index.ts'
+import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
+import { addressSummary } from '../../../balancer/vip/sentences.ts'
+import { replicasSentence } from '../../../replicas/autoscaler/index.ts'
+import { addressesIn } from './addresses.ts'
+import type { ActiveAlert } from './alert.ts'
+import { alertsOf, caseAlerts, poolCases, searchedAlerts, searchedIn } from './alerts.ts'
+import { type Case, type CaseWith, hasPart, lastRemoval, makeCases, poolText } from './cases.ts'
+import type { Facts } from './facts.ts'
+import { isSetByHand, maySleep, replicasOfInstance, sharedBy } from './replicas.ts'
+import { containerState, containerText } from './rules/containers.ts'
+import { isBetweenReplicas } from './rules/members.ts'
+import { ago, nameAndTraffic } from './rules/parts.ts'
+import { type PoolCase, poolRule, poolSummary } from './rules/pools.ts'
+import { endedText, theService } from './rules/services.ts'
+
+/** The alerts about a subject, the states of its parts without a fault, and the alerts of its pools. */
+export interface Answer {
+  readonly alerts: readonly ActiveAlert[]
+  readonly states: readonly string[]
+  readonly related: readonly ActiveAlert[]
+}
+
+/** Answers `muster why`. All lists are empty if nothing matches the search term. */
+export function answerFrom(facts: Facts): Answer {
+  if (!isAboutNode(facts)) return { ...searchedAlerts(facts), states: searchedStates(facts) }
+  const alerts = alertsOf(facts)
+  return { alerts, states: alerts.some(isFault) ? [] : [nodeState(facts)], related: [] }
+}
+
+/** True if the question is about this node as a whole, or about its HAProxy. */
+function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
+  if (searchTerm === undefined || (searchTerm === 'haproxy' && balancer !== undefined)) return true
+  return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
+}
+
+function searchedStates(facts: Facts): string[] {
+  const { replicas, pools } = searchedIn(facts)
+  const cases = makeCases(facts)
+  const addresses = addressesIn(facts)
+  const hasRefusal = cases.some(({ labeled }) => labeled?.isBlocked) // its alert says more
+  const unserved = (facts.routes ?? []).filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
+  const states = [
+    replicas && replicasSentence(replicas),
+    ...pools.filter(about => poolRule(about) === undefined).map(poolState),
+    ...addresses.map(addressSummary),
+    ...cases.map(stateOf),
+    ...cases.map(about =>
+      hasPart(about, 'labeled')
+        ? ifKnown`${containerText(about)}: ${about.labeled.container.notes.join('; ')}`
+        : '',
+    ),
+    ...unserved.map(
+      ({ route }) =>
+        say`no container takes the requests for ${route} that fit no other route, so they get a 503`,
+    ),
+  ]
+  return [...new Set(states.flatMap(state => state || []))]
+}
+
+function nodeState(facts: Facts): string {
+  const { node, balancer, cluster } = facts
+  const pools = poolCases(facts).filter(({ name }) => !facts.unusedPools?.includes(name))
+  const ready = facts.services.filter(({ state, name }) => state === 'ready' && name !== 'haproxy')
+  const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
+  const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
+  const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
+  return say`${node} has no warning: ${ifKnown`${pools.map(poolSummary)}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
+}
+
+/** Describes a server, its service or its member. Undefined if an alert does that. */
+export function stateOf(about: Case): string | undefined {
+  const alerts = caseAlerts(about)
+  if (alerts.some(alert => isFault(alert) || ['drained', 'container-out'].includes(alert.code)))
+    return undefined
+  if (hasPart(about, 'service') && about.service.state !== 'ready') return serviceState(about)
+  if (hasPart(about, 'member') && about.member.status === 'left')
+    return say`${about.name} left the cluster${ifKnown` ${age(about.member.statusAgeMs)} ago`}`
+  if (hasPart(about, 'server')) return serverState(about)
+  if (hasPart(about, 'labeled')) return containerState(about)
+  if (hasPart(about, 'service')) return serviceState(about)
+  return hasPart(about, 'member') ? memberState(about) : undefined
+}
+
+function poolState(about: PoolCase): string {
+  const { name, facts, counts } = about
+  if (counts.ready > 0) return poolSummary(about)
+  if (facts.unusedPools?.includes(name))
+    return say`pool ${name} has never had a server. Until it gets one, requests for other names than those of labels get a 404`
+  if (counts.isDisabled)
+    return say`pool ${name} has no member, and the template has all its servers disabled`
+  if (!maySleep(about)) return poolSummary(about)
+  const replicas = facts.scaled.find(({ pool }) => pool === name)
+  if (isSetByHand(replicas))
+    return say`pool ${name} has no server, because its number is set to 0 by hand`
+  return replicas?.desired === 0
+    ? say`pool ${name} sleeps; the next request starts a replica`
+    : say`pool ${name} wakes up; requests wait for its first replica`
+}
+
+function serverState(about: CaseWith<'server'>): string {
+  const { state, reason, status, check, traffic, weight, source, pool } = about.server
+  if (state !== 'ready')
+    return say`${nameAndTraffic(about)}: ${reason}${ifKnown`; ${count(traffic?.sessions || undefined, 'session')} left`}`
+  if (weight === 0)
+    return say`${about.name} gets no new clients in ${poolText(about.facts, pool)}: ${source?.list ?? 'its tag'} gives it weight 0`
+  const checked = status === 'UP' && /OKC?$/.test(check?.status ?? '') ? ', its last check passed' : ''
+  const rate = ifKnown`, ${count(traffic?.perSecond, 'request')} per second`
+  return say`${nameAndTraffic(about)}: ${reason}${checked}${rate}${ifKnown`, last request ${age(traffic?.quietMs)} ago`}`
+}
+
+function serviceState(about: CaseWith<'service'>): string | undefined {
+  const { name, service, server, facts } = about
+  const { state, stateAgeMs, pool } = service
+  if (state === 'starting')
+    return say`${service.node} has been starting the new replica ${service.name} for ${age(stateAgeMs)}`
+  if (state === 'stopping')
+    return say`${theService(about)} is being drained and stopped${ifKnown` (${service.reason})`}${ifKnown`, ${count(server?.traffic?.sessions, 'session')} left`}`
+  if (state === 'stopped' && replicasOfInstance(about) !== undefined) return undefined
+  if (state !== 'ready') return endedText(about)
+  const since = say`for ${age(stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
+  if (pool === undefined) return say`${name} has been running ${since}; it serves no pool`
+  const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+  return say`${name} has been ready ${since} and is announced for pool ${pool}${unconfirmed}`
+}
+
+function memberState(about: CaseWith<'member'>): string | undefined {
+  const { name, member, facts } = about
+  const [endpoint] = member.endpoints
+  if (member.status === 'leaving') return say`${name} is leaving the cluster`
+  if (isBalancer(member.tags))
+    return addressesIn(facts).length > 0
+      ? undefined
+      : say`${name} is alive and is a balancer; for details, run \`muster doctor\` on that node`
+  if (endpoint !== undefined)
+    return say`${name} is alive and announces port ${endpoint.port} for pool ${endpoint.pool}`
+  if (isBetweenReplicas(about))
+    return say`${name} is alive, and has no replica of ${sharedBy(about).map(replicas => replicas.name)} in traffic now`
+  const removal = lastRemoval(about)
+  return removal === undefined
+    ? say`${name} is alive and serves no pool: it has no tag for a pool`
+    : say`${name} is not in ${poolText(facts, removal.pool)}: its member withdrew it ${ago(about, removal.at)}`
+}
