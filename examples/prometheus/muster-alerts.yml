@@ -2,22 +2,22 @@
 groups:
   - name: muster
     rules:
-      - alert: MusterUsersAffected
+      - alert: MusterOutage
         expr: muster_status == 2
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: Requests wait or fail on {{ $labels.instance }}.
-          description: To see why, run `muster why` there.
+          summary: A critical alert fires on {{ $labels.instance }}.
+          description: To see why, run `muster status` there.
 
       # A crash loop is well between its crashes, so this looks at the share of the time.
-      - alert: MusterNeedsLook
+      - alert: MusterDegraded
         expr: avg_over_time((muster_status > bool 0)[10m:15s]) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A server is missing, or a few requests fail on {{ $labels.instance }}.
-          description: To see why, run `muster why` there.
+          summary: A warning fires on {{ $labels.instance }}.
+          description: To see why, run `muster status` there.
 
       - alert: MusterBalancerSilent
         expr: up{job="muster"} == 0 or absent(up{job="muster"})
@@ -25,7 +25,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Balancer {{ $labels.instance }} gives no metrics.
-          description: Nobody knows whether users are affected. Its host or agent is down, or its key is wrong.
+          description: Its host or agent is down, or its key is wrong.
 
       # Balancers that are cut off from each other each see one active balancer. Only the sum shows both.
       - alert: MusterAddressNotOneActive
@@ -51,7 +51,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The log sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind on {{ $labels.host }}.
-          description: Users are not affected. To see why, run `muster doctor` on {{ $labels.host }}.
+          description: To see why, run `muster doctor` on {{ $labels.host }}.
 
       - alert: MusterLogsLost
         expr: >-

@@ -13,7 +13,7 @@ const HELP = `npm run soak -- [--minutes 60] [--seed N]     a deployed site on f
   --retry-posts                         takes a protection out, so the judge must fail
   --judge FILE                          judges the history.json of a run, also of one that still goes on
   --serf [--each 10]                    instead: a cluster of Serf's agents and ours must agree after each fault
-  --status [--only REGEX] [--verbose]   instead: each summary must agree with the ledger of a load`
+  --status [--only REGEX] [--verbose]   instead: counts, status and messages must agree with the ledger of a load`
 
 const { values } = parseArgs({
   options: {

@@ -99,15 +99,15 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
   const input = await (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).text()
   execFileSync(programPath('promtool'), ['check', 'metrics'], { input })
   await untilAlert('MusterCertificateEnds')
-  expect(await query('ALERTS{alertname="MusterUsersAffected"}')).toEqual([])
+  expect(await query('ALERTS{alertname="MusterOutage"}')).toEqual([])
 
   const pid = (await web.status()).services[0]?.pid as number
   await tier.signal('web-2', 'KILL') // so that nothing starts the service again
   await tier.signal(pid, 'KILL')
-  await untilAlert('MusterUsersAffected', 'firing')
+  await untilAlert('MusterOutage', 'firing')
   expect(await query('muster_pool_servers{state="ready"}')).toEqual([0])
   await untilData('muster_requests_failed_total > 0')
-  await untilAlert('MusterNeedsLook')
+  await untilAlert('MusterDegraded')
 
   await tier.signal('lb', 'KILL')
   await untilAlert('MusterBalancerSilent')

@@ -96,11 +96,11 @@ test('status names both active balancers while the balancers are cut off from ea
   for (const machine of [...tier.balancers, web])
     await untilStatus(
       machine,
-      /has more than one active balancer.*\(status: outage\)\n.*lb-1 and lb-2 hold/,
+      /has more than one active balancer.*\(status: outage\)\n[^]*lb-1 and lb-2 hold/,
     )
   expect(await tier.arping()).toEqual(['lb-1', 'lb-2'])
   await tier.heal()
   const active = await tier.untilActive()
-  await untilStatus(active, /notice: lb-1 and lb-2 held/)
+  await untilStatus(active, /info: lb-1 and lb-2 held/)
   expect(await tier.askOn(active, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
 })

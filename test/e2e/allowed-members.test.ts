@@ -39,9 +39,9 @@ async function allow(tier: Tier, lb: TierAgent, ...hosts: number[]): Promise<voi
 
 function untilRefused(lb: TierAgent, names: readonly string[]) {
   const refused = async () =>
-    ((await lb.status()).alerts ?? []).filter(({ code }) => code === 'server-not-allowed')
+    ((await lb.status()).alerts ?? []).filter(({ labels }) => labels.reason === 'server-not-allowed')
   return eventually(refused, alerts =>
-    names.every(name => alerts.some(({ subject }) => subject === name)),
+    names.every(name => alerts.some(({ labels }) => labels.subject === name)),
   )
 }
 
@@ -187,7 +187,8 @@ test(
     const facts = await eventually(() => ask(blog, 'GET /internal/facts', { node: 'shop' }), Boolean)
     expect(facts).toContain('crashes')
     expect(hasLine(facts)).toBe(false)
-    expect(hasLine(await ask(blog, 'GET /internal/view', { node: 'lb' }))).toBe(false)
+    for (const view of ['GET /internal/view', 'GET /internal/cluster-view'])
+      expect(hasLine(await ask(blog, view, { node: 'lb' }))).toBe(false)
     expect(hasLine(await ask(blog, 'GET /internal/facts', { node: 'lb', what: 'web' }))).toBe(false)
     for (const endpoint of [
       'GET /v1/logs',

@@ -63,9 +63,14 @@ async function standUp(tier: Tier) {
   const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
   const log = { ship: { file: join(tier.directory, 'all.json'), syslog: 'tcp://127.0.0.1:9' } }
-  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true }, log }, LONG_TIMEOUT_CHECK, {
-    frontends: { http },
-  })
+  const lb = tier.balancer(
+    keys,
+    { api: { listen: ip, traefik: true }, log, notify: 'true' },
+    LONG_TIMEOUT_CHECK,
+    {
+      frontends: { http },
+    },
+  )
   const { web: plain } = tier.services(server, 2) as { web: object }
   const services = {
     web: plain,
@@ -108,6 +113,7 @@ async function drain(lb: string): Promise<void> {
   await ask(lb, 'GET /v1/report')
   await ask(lb, 'GET /v1/why', { what: server })
   await ask(lb, 'GET /v1/summary')
+  await ask(lb, 'POST /internal/notify-test')
   await ask(lb, 'GET /internal/view', {})
   await ask(lb, 'GET /internal/cluster-view')
   await ask(lb, 'GET /internal/facts', { what: server, probe: true })

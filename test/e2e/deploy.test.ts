@@ -171,7 +171,8 @@ asRoot(
     await eventually(
       () => apiRequest(fleet.agent(1).socket, 'GET /v1/summary'),
       ({ summary }) =>
-        summary?.status === 'degraded' && summary.title === 'host-2 has missed a deploy of shop.',
+        summary?.status === 'degraded' &&
+        summary.headline.endsWith('host-2 has missed a deploy of shop.'),
     )
     // A restart changes no number of an application, so it does not admit the old release.
     const restart = ['restart', 'shop_web', '--all-hosts']

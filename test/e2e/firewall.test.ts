@@ -18,6 +18,7 @@ import {
 } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { Scope } from '../../src/base/tools/index.ts'
+import { alertText } from '../../src/base/tools/index.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const firewall = { enabled: true }
@@ -66,10 +67,10 @@ function change({ directory }: TierAgent, sections: MusterConfig): void {
 }
 
 /** Waits until `muster doctor` has an alert. @returns its sentence */
-async function untilAlert({ socket }: TierAgent, code: string): Promise<string | undefined> {
+async function untilAlert({ socket }: TierAgent, reason: string): Promise<string | undefined> {
   const find = async () => {
-    const { answer, also } = await apiRequest(socket, 'GET /v1/why')
-    return [answer, ...also].find(alert => alert.code === code)?.sentence
+    const { alerts } = await apiRequest(socket, 'GET /v1/why')
+    return alerts.filter(({ code, labels }) => (labels.reason ?? code) === reason).map(alertText)[0]
   }
   return await eventually(find, Boolean)
 }

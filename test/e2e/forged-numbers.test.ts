@@ -37,7 +37,9 @@ test('the highest numbers neither end queries nor take a host out, and a Serf ag
     await tier.ask(lb, 'join', tier.gossip(3))
     return ((await lb.status()).alerts ?? []).filter(({ code }) => code === 'clock-poisoned')
   }
-  expect(await eventually(named, alerts => alerts.length > 0)).toMatchObject([{ subject: 'stock' }])
+  expect(await eventually(named, alerts => alerts.length > 0)).toMatchObject([
+    { labels: { subject: 'stock' } },
+  ])
 })
 
 test('after 20 s of all attacks, no agent has crashed, and the guide for a theft repairs the cluster', {

@@ -87,7 +87,7 @@ test('a balancer refuses a huge list of routes', { tags: 'long' }, async () => {
   )
   await eventually(
     () => lb.status(),
-    ({ alerts = [] }) => alerts.some(({ code }) => code === 'containers-untold'),
+    ({ alerts = [] }) => alerts.some(({ labels }) => labels.reason === 'containers-untold'),
   )
 })
 

@@ -108,7 +108,7 @@ test('a server that only the template lists is a fault while it is down, and mus
   const lb = balancerWith(tier, `${templateOf(tier, '', 'check')}${lines}`)
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => /^gone is down\..*status: degraded/.test(text),
+    text => /gone fails its health check\. \(status: degraded/.test(text),
   )
   await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
 })
@@ -125,7 +125,7 @@ test('a pool whose only server the template has disabled is no fault, and drain 
   )
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => /^No trouble is known.*status: ok/.test(text),
+    text => /status: ok/.test(text),
   )
   await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is only in the template')
 })

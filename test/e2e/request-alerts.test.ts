@@ -7,7 +7,8 @@ import { findHaproxy } from '../../src/balancer/haproxy/index.ts'
 import { curl, STATUS } from '../support/drivers/site.ts'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/cluster/api/index.ts'
+import { alertText } from '../../src/base/tools/index.ts'
+import { apiRequest, type Status } from '../../src/cluster/api/index.ts'
 
 const APPLICATION = `
 import { appendFileSync } from 'node:fs'
@@ -54,46 +55,45 @@ function untilDoctorSays(
 ) {
   const sentences = async () => {
     await act()
-    const { answer, also } = await apiRequest(lb.socket, 'GET /v1/why')
-    return [answer, ...also].map(alert => alert.sentence)
+    return (await apiRequest(lb.socket, 'GET /v1/why')).alerts.map(alertText)
   }
   return eventually(sentences, all => all.some(text => sentence.test(text)))
+}
+
+/** Sends a request from each of four addresses. */
+function fromVisitors(...args: string[]) {
+  return Promise.all([1, 2, 3, 4].map(last => curl('--interface', `127.0.7.${last}`, ...args)))
+}
+
+/** Repeats `act` until the status is this one. @returns the alert of the headline */
+async function untilStatus(lb: TierAgent, status: Status, act: () => Promise<unknown>) {
+  const { summary } = await eventually(
+    () => act().then(() => apiRequest(lb.socket, 'GET /v1/summary')),
+    response => response.summary?.status === status,
+  )
+  return summary?.alert
 }
 
 test.concurrent('requests that hang are an outage, although the health check passes', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
-  const giveUp = () => Promise.all([1, 2, 3, 4].map(() => curl('--max-time', '2', `${tier.site}hang`)))
-  await untilDoctorSays(lb, /requests for pool web failed.*Clients gave up on GET \/hang after/, giveUp)
-  await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/summary'),
-    ({ summary }) => summary?.status === 'outage' && summary.detail.includes('GET /hang'),
+  const alert = await untilStatus(lb, 'outage', () =>
+    fromVisitors('--max-time', '2', `${tier.site}hang`),
+  )
+  expect(alert?.description).toMatch(
+    /requests for pool web failed.*Clients gave up on GET \/hang after/,
   )
 })
 
-test.concurrent('a new agent knows of a request that has failed just before its start', {
+test.concurrent('one visitor who asks for errors makes no outage, however many he gets', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  let lb = await siteOf(tier, 1)
-  // On a busy machine, a start can take longer than the status looks back. Then this is repeated.
-  const failWithoutAgent = async () => {
-    await tier.ask(lb, 'handover')
-    await lb.process.exited
-    expect(await curl(...STATUS, `${tier.site}login`)).toBe('502 ')
-    lb = tier.startAgain('lb', 1)
-    const { summary } = await eventually(
-      () => apiRequest(lb.socket, 'GET /v1/summary'),
-      response => response.summary !== undefined,
-    )
-    return summary
-  }
-  await eventually(failWithoutAgent, summary => summary?.status === 'outage')
-  await untilDoctorSays(lb, /^GET \/login got a 502/)
-  await eventually(
-    () => curl(tier.site).then(() => apiRequest(lb.socket, 'GET /v1/summary')),
-    ({ summary }) => summary?.status === 'ok',
-  )
+  const lb = await siteOf(tier, 1)
+  const attack = () => curl(...STATUS, `${tier.site}login?[1-50]`)
+  expect(await untilStatus(lb, 'degraded', attack)).toMatchObject({ code: 'requests-fail' })
+  await untilStatus(lb, 'ok', () => curl(`${tier.site}?[1-20]`))
+  expect(await tier.ask(lb, 'history', '--kind', 'alert')).not.toContain('outage')
 })
 
 test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', {
@@ -149,27 +149,22 @@ test.concurrent('requests that a tarpit of the operator catches are not listed a
   expect(why).not.toContain('/wp-login')
 })
 
-test.concurrent('a response that the server breaks off is named, and its status 200 is not', async () => {
+test.concurrent('a response that the server breaks off is named', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
-  const { summary } = await eventually(
-    () => curl(`${tier.site}report`).then(() => apiRequest(lb.socket, 'GET /v1/summary')),
-    ({ summary }) => summary?.detail.includes('broke off its response to GET /report') === true,
-  )
-  expect(summary?.detail).not.toContain('200')
+  const alert = await untilStatus(lb, 'degraded', () => curl(`${tier.site}report`))
+  expect(alert?.description).toContain('broke off its response to GET /report')
 })
 
 test.concurrent('gRPC calls that fail by the fault of the server are an outage, although their HTTP status is 200', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
   const call = (method: string) =>
-    curl('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
+    fromVisitors('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
   await call('Find') // NOT_FOUND is a response
-  const { summary } = await eventually(
-    () => call('Add').then(() => apiRequest(lb.socket, 'GET /v1/summary')),
-    ({ summary }) => summary?.status === 'outage' && summary.detail.includes('POST /shop.Cart/Add'),
-  )
-  expect(summary?.detail).not.toMatch(/Find|200/)
+  const alert = await untilStatus(lb, 'outage', () => call('Add'))
+  expect(alert?.description).toContain('POST /shop.Cart/Add')
+  expect(alert?.description).not.toContain('Find')
   await eventually(
     () => tier.ask(lb, 'logs', 'access'),
     text => /Cart\/Add 200 .* grpc-status=14/.test(text),

@@ -191,7 +191,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
     async () => sentencesIn(await leaving.status()),
     // On a busy machine, the other balancers can also be late.
     alerts =>
-      alerts.some(alert => /^web is being stopped and waits for a response from .*lb-3$/.test(alert)),
+      alerts.some(alert => /^web is being stopped and waits for a response from .*lb-3\./.test(alert)),
     20,
   )
   await leaving.process.exited

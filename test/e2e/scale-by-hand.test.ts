@@ -20,7 +20,7 @@ async function untilSaid(agent: TierAgent, words: string, hosts: number): Promis
   )
 }
 
-const historyOf = async (agent: TierAgent, kind: 'scale' | 'status') => {
+const historyOf = async (agent: TierAgent, kind: 'scale' | 'alert') => {
   const page = await apiRequest(agent.socket, 'GET /v1/history', { kind: [kind] })
   return 'records' in page ? page.records : []
 }
@@ -63,7 +63,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
     () => tier.ask(lb, 'doctor'),
     text => text.includes('no problems'),
   )
-  const statusBefore = (await historyOf(lb, 'status')).length
+  const alertsBefore = (await historyOf(lb, 'alert')).length
 
   expect(await tier.ask(idle, 'why', 'web')).toMatch(
     /^web: 1 replica\. [\s\S]*1 on host-2, none on host-3/,
@@ -77,7 +77,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
     () => tier.ask(lb, 'status'),
     text => text.includes('2 of 2 servers take traffic'),
   )
-  expect((await historyOf(lb, 'status')).slice(statusBefore)).toEqual([])
+  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
   const { services } = await first.status()
   await tier.signal('host-2', 'KILL')
   for (const { pid = 0 } of services) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have been drained
@@ -116,12 +116,12 @@ test('a pool that sleeps is well, and so is the request that wakes it', { tags: 
     )
   }
   await untilAsleep()
-  const statusBefore = (await historyOf(lb, 'status')).length
+  const alertsBefore = (await historyOf(lb, 'alert')).length
 
   await get(tier.site)
 
   await untilSaid(host, 'web: 1 replica (0 to 2).', 1)
-  expect(await untilAsleep()).toMatch(/^(All is well|No trouble is known)/)
-  expect((await historyOf(lb, 'status')).slice(statusBefore)).toEqual([])
+  expect(await untilAsleep()).toMatch(/\(status: ok\)/)
+  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
   expect((await historyOf(lb, 'scale')).slice(-2)).toMatchObject([{ after: 1 }, { after: 0 }])
 })

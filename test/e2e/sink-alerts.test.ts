@@ -44,7 +44,7 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
   }
   await eventually(
     () => apiRequest(lb.socket, 'GET /v1/summary'),
-    ({ summary }) => summary?.status === 'ok',
+    ({ summary }) => summary?.status === 'degraded' && summary.alert?.code === 'sink-fails',
   )
   const { secret: key } = await apiRequest(lb.socket, 'POST /v1/keys', {
     role: 'metrics',

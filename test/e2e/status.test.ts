@@ -11,12 +11,13 @@ import {
   type TierAgent,
   untilReady,
 } from '../../lab/harness/tier.ts'
+import { runDeploy } from '../../lab/harness/releases.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const statusOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/summary')).summary
 
-test('every host says the same about the users, and notify tells the start and the end of a fault', async () => {
+test('every host has the same status, and notify tells the start and the end of a fault', async () => {
   await using tier = await Tier.open()
   const told = join(tier.directory, 'told')
   const notify = `echo "$NOTIFY_STATUS_BEFORE > $NOTIFY_STATUS: $NOTIFY_SUMMARY" >> ${told}`
@@ -31,29 +32,26 @@ test('every host says the same about the users, and notify tells the start and t
     pools: { web: { check: LONG_TIMEOUT_CHECK }, api: { hold: { time: '0s' } } },
   }
   const other = tier.muster('lb-2', 3, { cluster: { join: [tier.gossip(1)] }, balancer })
-  await eventually(
-    () => statusOn(lb),
-    summary => summary?.title === 'Pool api has no server.',
-  )
   await using load = loadOn(tier, { url: `http://${tier.ip(3)}:8080/`, ratePerSecond: 10 })
 
-  const summary = String.raw`Users get no response\. [\d,]+ requests failed\. Pool api has no server\.`
+  const summary = String.raw`[\d,]+ of [\d,]+ requests failed in the last 5 minutes\. Pool api has no server\.`
   await eventually(
     () => linesOf(told),
     lines => lines.some(line => new RegExp(`> outage: ${summary}$`).test(line)),
   )
+  const duringMs = Date.now()
   // A host asks the balancers, and goes on without a response that is late.
   const untilStatus = (agent: TierAgent, wanted: RegExp) =>
     eventually(
       () => tier.ask(agent, 'status'),
       text => wanted.test(text),
     )
-  const detail = String.raw`.*Pool api has no server in traffic.*\nThe alert began \d+ [sm] ago\.`
+  const detail = String.raw`\ncritical, for \d+ [sm]: Pool api has no server\.\n.*in traffic.*\n  Next: .*muster why api`
   for (const agent of [lb, other, web])
     await untilStatus(agent, new RegExp(String.raw`^${summary} \(status: outage\)\n${detail}`))
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/«pool api has no server.*» \(says lb-2\)/)
-  expect(await tier.ask(lb, 'history', '--kind', 'status')).toContain(
-    'status outage: Pool api has no server.',
+  expect(await tier.ask(lb, 'history', '--kind', 'alert')).toMatch(
+    /status outage .*critical: Pool api has no server/,
   )
 
   await load.stop()
@@ -62,6 +60,13 @@ test('every host says the same about the users, and notify tells the start and t
     () => linesOf(told),
     lines => / > ok: Resolved: /.test(lines.at(-1) ?? ''),
   )
+
+  const { report } = await apiRequest(lb.socket, 'GET /v1/report', { at: duringMs })
+  expect(report).toMatchObject({ status: 'outage', pools: [{ servers: [{ name: 'web-1' }] }] })
+  expect(report.alerts.map(({ code }) => code)).toContain('pool-empty')
+  expect(await tier.ask(lb, 'notify', '--test')).toContain('has run its command')
+  expect(linesOf(told).at(-1)).toBe('ok > ok: This is a test of muster notify.')
+  await expect(tier.ask(web, 'notify', '--test')).rejects.toThrow('balancer')
 
   await tier.ask(lb, 'drain', 'web-1', '--force', '--reason', 'test')
   await untilStatus(
@@ -110,12 +115,13 @@ test('two balancers send one message for a worker that keeps crashing, and all v
 
   await eventually(
     () => linesOf(told),
-    lines => lines.some(line => line.includes('jobs on worker')),
+    lines => lines.some(line => /jobs .* on worker/.test(line)),
   )
   for (const agent of [lb, other]) {
     expect(await statusOn(agent)).toMatchObject({ status: 'degraded' })
-    expect((await agent.status()).alerts).toMatchObject([{ subject: 'jobs', level: 'error' }])
-    expect((await apiRequest(agent.socket, 'GET /v1/why')).answer).toMatchObject({ subject: 'jobs' })
+    const crashed = [{ code: 'crashed', labels: { subject: 'jobs' } }]
+    expect((await agent.status()).alerts).toMatchObject(crashed)
+    expect((await apiRequest(agent.socket, 'GET /v1/why')).alerts).toMatchObject(crashed)
   }
 
   await tier.signal('worker', 'TERM')
@@ -123,9 +129,10 @@ test('two balancers send one message for a worker that keeps crashing, and all v
     () => linesOf(told),
     lines => lines.at(-1)?.startsWith('ok: ') === true,
   )
-  expect(lines.filter(line => line.includes('jobs on worker')).map(line => line.split(':')[0])).toEqual(
-    ['degraded', 'ok'],
-  )
+  expect(lines.filter(line => /jobs .* on worker/.test(line)).map(line => line.split(':')[0])).toEqual([
+    'degraded',
+    'ok',
+  ])
 })
 
 test('a balancer names a variable that differs, a cookie that is too large, and a slow path', async () => {
@@ -150,28 +157,67 @@ test('a balancer names a variable that differs, a cookie that is too large, and 
 
   const report = await eventually(
     () => apiRequest(lb.socket, 'GET /v1/why'),
-    ({ also, failures = [] }) => also.length === 1 && failures.length > 0,
+    ({ alerts, failures = [] }) => alerts.length === 2 && failures.length > 0,
   )
-  const alerts = [report.answer, ...report.also]
+  const { alerts } = report
   expect(alerts.map(({ code }) => code).sort()).toEqual(['env-differs', 'request-too-large'])
-  const { sentence = '' } = alerts.find(({ code }) => code === 'env-differs') ?? {}
-  expect(sentence).toMatch(/of SESSION_SECRET: .*web-\d.*web-\d/)
+  const { description = '' } = alerts.find(({ code }) => code === 'env-differs') ?? {}
+  expect(description).toMatch(/of SESSION_SECRET: .*web-\d.*web-\d/)
   expect(JSON.stringify(report)).not.toContain('very-secret')
   expect(report.failures?.[0]?.slow).toContainEqual(expect.objectContaining({ path: '/report' }))
 })
 
-test('an empty pool names the server that was stopped last', { tags: 'long' }, async () => {
+test('an application that the balancer does not have is an outage, and the next step is to deploy it', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
+  // The balancer comes after the deploy, as one that replaces a dead one.
+  const host = tier.muster('web-2', 2, { cluster: { join: [tier.gossip(1)] } })
+  const { web } = tier.services('web-2', 2) as { web: object }
+  await runDeploy([host], () => ({ shop_web: { ...web, pool: 'shop_web' } }))
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  const names = ['web-1', 'web-2', 'web-3']
-  const agents = names.map((name, index) => tier.backend(name, index + 2))
-  await untilReady(lb, names)
-  for (const { name, process } of agents) {
-    await tier.signal(name, 'TERM')
-    if (name !== 'web-3') await process.exited
-  }
-  await eventually(
-    () => statusOn(lb),
-    summary => summary?.title === 'Pool web has no server.' && summary.detail.startsWith('web-3'),
+  tier.backend('web-3', 3)
+  await untilReady(lb, ['web-3'])
+
+  const text = await eventually(
+    () => tier.ask(lb, 'status'),
+    output => output.includes('shop has no route on lb. (status: outage)'),
   )
+  expect(text).toContain('Next: Deploy shop again')
+})
+
+test('a crash that repeats stays a warning while the service runs again, and its line is quoted', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const application = join(tier.directory, 'app.mjs')
+  writeFileSync(
+    application,
+    `import { createServer } from 'node:http'
+    createServer(({ url }, response) => {
+      for (const kept = []; url === '/export'; ) kept.push(new Array(100_000).fill(url))
+      response.end()
+    }).listen(process.env.PORT, process.env.HOST)`,
+  )
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const { web } = tier.services('web-2', 2) as { web: object }
+  const command = [process.execPath, '--max-old-space-size=32', application]
+  const services = { web: { ...web, command } }
+  const host = tier.muster('web-2', 2, { cluster: { join: [tier.gossip(1)] }, services })
+  const untilRuns = (restarts: number, ageMs: number) =>
+    eventually(
+      () => host.status(),
+      ({ services: [service] }) =>
+        service?.restarts === restarts && Number(service.why?.['agoMs'] ?? 0) >= ageMs,
+    )
+  for (const restarts of [1, 2]) {
+    await untilReady(lb, ['web-2'])
+    await fetch(`${tier.site}export`, { method: 'POST' })
+    await untilRuns(restarts, restarts === 2 ? 12_000 : 1)
+  }
+
+  expect(await tier.ask(lb, 'status')).toMatch(
+    /^2 of 2 requests failed .* web keeps crashing on web-2: ".*heap out of memory" \(status: degraded\)/,
+  )
+  await expect(tier.ask(lb, 'doctor')).rejects.toThrow('2 restarts so far')
 })

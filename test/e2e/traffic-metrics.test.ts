@@ -140,7 +140,7 @@ test('the history outlives a killed agent, and the new agent does not count old 
   const lb = tier.startAgain('lb', 1)
   await untilReady(lb, ['web-1'])
 
-  // The new agent reports the failures of the last 10 s, but no longer than that.
+  // The failures before the new agent's start raise no alert.
   await eventually(
     () => lb.status(),
     ({ alerts }) => alerts?.length === 0,

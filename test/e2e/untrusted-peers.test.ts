@@ -108,7 +108,7 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
     status => sentencesIn(status).join().includes('sends packets that this node cannot read'),
   )
   udp.close()
-  expect(alerts).toMatchObject([{ code: 'untrusted-packets', level: 'notice' }])
+  expect(alerts).toMatchObject([{ code: 'untrusted-packets', severity: 'info' }])
 
   connect(7946, tier.ip(1))
     .end(recording as Buffer)
@@ -126,7 +126,7 @@ test.concurrent('an agent without a cluster key warns if other hosts can reach i
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
   await untilAlert(agent, 'has no cluster key')
   expect(agent.process.output).toContain('has no cluster key')
-  expect((await apiRequest(agent.socket, 'GET /v1/why')).answer.code).toBe('no-cluster-key')
+  expect((await apiRequest(agent.socket, 'GET /v1/why')).alerts[0]?.code).toBe('no-cluster-key')
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()
 })
 

@@ -4,7 +4,8 @@ import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { apiRequest, type WhyReport } from '../../src/cluster/api/index.ts'
+import { apiRequest, type WhyReport, whyLines } from '../../src/cluster/api/index.ts'
+import { isFault } from '../../src/base/tools/index.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { serf } from '../../lab/harness/members.ts'
@@ -45,14 +46,20 @@ function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
 const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...what)
 
 /**
- * Waits until the first line says so. The agent is asked directly, because a new process for each question would take most
+ * Waits until the answer says so; `^` is the start of its first line. The agent is asked directly, because a new process for each question would take most
  * of the CPU time. @returns the exit status that `muster why` has then
  */
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
   const asked = () => apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
-  const { answer } = await eventually(asked, report => sentence.test(report.answer.sentence))
-  return answer.level === 'error' ? 1 : 0
+  const fits = (report: WhyReport) =>
+    sentence.test(
+      whyLines(report)
+        .map(({ text }) => text)
+        .join('\n'),
+    )
+  const { alerts, isGone } = await eventually(asked, fits)
+  return isGone === true || alerts.some(isFault) ? 1 : 0
 }
 
 /** Answers what its file says, `500 database gone`; `/users` has a response of its own, `/slow` takes 15 s. Works until it is killed. */
@@ -141,7 +148,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   ])
   await untilReady(lb, ['m9', ...names].sort())
   expect(await says(lb, 'm1', /^m1 takes traffic in pool web: .*its last check passed/)).toBe(0)
-  expect(await says(lb, undefined, /^m3 is not in pool web yet/)).toBe(1)
+  expect(await says(lb, undefined, /^m3 is not in pool web yet/m)).toBe(1)
 
   mode(tier, 'm1', '500 database gone')
   mode(tier, 'm2', '404 nothing here')
@@ -162,12 +169,12 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm1',
-      /^m1 has been out of pool web for \d+ [sm]: GET \/up answered 500, \d+ checks failed; last body "database gone"$/,
+      /^m1 has been out of pool web for \d+ [sm]: GET \/up answered 500, \d+ checks failed; last body "database gone"/,
     ),
   ).toBe(1)
   expect(await says(lb, `${tier.ip(11)}:3000`, /GET \/up answered 500/)).toBe(1)
   expect(
-    await says(lb, 'm2', /^m2 (is|has been) out of .* GET \/up answered 404.* "nothing here"$/),
+    await says(lb, 'm2', /^m2 (is|has been) out of .* GET \/up answered 404.* "nothing here"/),
   ).toBe(1)
   expect(
     await says(
@@ -186,7 +193,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm6',
-      /^m6 takes traffic in pool web: its member failed, .*; its agent has not responded for \d+ [sm]$/,
+      /^m6 takes traffic in pool web: its member failed, .*; its agent has not responded for \d+ [sm]/,
     ),
   ).toBe(1)
   expect(
@@ -197,13 +204,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     ),
   ).toBe(1)
   expect(await says(lb, 'm8', /^m8 .*left the cluster \d+ [sm] ago/)).toBe(0)
-  expect(
-    await says(
-      lb,
-      'm9',
-      /^m9 gets no new clients in pool web: its tag gives it weight 0, HAProxy has 0$/,
-    ),
-  ).toBe(0)
+  expect(await says(lb, 'm9', /^m9 gets no new clients in pool web: its tag gives it weight 0/)).toBe(0)
   expect(
     await says(
       lb,
@@ -215,18 +216,18 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm11',
-      /^m11 is in no pool: balancers refuse its announcement: tag port="99999" is not a port$/,
+      /^m11 is in no pool: balancers refuse its announcement: tag port="99999" is not a port/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'm12;x',
-      /^m12;x is in no pool: balancers refuse its announcement: its name cannot be a server name$/,
+      /^m12;x is in no pool: balancers refuse its announcement: its name cannot be a server name/,
     ),
   ).toBe(1)
-  expect(await says(lb, 'm14', /^m14 is alive .*serves no pool: it has no tag for a pool$/)).toBe(0)
-  expect(await says(lb, 'm17', /^m17 is not in pool web: its member withdrew it \d+ [sm] ago$/)).toBe(0)
+  expect(await says(lb, 'm14', /^m14 is alive .*serves no pool: it has no tag for a pool/)).toBe(0)
+  expect(await says(lb, 'm17', /^m17 is not in pool web: its member withdrew it \d+ [sm] ago/)).toBe(0)
 
   await eventually(
     () => muster(lb, 'drain', 'm20', '--reason', 'new disk'),
@@ -234,17 +235,6 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   )
   expect(
     await says(lb, 'm20', /^m20 was drained by \S+@lb \d+ [sm] ago \("new disk"\): 0 open sessions/),
-  ).toBe(0)
-  await eventually(
-    () => muster(lb, 'drain', 'm16'),
-    ({ exit }) => exit === 4,
-  )
-  expect(
-    await says(
-      lb,
-      'm16',
-      /^m16 takes traffic in pool solo: a drain by \S+ was refused \d+ [sm] ago: pool solo has 1 server/,
-    ),
   ).toBe(0)
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
   const more = ['-tag', 'role=backend', `-encrypt=${CLUSTER_KEY}`, ...tier.joinQuickly()]
@@ -262,7 +252,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm19',
-      /^m19 takes traffic in pool web: somebody changed it in HAProxy by hand \d+ [sm] ago, restored$/,
+      /^m19 takes traffic in pool web: somebody changed it in HAProxy by hand, \d+ [sm] ago, restored/m,
     ),
   ).toBe(0)
   expect((await eventually(insisted, ({ first }) => byHand.test(first), 300)).exit).toBe(1)
@@ -286,7 +276,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   ).toBe(1)
   await tier.signal('m16-app', 'KILL')
   const empty =
-    /^pool solo has no server in traffic, requests wait up to 10 s: m16 (is|has been) out of pool solo .*nothing listens on/
+    /^pool solo has no server in traffic, requests wait up to 10 s\..*\nm16 (is|has been) out of pool solo .*nothing listens on/
   expect(await says(lb, 'solo', empty)).toBe(1)
   await eventually(
     () => serf(members.get('m1') as never, 'force-leave', '-prune', 'm7'),
@@ -296,7 +286,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 is not in the cluster any more; .* \d+ [sm] ago; to see it: muster history m7$/,
+      /^m7 is not in the cluster any more; .* \d+ [sm] ago; to see it: muster history m7/,
     ),
   ).toBe(1)
   expect(await why(lb, 'm77')).toMatchObject({
@@ -350,7 +340,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     expect(await says(lb, what, /^a1 takes traffic in pool web: /)).toBe(0)
 
   const quarantined =
-    /^a2 is not in pool web: its service app was given up after \d+ restarts?: «?exit status 3: "Error: no database"(» \(says a2\))?$/
+    /^a2 is not in pool web: its service app was given up after \d+ restarts?: «?exit status 3: "Error: no database"(» \(says a2\))?/
   expect(await says(lb, 'a2', quarantined)).toBe(1)
   expect(await says(a['a2'] as TierAgent, undefined, quarantined)).toBe(1)
   expect((await poolOf(lb)).filter(({ name }) => name === 'a2')).toEqual([
@@ -379,14 +369,14 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a5',
-      /^a5 is not in pool web: its service app is configured for port 3001, and its process \(pid \d+\) listens on port 3000$/,
+      /^a5 is not in pool web: its service app is configured for port 3001, and its process \(pid \d+\) listens on port 3000/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'a7',
-      /^a7 is not in pool web yet: .*first probe fails: GET \/up answered 404; last body "no such page"$/,
+      /^a7 is not in pool web yet: .*first probe fails: GET \/up answered 404; last body "no such page"/,
     ),
   ).toBe(1)
 
@@ -402,8 +392,8 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   ).toBe(1)
   await tier.signal(await pidOf('a10'), 'KILL')
   const restarted =
-    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: «killed by SIGKILL \(.*dmesg.*\)» \(says a10\), 1 restart so far$/
-  // A crash stays an error until the new process has run for some seconds.
+    /^service app on a10 ended and was started again \d+ [sm] ago: «killed by SIGKILL \(.*dmesg.*\)» \(says a10\), 1 restart so far/m
+  // A crash stays a warning until the new process has run for some seconds.
   await eventually(
     () => says(lb, 'a10', restarted),
     exit => exit === 0,
@@ -412,7 +402,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       a['a10'] as TierAgent,
       'app',
-      /^a10 takes traffic .* on lb: .*started again \d+ [sm] ago: killed by SIGKILL \(.*\), 1 restart/,
+      /^a10 takes traffic .* on lb: [^]*started again \d+ [sm] ago: killed by SIGKILL \(.*\), 1 restart/,
     ),
   ).toBe(0)
 
@@ -420,14 +410,14 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     /^app +ready +\d+ +\S+ +was started again \d+ [sm] ago, after: killed by SIGKILL/m,
   )
 
-  expect(await says(lb, 'web', /^pool web has \d of 10 servers in traffic: a\d+ (is|has been) /)).toBe(
-    1,
-  )
+  expect(
+    await says(lb, 'web', /^a\d+ (is|has been) [^]*^pool web has \d of 10 servers in traffic/m),
+  ).toBe(1)
   const json = JSON.parse((await why(lb, 'a2', '-o', 'json')).text) as WhyReport
   expect(json).toMatchObject({
     what: 'a2',
     node: 'lb',
-    answer: { code: 'quarantined', level: 'error', subject: 'a2' },
+    alerts: [{ code: 'ended', severity: 'warning', labels: { subject: 'a2' } }],
   })
   expect(json.evidence.find(({ from }) => from === 'process')).toMatchObject({
     seenBy: 'a2',
@@ -448,7 +438,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a8',
-      /^a8 takes no new clients in pool web: its service app is being drained and stopped \(.*\), [1-9] sessions? left$/,
+      /^a8 takes no new clients in pool web: its service app is being drained and stopped \(.*\), [1-9] sessions? left/,
     ),
   ).toBe(0)
   await tier.signal('a9', 'STOP')
@@ -485,7 +475,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     await says(
       lb,
       undefined,
-      /^nothing is wrong on lb: pool web has 1 of 1 server in traffic, HAProxy 2\.\S+ is ready/,
+      /^lb has no warning: pool web has 1 of 1 server in traffic, HAProxy 2\.\S+ is ready/,
     ),
   ).toBe(0)
 
@@ -511,14 +501,14 @@ test.concurrent('muster why explains trouble with the template, configuration, H
 
   await onHost(tier, `echo '# by hand' >> ${state}/haproxy.cfg`)
   expect(
-    await says(lb, undefined, /^somebody changed HAProxy's file by hand \d+ [sm] ago: restored$/),
+    await says(lb, undefined, /^somebody changed HAProxy's file by hand \d+ [sm] ago: restored/m),
   ).toBe(0)
 
   await onHost(tier, `cat /dev/zero > ${state}/full; true`)
   const socket = join(lb.directory, 'a.sock')
   const codesNow = async () => {
-    const { answer, also } = await apiRequest(socket, 'GET /v1/why', {})
-    return [answer, ...also].map(({ code }) => code)
+    const { alerts } = await apiRequest(socket, 'GET /v1/why', {})
+    return alerts.map(({ labels }) => labels.reason)
   }
   await eventually(
     async () => {
@@ -536,8 +526,8 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   await tier.signal(pid, 'STOP')
   const worker = Number((await poke(lb, 'show info')).match(/^Pid: (\d+)/m)?.[1])
   await tier.signal(worker, 'STOP')
-  expect(await says(lb, undefined, /^HAProxy on lb is unreachable/)).toBe(1)
-  expect(await says(lb, 'm1', /^m1 may get no traffic: HAProxy on lb is unreachable/)).toBe(1)
+  expect(await says(lb, undefined, /^the process of HAProxy on lb has ended, or is frozen/)).toBe(1)
+  expect(await says(lb, 'm1', /^the process of HAProxy on lb has ended, or is frozen/)).toBe(1)
   expect((await muster(lb, 'apply', '--reload')).exit).toBe(1)
   for (const frozen of [pid, worker]) await tier.signal(frozen, 'CONT')
   expect(await says(lb, 'm1', /^m1 takes traffic in pool web: /)).toBe(0)
@@ -553,12 +543,10 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
 }, async () => {
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
-  expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered$/)).toBe(
-    1,
-  )
-  expect(await says(alone, 'app', /^app gets no traffic: a1 has found no member to join$/)).toBe(1)
+  expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered/)).toBe(1)
+  expect(await says(alone, 'app', /^app gets no traffic: a1 has found no member to join/)).toBe(1)
   await tier.serf('m1', 1, ['-profile', 'local'])
-  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the cluster$/)).toBe(1)
+  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the cluster/)).toBe(1)
   await tier.serf('m2', 2, tier.joinQuickly())
   const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } } // so a1 is sure to hear the second twin
   await tier.serf('twin', 3, tier.joinQuickly())
@@ -597,7 +585,7 @@ test.concurrent('muster why notes an untrusted peer that does not have the prese
     await says(
       keyed,
       undefined,
-      /^127\.\S+ sends packets that this node cannot read.* it uses a cluster key that this node does not have/,
+      /^127\.\S+ sends packets that this node cannot read.* write the right key/m,
     ),
   ).toBe(0)
 })
@@ -638,10 +626,6 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
   const cutOff = /^lb is likely cut off by the network: 2 members failed together/
   expect(await says(lb, undefined, cutOff)).toBe(1)
   expect(
-    await says(
-      lb,
-      'm2',
-      /^m2 failed \d+ [sm] ago, one of 2 members that failed together \(m2 and m3\): lb is likely cut off.*; m2 takes traffic in pool web/,
-    ),
+    await says(lb, 'm2', /^lb is likely cut off.*\(m2 and m3\).*\nm2 takes traffic in pool web/),
   ).toBe(1)
 })

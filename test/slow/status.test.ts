@@ -4,7 +4,7 @@ import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { BACKUP } from '../../lab/soak/status/compare.ts'
 import { Site } from '../../lab/soak/status/site.ts'
-import { apiRequest, summaryLine, type Summary } from '../../src/cluster/api/index.ts'
+import { type SummaryResponse } from '../../src/cluster/api/index.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 
 const TIMEOUT_MS = 60_000
@@ -12,8 +12,10 @@ const SERVERS = ['web-1', 'web-2', 'web-3']
 
 const pause = (seconds: number) => sleep(systemClock, seconds * 1_000)
 const balancersOf = (site: Site) => site.tier.balancers as [Machine, Machine]
-const textOf = (summary: Summary | undefined) =>
-  summary === undefined ? '' : `${summary.status}: ${summaryLine(summary)} ${summary.detail}`
+const textOf = ({ summary, alerts }: SummaryResponse) => {
+  const shown = alerts.filter(({ isInhibited }) => !isInhibited).map(({ description }) => description)
+  return summary === undefined ? '' : `${summary.status}: ${summary.headline} ${shown.join('. ')}`
+}
 
 const untilSaid = (site: Site, balancer: Machine, words: RegExp) =>
   eventually(
@@ -42,38 +44,25 @@ test('a time without an agent is not known, and its old counters raise no alert'
   await pause(5)
   const bringBack = await site.stopAgent(lb2, 'KILL')
   for (const server of SERVERS) site.setFault(server, 'errors')
-  await pause(10)
+  await untilSaid(site, lb1, /^outage: web: .* failed .*, without those of lb-2\./)
   const duringMs = Date.now()
-  await pause(10)
+  await pause(5)
   for (const server of SERVERS) site.setFault(server, '')
   await pause(16)
   await bringBack()
-  const afterStart = await saidIn(site, 6)
 
-  expect(textOf(await site.historyOn(lb2, duringMs))).toMatch(
-    /^unknown: Not known: the agent of lb-2 did not run from/,
-  )
-  expect(afterStart).not.toMatch(/(answers? with|has) errors/)
-  // The pool is named once: with the count, or as the cause if all its servers have failed equally.
-  const said = await untilSaid(site, lb1, /At least [\d,]+ requests .*502.*lacks requests of lb-2/)
-  expect(said).toMatch(/(for|pool) web /)
+  expect(await saidIn(site, 6)).not.toMatch(/^outage/m)
+  expect(textOf(await site.historyOn(lb2, duringMs))).toMatch(/^unknown: /)
 })
 
-test('visitors who get the backup server are affected, and no balancer calls itself cut off', async () => {
+test('a pool that only has its backup server is an outage, and no balancer calls itself cut off', async () => {
   await using site = await Site.open()
   await killServers(site)
   const said = await saidIn(site, 30)
 
   expect(site.requests.findLast(({ pool }) => pool === 'web')?.server).toBe(BACKUP)
-  expect.soft(said).not.toContain('cut off')
-  // The blog has no backup server, so its visitors are worse off.
-  const [lb1] = balancersOf(site)
-  await site.stopLoads('blog')
-  await untilSaid(
-    site,
-    lb1,
-    /^outage: Visitors get the backup server fallback\. All 3 servers of web are out/,
-  )
+  expect.soft(said).not.toContain('hears no other host')
+  expect(said).toMatch(/^outage: .*requests go to the backup server fallback/m)
   expect(site.messages().at(-1)?.status).toBe('outage')
 })
 
@@ -84,20 +73,8 @@ test('a balancer whose link is down does not blame the servers', async () => {
   const said = await saidIn(site, 25, [lb1])
 
   expect(said).not.toMatch(/web-\d.* do(es)? not answer/)
-  expect(said).toMatch(/^outage: .*lb-1 (is cut off|has no link)/m)
+  expect(said).toMatch(/^outage: .*lb-1 hears no other host/m)
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
-})
-
-test('the end of a load test is a change, and no outage', async () => {
-  await using site = await Site.open()
-  const [lb1] = balancersOf(site)
-  await pause(69)
-  await site.stopLoads()
-
-  expect(await saidIn(site, 20)).not.toMatch(/^(outage|degraded)/m)
-  expect(site.messages()).toEqual([])
-  const { report } = await apiRequest(lb1.agent.socket, 'GET /v1/report', {})
-  expect(report.changes.map(({ what }) => what)).toContain('The traffic has ended')
 })
 
 test('a drained host that is switched off raises no alarm, and stays in its pool', async () => {
@@ -109,17 +86,4 @@ test('a drained host that is switched off raises no alarm, and stays in its pool
   expect(await saidIn(site, 30)).not.toMatch(/^(outage|degraded)/m)
   expect(site.messages()).toEqual([])
   expect(await site.tier.askOn(lb1, 'status')).toMatch(/web-3 .*drained.*moving racks.*is off/)
-})
-
-test('the cause of an empty pool is the server that has left it last', async () => {
-  await using site = await Site.open()
-  await site.stopLoads('blog')
-  site.setFault(BACKUP, 'is-sick')
-  for (const server of site.tier.servers) {
-    await site.tier.kill(server, 'agent', 'TERM')
-    await pause(8)
-  }
-
-  for (const balancer of site.tier.balancers)
-    expect(await untilSaid(site, balancer, /^outage: .*web-\d/)).toMatch(/^[^\d]*(\d+ req[^\d]*)*web-3/)
 })

@@ -20,6 +20,7 @@ const RESPONSE_BYTES_MAX = 1024 * 1024
 export class HttpClients {
   readonly #settings: LoadSettings
   #url: URL
+  #sent = 0
   readonly #isTls: boolean
   readonly #clock: Clock
   readonly #recorder: RequestRecorder
@@ -107,13 +108,15 @@ export class HttpClients {
   #newRequest(method: 'GET' | 'POST', id: string, isKept: boolean): http.ClientRequest {
     const { hostname, port, pathname, search } = this.#url
     const { request } = this.#isTls ? https : http
+    const { visitors } = this.#settings
+    const visitor = visitors > 0 && { 'x-forwarded-for': `203.0.113.${this.#sent++ % visitors}` }
     return request({
       host: hostname.replace(/^\[(.*)\]$/, '$1'),
       ...(port === '' ? {} : { port }),
       method,
       path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
       agent: isKept ? this.#keepAliveAgent : false,
-      headers: { 'x-ledger-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}) },
+      headers: { 'x-ledger-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}), ...visitor },
       ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
     })
   }

@@ -17,6 +17,8 @@ export interface LoadConfig {
   readonly timeoutMs?: number
   /** The response header with the name of the server, in lower case. Default `x-backend-ip`. */
   readonly serverHeader?: string
+  /** Acts as a proxy for this many visitors, by `X-Forwarded-For`. At most 256. Default: sends no such header. */
+  readonly visitors?: number
   /**
    * A good response must contain the request's id. This finds responses for another client. Default
    * false.
@@ -50,6 +52,7 @@ export function withDefaults(config: LoadConfig): LoadSettings {
     rates: { close: ratePerSecond * 0.4, 'keep-alive': ratePerSecond * 0.4, post: ratePerSecond * 0.2 },
     timeoutMs: 15_000,
     serverHeader: 'x-backend-ip',
+    visitors: 0,
     echo: false,
     inFlightMax: 5000,
     socketPath: '/ws',

@@ -1,8 +1,10 @@
 // The application of the status check. The file `FAULT` names the fault that it has at the moment.
-import { readFileSync } from 'node:fs'
+// The backup server is also the pager: it writes the messages of `notify` into the file `PAGER`.
+import { appendFileSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { json } from 'node:stream/consumers'
 
-const { HOST, PORT, SERVER_NAME, FAULT } = process.env
+const { HOST, PORT, SERVER_NAME, FAULT, PAGER } = process.env
 const LOOK_MS = 100
 
 const read = () => readFileSync(FAULT, 'utf8')
@@ -10,6 +12,11 @@ let fault = read()
 setInterval(() => (fault = read()), LOOK_MS).unref()
 
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
+  if (request.url === '/pager')
+    return void json(request).then(message => {
+      appendFileSync(PAGER, `${JSON.stringify({ atMs: Date.now(), ...message })}\n`)
+      response.end()
+    })
   const id = request.headers['x-ledger-id']
   const isCheck = id === undefined
   if (fault === 'hangs' && !isCheck) return

@@ -1,5 +1,8 @@
-/** Compares what the balancers have said with the ledger of the load. Pure. Times are wall clock times in ms. */
-import { summaryLine, type Summary } from '../../../src/cluster/api/index.ts'
+/**
+ * Judges what the balancers have said: their counts against the ledger of the load, their status against
+ * the rules of the alerts, and their messages against the faults. Pure. Times are wall clock times in ms.
+ */
+import type { Alert, Status, Summary } from '../../../src/cluster/api/index.ts'
 
 export const BACKUP = 'fallback'
 
@@ -23,30 +26,52 @@ export interface Statement {
   readonly source: 'live' | 'history'
   /** Undefined if the balancer has given none. */
   readonly summary: Summary | undefined
+  readonly alerts: readonly Alert[]
 }
+
+/** A message of `notify`. */
+export interface Message {
+  readonly atMs: number
+  readonly status: Status
+  readonly text: string
+  readonly firing: readonly { readonly id: string }[]
+  readonly resolved: readonly { readonly id: string }[]
+}
+
+type OfBalancer = Span & { readonly balancer: string }
 
 export interface Truth {
   readonly requests: readonly Request[]
-  readonly faults: readonly Span[]
+  /** `endMs`: the fault was taken away. `untilMs`: all servers were in traffic again. */
+  readonly faults: readonly (Span & { readonly what: string; readonly endMs: number })[]
   /** Times without an agent. `untilMs`: a new one was started. `responsesMs`: it has answered. */
-  readonly gaps: readonly (Span & { readonly balancer: string; readonly responsesMs?: number })[]
+  readonly gaps: readonly (OfBalancer & { readonly responsesMs?: number })[]
+  /** Times in which requests did not reach a running HAProxy. */
+  readonly blackouts: readonly OfBalancer[]
 }
 
-/** A balancer reads HAProxy each second. Of another balancer that is lost, it learns only by gossip. */
-const NOTICE_MS = { own: 3_000, other: 12_000 }
-const USERS_MS_MAX = 20_000
-/** A response that takes longer during a fault has waited. At other times, the machine was busy. */
-const WAIT_MS = 100
-/** If all requests of a pool are hurt for this long, the status must be `outage`. Clients give up after 4 s. */
-const ALL_HURT_MS = 10_000
+const COUNTED_MS = 5 * 60_000
+/** Counts are kept in steps of 10 s. A killed agent loses the open one. */
+const STEP_MS = 11_000
+/** A balancer reads HAProxy each second, and may use another one's counts for some seconds. */
+const NOTICE_MS = 6_000
+/** HAProxy and a client disagree about a request that ends just as the client gives up. */
+const TOLERANCE = { requests: 5, share: 0.02 }
+/** `requests-fail` has a `for` of 5 s. A quiet pool needs some more seconds for three visitors. */
+const FAILING_MS = 20_000
+/** The window of `requests-fail` has 20 requests. The slowest load needs 20 s for them. */
+const RECOVERY_MS = 35_000
+/** These alerts remember repeats for ten minutes. */
+const LASTING = ['crashed', 'flapping']
+const LONG_FAULT_MS = 30_000
+/** Muster has healed a fault if no request was lost in this last part of it. */
+const HEALED_MS = 10_000
 /** An agent notes each second that it runs. */
 const GAP_MARGIN_MS = 3_000
-/** `notify` waits for 10 s, after the time that the summary needs. */
-const PAGER_MS = 15_000
 
 /** @returns the rule that the statement breaks, in words */
 export function objectionTo(statement: Statement, truth: Truth): string | undefined {
-  const { atMs, balancer, source, summary } = statement
+  const { atMs, balancer, source, summary, alerts } = statement
   const gaps = truth.gaps.filter(gap => gap.balancer === balancer)
   const isNearGap = (afterMs: number) =>
     gaps.some(
@@ -54,54 +79,52 @@ export function objectionTo(statement: Statement, truth: Truth): string | undefi
     )
   if (summary === undefined) return source === 'history' ? 'history has no summary' : undefined
   if (summary.status === 'unknown')
-    return isNearGap(0) ? undefined : '"not known", although the agent ran'
+    return isNearGap(0) ? undefined : '`unknown`, although the agent ran'
   if (gaps.some(gap => atMs > gap.sinceMs + GAP_MARGIN_MS && atMs < gap.untilMs))
-    return 'a summary for a time without an agent'
-  const near = truth.requests.filter(
-    ({ sinceMs, untilMs }) => untilMs >= atMs - USERS_MS_MAX && sinceMs <= atMs + 1_000,
+    return 'a status for a time without an agent'
+  const has = (severity: string) => alerts.some(alert => alert.severity === severity)
+  if (summary.status !== (has('critical') ? 'outage' : has('warning') ? 'degraded' : 'ok'))
+    return 'the status is not that of the worst alert'
+  return (
+    objectionToCount(statement, truth) ??
+    (isNearGap(FAILING_MS) ? undefined : objectionToAlerts(statement, truth))
   )
-  if (summary.status === 'outage')
-    return near.some(request => isHurt(request, truth))
-      ? undefined
-      : '`outage` 20 s after the last request that was hurt'
-  if (isNearGap(NOTICE_MS.own)) return undefined
-  if (isReassuring(summary) && isFailing(near, statement, truth))
-    return 'it says that users are fine, while requests fail'
-  const own = near.filter(request => request.balancer === balancer)
-  const isCounted = ({ error, untilMs }: Request) =>
-    error?.startsWith('status') && untilMs > atMs - 8_000 && untilMs < atMs - NOTICE_MS.own
-  if (isNearGap(ALL_HURT_MS)) return undefined
-  if (summary.status === 'ok' && own.some(isCounted))
-    return '`ok`, although a request has just got a 5xx'
-  return isAllLost(own, atMs - ALL_HURT_MS, atMs + 1_000)
-    ? 'not `outage`, although all requests of a pool are hurt'
-    : undefined
 }
 
-/** Checks the last message of `notify` before a moment, as a pager would have it. */
-export function objectionToPager(
-  atMs: number,
-  balancer: string,
-  status: string,
-  truth: Truth,
-): string | undefined {
-  const windowMs = USERS_MS_MAX + PAGER_MS
-  const isNearGap = truth.gaps.some(
-    gap =>
-      gap.balancer === balancer &&
-      atMs >= gap.sinceMs &&
-      atMs <= (gap.responsesMs ?? gap.untilMs) + windowMs,
-  )
-  if (isNearGap) return undefined
-  const near = truth.requests.filter(
-    ({ sinceMs, untilMs }) => untilMs >= atMs - windowMs && sinceMs <= atMs,
-  )
-  if (status === 'outage')
-    return near.some(request => isHurt(request, truth)) ? undefined : 'notify has sent no all-clear'
-  const own = near.filter(request => request.balancer === balancer)
-  return isAllLost(own, atMs - ALL_HURT_MS - PAGER_MS, atMs)
-    ? 'notify has not told `outage`'
-    : undefined
+/** Checks that each long fault that has cost requests got one message, and one for its end. */
+export function objectionsToMessages(
+  messages: readonly Message[],
+  { faults, requests }: Truth,
+): string[] {
+  return faults.flatMap((fault, index) => {
+    const { what, sinceMs, endMs } = fault
+    if (endMs - sinceMs < LONG_FAULT_MS || !hasCostRequests(fault, requests)) return []
+    const nextMs = faults[index + 1]?.sinceMs ?? Number.POSITIVE_INFINITY
+    const own = messages.filter(({ atMs }) => atMs >= sinceMs && atMs < nextMs)
+    const starts = own.filter(({ firing }) => firing.length > 0)
+    const ids = starts.flatMap(({ firing }) => firing.map(({ id }) => id))
+    const ends = own.filter(({ resolved }) => resolved.some(({ id }) => ids.includes(id)))
+    // Muster ends some faults by itself. It replaces a frozen process, for example.
+    const isHealed = !hasCostRequests({ ...fault, sinceMs: endMs - HEALED_MS }, requests)
+    if (isHealed && starts.length === 0) return []
+    if (
+      starts.length === 1 &&
+      ends.length === 1 &&
+      (isHealed || ends.every(({ atMs }) => atMs >= endMs))
+    )
+      return []
+    return [
+      `${what}: ${starts.length} messages, and ${ends.length} for the end`,
+      ...own.map(({ text }) => text),
+    ].join('\n    ')
+  })
+}
+
+export function hasCostRequests(
+  { sinceMs, endMs }: Truth['faults'][number],
+  requests: readonly Request[],
+): boolean {
+  return requests.some(sent => isLost(sent) && sent.untilMs > sinceMs && sent.untilMs < endMs)
 }
 
 /** Returns for example `lb-1 web: 120 good, 30 status 502`. */
@@ -109,8 +132,7 @@ export function ledgerText(requests: readonly Request[], { sinceMs, untilMs }: S
   const counts = new Map<string, Map<string, number>>()
   for (const request of requests.filter(sent => sent.untilMs >= sinceMs && sent.untilMs < untilMs)) {
     const { balancer, pool, error, server } = request
-    const isSlow = request.untilMs - request.sinceMs > WAIT_MS
-    const what = error ?? (server === BACKUP ? 'by the backup' : isSlow ? 'slow' : 'good')
+    const what = error ?? (server === BACKUP ? 'by the backup' : 'good')
     const ofPool = counts.get(`${balancer} ${pool}`) ?? new Map<string, number>()
     counts.set(`${balancer} ${pool}`, ofPool.set(what, (ofPool.get(what) ?? 0) + 1))
   }
@@ -121,49 +143,73 @@ export function ledgerText(requests: readonly Request[], { sinceMs, untilMs }: S
   return lines.sort().join('; ')
 }
 
-function isHurt(request: Request, { faults }: Truth): boolean {
-  const { sinceMs, untilMs } = request
-  const isInFault = faults.some(fault => untilMs >= fault.sinceMs && sinceMs <= fault.untilMs)
-  return isLost(request) || (isInFault && untilMs - sinceMs > WAIT_MS)
+/** The count must have each request that a balancer could count, and none that was not sent. */
+function objectionToCount({ atMs, summary }: Statement, truth: Truth): string | undefined {
+  if (summary?.count === undefined) return undefined
+  const { name, missing, ...counted } = summary.count
+  const blind = [
+    ...truth.blackouts,
+    ...truth.gaps.map(gap => ({ ...gap, untilMs: gap.responsesMs ?? gap.untilMs })),
+  ]
+  const possible = truth.requests.filter(
+    ({ balancer, pool, sinceMs, untilMs }) =>
+      !missing.includes(balancer) &&
+      pool === (name ?? pool) &&
+      sinceMs <= atMs &&
+      untilMs >= atMs - COUNTED_MS - STEP_MS - NOTICE_MS,
+  )
+  const certain = possible.filter(
+    ({ balancer, sinceMs, untilMs }) =>
+      sinceMs >= atMs - COUNTED_MS + STEP_MS &&
+      untilMs <= atMs - NOTICE_MS &&
+      !blind.some(
+        span =>
+          span.balancer === balancer &&
+          untilMs >= span.sinceMs - STEP_MS &&
+          sinceMs <= span.untilMs + NOTICE_MS,
+      ),
+  )
+  const failed = (all: readonly Request[]) => all.filter(({ error }) => error !== undefined).length
+  const bounds = {
+    requests: [certain.length, possible.length],
+    failed: [failed(certain), failed(possible)],
+  } as const
+  for (const field of ['requests', 'failed'] as const) {
+    const [min, max] = bounds[field]
+    const slack = TOLERANCE.requests + TOLERANCE.share * max
+    if (counted[field] < min - slack || counted[field] > max + slack)
+      return `the count of "${field}" is not that of the ledger: ${min} to ${max}`
+  }
+  return undefined
+}
+
+/** Applies the rules of the alerts to the ledger. */
+function objectionToAlerts(
+  { atMs, balancer, summary, alerts }: Statement,
+  truth: Truth,
+): string | undefined {
+  const isAfterFault = truth.faults.some(
+    ({ sinceMs, untilMs }) => atMs >= sinceMs && atMs <= untilMs + RECOVERY_MS,
+  )
+  const stale = alerts.find(({ code, severity }) => severity !== 'info' && !LASTING.includes(code))
+  if (!isAfterFault && stale !== undefined) return `${stale.code} fires without a fault`
+  const since = (ms: number) =>
+    truth.requests.filter(({ sinceMs }) => sinceMs >= atMs - ms && sinceMs <= atMs)
+  for (const { code, labels } of alerts)
+    if (
+      code === 'requests-fail' &&
+      !since(60_000).some(({ pool, error }) => error && labels.pools.includes(pool))
+    )
+      return 'requests-fail fires, although no request has failed'
+  const own = since(FAILING_MS).filter(request => request.balancer === balancer)
+  const isAllLost = own.some(({ pool }) =>
+    own.every(request => request.pool !== pool || isLost(request)),
+  )
+  return isAllLost && summary?.status !== 'outage'
+    ? 'not `outage`, although all requests of a pool fail'
+    : undefined
 }
 
 function isLost({ error, server }: Request): boolean {
   return error !== undefined || server === BACKUP
-}
-
-/** True if all requests that were sent to one pool in this time have failed, or have gone to the backup. */
-function isAllLost(requests: readonly Request[], fromMs: number, toMs: number): boolean {
-  const sent = requests.filter(({ sinceMs }) => sinceMs >= fromMs && sinceMs <= toMs)
-  return [...new Set(sent.map(({ pool }) => pool))].some(pool =>
-    sent.filter(request => request.pool === pool).every(isLost),
-  )
-}
-
-/** After a fault, the summary does not say "All is well" for ten minutes. So its other good words count, too. */
-function isReassuring(summary: Summary): boolean {
-  return (
-    /All is well|not affected|is over/.test(summaryLine(summary)) ||
-    (summary.status === 'ok' && summary.impact === '')
-  )
-}
-
-/**
- * True if requests have failed long enough ago for the balancer to know, and new ones still fail.
- * A failure from before the present fault tells nothing about that fault.
- */
-function isFailing(
-  requests: readonly Request[],
-  { atMs, balancer }: Statement,
-  { faults }: Truth,
-): boolean {
-  const faultMs = faults.findLast(({ sinceMs }) => sinceMs <= atMs)?.sinceMs ?? 0
-  const failed = requests.filter(({ error, untilMs }) => error !== undefined && untilMs >= faultMs)
-  const isKnown = (request: Request) => {
-    const ageMs =
-      atMs - request.untilMs - (request.balancer === balancer ? NOTICE_MS.own : NOTICE_MS.other)
-    return ageMs >= 0 && ageMs < 3_000
-  }
-  const failsNow = (known: Request) => (request: Request) =>
-    request.balancer === known.balancer && request.pool === known.pool && request.sinceMs >= atMs
-  return failed.filter(isKnown).some(known => failed.some(failsNow(known)))
 }

@@ -39,12 +39,27 @@ const cut =
   drawn => {
     const { name, host } = drawn[which]
     const { network } = drawn.site.tier.machines
-    return {
+    const fault = {
       what: `link down on ${name}`,
       begin: () => network.cutLink(host),
       end: () => network.healLink(host),
     }
+    return which === 'server' ? fault : withBlackout(drawn, fault)
   }
+
+/** Notes the time of a fault in which requests do not reach HAProxy, so that nobody can count them. */
+function withBlackout({ site, balancer }: Drawn, { what, begin, end }: Fault): Fault {
+  let endBlackout = () => {}
+  return {
+    what,
+    async begin() {
+      endBlackout = site.beginBlackout(balancer)
+      await begin()
+      if (end === undefined) endBlackout()
+    },
+    ...(end && { end: () => end().then(endBlackout) }),
+  }
+}
 
 /** Kills agents and applications. The hosts then refuse connections. */
 function killHosts(site: Site, servers: readonly Machine[]): Omit<Fault, 'what'> {
@@ -94,16 +109,18 @@ const killServerAgent: Draw = ({ site, server }) => ({
   end: async () => site.startAgent(server),
 })
 
-const killHaproxy: Draw = ({ site, balancer }) => ({
-  what: `kill -KILL HAProxy on ${balancer.name}`,
-  begin: () => site.tier.kill(balancer, 'haproxy'),
-})
+const killHaproxy: Draw = drawn =>
+  withBlackout(drawn, {
+    what: `kill -KILL HAProxy on ${drawn.balancer.name}`,
+    begin: () => drawn.site.tier.kill(drawn.balancer, 'haproxy'),
+  })
 
-const freezeHaproxy: Draw = ({ site, balancer }) => ({
-  what: `kill -STOP HAProxy on ${balancer.name}`,
-  begin: () => site.tier.kill(balancer, 'haproxy', 'STOP'),
-  end: () => site.tier.kill(balancer, 'haproxy', 'CONT'),
-})
+const freezeHaproxy: Draw = drawn =>
+  withBlackout(drawn, {
+    what: `kill -STOP HAProxy on ${drawn.balancer.name}`,
+    begin: () => drawn.site.tier.kill(drawn.balancer, 'haproxy', 'STOP'),
+    end: () => drawn.site.tier.kill(drawn.balancer, 'haproxy', 'CONT'),
+  })
 
 const reload: Draw = ({ site, balancer }) => ({
   what: `reload HAProxy on ${balancer.name}`,
@@ -156,7 +173,7 @@ const FAULTS: readonly Draw[] = [
   calm,
 ]
 
-/** Yields faults for ever. Each kind comes once before any comes again, so a run of 20 minutes has all. */
+/** Yields faults for ever. Each kind comes once before any comes again, so a run of 30 minutes has all. */
 export function* drawFaults(site: Site, random: Random): Generator<Fault> {
   const take = <T>(items: T[]) => items.splice(random.below(items.length), 1)[0] as T
   for (;;)

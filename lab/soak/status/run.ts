@@ -1,7 +1,13 @@
-/** `npm run soak -- --status`: random faults on a site under load. Each second, the summary must agree with the load's ledger. */
-import { summaryLine } from '../../../src/cluster/api/index.ts'
+/** `npm run soak -- --status`: random faults on a site under load. `compare.ts` judges what the balancers say each second. */
 import { groupBy, messageOf, seededRandom, sleep, systemClock } from '../../../src/base/tools/index.ts'
-import { ledgerText, objectionTo, objectionToPager, type Span, type Statement } from './compare.ts'
+import {
+  hasCostRequests,
+  ledgerText,
+  objectionsToMessages,
+  objectionTo,
+  type Statement,
+  type Truth,
+} from './compare.ts'
 import { drawFaults } from './faults.ts'
 import { Site } from './site.ts'
 
@@ -15,17 +21,21 @@ interface RunOptions {
   readonly say: (sentence: string) => void
 }
 
-type Past = Span & { readonly what: string }
+type Past = Truth['faults'][number]
 
 const SLICE_MS = 10_000
-/** The shortest and the longest time of a fault, and of the calm after it. A long calm shows that `outage` ends. */
-const FAULT_SECONDS = [12, 32] as const
-const CALM_SECONDS = [5, 40] as const
+/** The shortest and the longest time of a fault, and of the calm after its last message. */
+const FAULT_SECONDS = [30, 36] as const
+const CALM_SECONDS = [5, 15] as const
+/** The longest wait for the message about a fault's end. It takes a minute if one of its alerts stays. */
+const END_SECONDS_MAX = 100
 
 /** @returns the exit status */
 export async function checkStatus(options: RunOptions): Promise<number> {
   const { seed, minutes, isVerbose, say } = options
-  say(`the summary of two balancers against the ledger of their load, ${minutes} minutes, seed ${seed}`)
+  say(
+    `the counts, status and messages of two balancers against the ledger of their load, ${minutes} minutes, seed ${seed}`,
+  )
   await using site = await Site.open()
   const stop = new AbortController()
   process.once('SIGINT', () => stop.abort())
@@ -42,8 +52,11 @@ export async function checkStatus(options: RunOptions): Promise<number> {
   const slices = groupBy(disagreements, ({ atMs }) => Math.floor((atMs - startMs) / SLICE_MS))
   for (const found of slices.values())
     for (const [first] of groupBy(found, ({ kind }) => kind).values()) console.log(first?.text)
+  const truth = truthOf(site, faults)
+  const untold = objectionsToMessages(site.messages(), truth)
+  for (const objection of untold) console.log(objection)
   if (problem !== undefined) say(`the run has ended early: ${problem}`)
-  const isGood = slices.size === 0 && problem === undefined
+  const isGood = slices.size === 0 && untold.length === 0 && problem === undefined
   if (!isGood)
     say(
       `logs: ${site.tier.keepLogs()}; replay: npm run soak -- --status --seed ${seed} --minutes ${minutes}`,
@@ -53,7 +66,8 @@ export async function checkStatus(options: RunOptions): Promise<number> {
   const answered = live.filter(({ summary }) => summary !== undefined).length
   say(
     `seed ${seed}: ${total - slices.size} of ${total} times of 10 s agree; ${faults.length} faults, ${site.requests.length} requests, ` +
-      `${failed} failed; ${answered} summaries live, ${live.length} from history`,
+      `${failed} failed; ${answered} summaries live, ${live.length} from history; ` +
+      `${faults.filter(fault => hasCostRequests(fault, site.requests)).length} long faults cost requests, ${untold.length} with wrong messages`,
   )
   return isGood ? 0 : 1
 }
@@ -72,15 +86,19 @@ async function suffer(
   for (const { what, begin, end } of drawFaults(site, random)) {
     if (Date.now() >= untilMs) break
     if (!options.only.test(what)) continue
-    const fault = { what, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
+    const fault = { what, sinceMs: Date.now(), endMs: 0, untilMs: Number.POSITIVE_INFINITY }
     faults.push(fault)
     options.say(what)
     await begin()
     await pause(end === undefined ? [3, 3] : FAULT_SECONDS)
     if (options.isVerbose && end !== undefined) options.say('  the fault ends')
+    fault.endMs = Date.now()
     await end?.()
     await site.untilWhole()
     fault.untilMs = Date.now()
+    // The next fault must not mix with the messages of this one.
+    const isOpen = () => site.messages().findLast(({ atMs }) => atMs > fault.sinceMs)?.firing.length
+    for (let second = 0; second < END_SECONDS_MAX && isOpen(); second++) await pause([1, 1])
     await pause(CALM_SECONDS)
   }
 }
@@ -90,11 +108,12 @@ async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']):
   const statements: Statement[] = []
   const listeners = site.tier.balancers.map(async machine => {
     for (let last = ''; !signal.aborted; await sleep(systemClock, 1_000)) {
-      const summary = await site.summaryOn(machine)
-      statements.push({ atMs: Date.now(), balancer: machine.name, source: 'live', summary })
-      const line = summary === undefined ? 'no response' : `${summary.status}: ${summaryLine(summary)}`
-      const words = line.replaceAll(/ \d+|^\w+: \d+/g, '')
-      if (words !== last) say?.(`    ${machine.name}  ${line}  [${summary?.detail ?? ''}]`)
+      const { summary, alerts } = await site.summaryOn(machine)
+      statements.push({ atMs: Date.now(), balancer: machine.name, source: 'live', summary, alerts })
+      const line = summary === undefined ? 'no response' : `${summary.status}: ${summary.headline}`
+      const words = `${summary?.status} ${alerts.map(({ id }) => id).join()}`
+      if (words !== last)
+        say?.(`    ${machine.name}  ${line}  [${alerts.map(({ code }) => code).join()}]`)
       last = words
     }
   })
@@ -102,41 +121,43 @@ async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']):
   return statements.sort((a, b) => a.atMs - b.atMs)
 }
 
-/** Asks about the same moments again. Before the last start of an agent, its event log gives the response. */
+/** Asks about the same moments again. */
 async function askHistory(site: Site, live: readonly Statement[]): Promise<Statement[]> {
   const statements: Statement[] = []
   for (const machine of site.tier.balancers)
     for (const { atMs, balancer } of live.filter(said => said.balancer === machine.name)) {
-      const summary = await site.historyOn(machine, atMs).catch(() => undefined)
-      statements.push({ atMs, balancer, source: 'history', summary })
+      const { summary, alerts } = await site.historyOn(machine, atMs)
+      statements.push({ atMs, balancer, source: 'history', summary, alerts })
     }
   return statements
 }
 
 function compare(site: Site, statements: readonly Statement[], faults: readonly Past[]) {
-  const { requests, gaps } = site
-  const truth = { requests, gaps, faults }
-  const messages = site.messages()
+  const truth = truthOf(site, faults)
+  const { requests } = truth
   return statements
     .toSorted((a, b) => a.atMs - b.atMs)
     .flatMap(statement => {
       const { atMs, balancer, source, summary } = statement
-      const told = messages.findLast(message => message.atMs <= atMs)?.status ?? 'ok'
-      const objection =
-        objectionTo(statement, truth) ??
-        (source === 'live' ? objectionToPager(atMs, balancer, told, truth) : undefined)
+      const objection = objectionTo(statement, truth)
       if (objection === undefined) return []
       const fault = faults.findLast(({ sinceMs }) => sinceMs <= atMs)
       const lines = [
         `${timeOf(atMs)}  ${balancer}, ${source}: ${objection}`,
-        `said:     ${summary === undefined ? 'nothing' : `${summary.status}: ${summaryLine(summary)} ${summary.detail}`}`,
-        `notify:   ${told}`,
+        `said:     ${summary === undefined ? 'nothing' : `${summary.status}: ${summary.headline}`}`,
+        `alerts:   ${statement.alerts.map(({ id, code }) => `${code} (${id})`).join(', ')}`,
         `fault:    ${fault === undefined ? 'none' : `${fault.what}, from ${timeOf(fault.sinceMs)} to ${timeOf(fault.untilMs)}`}`,
         `before:   ${ledgerText(requests, { sinceMs: atMs - 2 * SLICE_MS, untilMs: atMs - SLICE_MS })}`,
         `last 10s: ${ledgerText(requests, { sinceMs: atMs - SLICE_MS, untilMs: atMs })}`,
       ]
-      return [{ atMs, kind: `${balancer} ${source} ${objection}`, text: lines.join('\n    ') }]
+      return [
+        { atMs, kind: `${balancer} ${source} ${objection.split(':')[0]}`, text: lines.join('\n    ') },
+      ]
     })
+}
+
+function truthOf({ requests, gaps, blackouts }: Site, faults: readonly Past[]): Truth {
+  return { requests, gaps, blackouts, faults }
 }
 
 function timeOf(ms: number): string {

@@ -4,14 +4,14 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest, type Summary } from '../../../src/cluster/api/index.ts'
+import { apiRequest, type SummaryResponse } from '../../../src/cluster/api/index.ts'
 import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { linesOf } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 import { type Load, startLoad } from '../../load/index.ts'
-import { BACKUP, type Request, type Span } from './compare.ts'
+import { BACKUP, type Message, type Request, type Span } from './compare.ts'
 
 export type AppFault = '' | 'errors' | 'hangs' | 'is-sick'
 
@@ -33,6 +33,7 @@ export class Site implements AsyncDisposable {
   readonly requests: Request[] = []
   /** The times in which the agent of a balancer did not run. */
   readonly gaps: (Span & { readonly balancer: string })[] = []
+  readonly blackouts: (Span & { readonly balancer: string })[] = []
   readonly #loads: { readonly pool: string; readonly load: Load }[] = []
 
   private constructor(tier: AddressTier) {
@@ -69,7 +70,12 @@ export class Site implements AsyncDisposable {
       if (signal === 'STOP') await this.tier.thaw(balancer)
       else this.startAgent(balancer)
       gap.untilMs = Date.now()
-      await eventually(() => this.summaryOn(balancer), Boolean, 100, RECOVERY_MS_MAX)
+      await eventually(
+        () => this.summaryOn(balancer),
+        ({ summary }) => summary !== undefined,
+        100,
+        RECOVERY_MS_MAX,
+      )
       Object.assign(gap, { responsesMs: Date.now() })
     }
   }
@@ -78,24 +84,30 @@ export class Site implements AsyncDisposable {
     machine.agent = this.tier.startAgain(machine.name, machine.host)
   }
 
-  /** Returns what `muster status` says now. Undefined if the agent does not answer. */
-  async summaryOn({ agent }: Machine): Promise<Summary | undefined> {
+  /** Returns what `muster status` says now. It has no summary if the agent does not answer. */
+  async summaryOn({ agent }: Machine): Promise<SummaryResponse> {
     const response = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
-    return (await response.catch(() => undefined))?.summary
+    return await response.catch(() => ({ alerts: [] }))
   }
 
   /** Returns what `muster history --at` says. */
-  async historyOn({ agent }: Machine, at: number): Promise<Summary | undefined> {
+  async historyOn({ agent }: Machine, at: number): Promise<SummaryResponse> {
     const response = await apiRequest(agent.socket, 'GET /v1/history', { at })
-    return 'summary' in response ? response.summary : undefined
+    return 'servers' in response
+      ? { summary: response.summary, alerts: response.alerts ?? [] }
+      : { alerts: [] }
   }
 
-  /** Lists the messages of `notify`. Both balancers send to one pager. */
-  messages(): { readonly atMs: number; readonly status: string }[] {
-    return linesOf(join(this.tier.directory, 'told')).map(line => {
-      const [atMs, status = ''] = line.split(' ')
-      return { atMs: Number(atMs), status }
-    })
+  /** Lists the messages of `notify`. Both balancers send to one pager, over the network. */
+  messages(): Message[] {
+    return linesOf(join(this.tier.directory, 'told')).map(line => JSON.parse(line) as Message)
+  }
+
+  /** Notes that a balancer cannot count from now on. @returns a function that notes the end */
+  beginBlackout({ name }: Machine): () => void {
+    const blackout = { balancer: name, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
+    this.blackouts.push(blackout)
+    return () => void (blackout.untilMs = Date.now())
   }
 
   /** Waits until both balancers have all servers in traffic. */
@@ -133,7 +145,7 @@ export class Site implements AsyncDisposable {
       tier.servers.push({ name, host, agent: tier.muster(name, host, { cluster, services }) })
     }
     const { command, env } = this.#service(BACKUP, 'web', BACKUP_HOST)
-    tier.run(BACKUP, command, env, BACKUP_HOST)
+    tier.run(BACKUP, command, { ...env, PAGER: join(tier.directory, 'told') }, BACKUP_HOST)
     await this.untilWhole()
     for (const { name: balancer, host } of tier.balancers)
       for (const [pool, { frontend, rate }] of Object.entries(POOLS))
@@ -151,6 +163,7 @@ export class Site implements AsyncDisposable {
       rates,
       serverHeader: 'x-backend-name',
       echo: true,
+      visitors: 50,
       timeoutMs: CLIENT_TIMEOUT_MS,
     }
     return startLoad(config, {
@@ -188,8 +201,9 @@ function settingsOf(tier: AddressTier) {
     { bind: `:${frontend}`, pool },
   ])
   return {
-    notify: `echo "$(date +%s%3N) $NOTIFY_STATUS" >> ${join(tier.directory, 'told')}`,
+    notify: `curl -fsS -m 3 --data-binary @- http://${tier.ip(BACKUP_HOST)}:${POOLS.web.port}/pager`,
     balancer: {
+      trusted_proxies: [`${tier.ip(1).replace(/\d+$/, '0')}/24`],
       frontends: Object.fromEntries(
         frontends.map(([pool, frontend]) => [`${pool as string}-in`, frontend]),
       ),

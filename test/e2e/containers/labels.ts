@@ -9,7 +9,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import { sentencesIn, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { apiRequest } from '../../../src/cluster/api/index.ts'
+import { apiRequest, whyLines } from '../../../src/cluster/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */
 function run(name: string, options: string, image = IMAGE): void {
@@ -59,7 +59,10 @@ test('a container gets requests as its labels say, until it stops', async () => 
   await untilReady(balancer, ['inside', 'lb'])
   await eventually(
     async () => sentencesIn(await balancer.status()).join(),
-    alerts => alerts === 'container published: muster.prot: is not known; did you mean "muster.port"?',
+    alerts =>
+      /^container published: muster.prot: is not known; did you mean "muster.port"\?[^,]*$/.test(
+        alerts,
+      ),
   )
   expect((await apiRequest(balancer.socket, 'GET /v1/host')).services).toContainEqual(
     expect.objectContaining({
@@ -208,7 +211,7 @@ function twoBalancers(tier: Tier, more: object = {}) {
 }
 
 const whyOf = async ({ socket }: TierAgent, what: string) =>
-  (await apiRequest(socket, 'GET /v1/why', { what })).answer.sentence
+  whyLines(await apiRequest(socket, 'GET /v1/why', { what }))[0]?.text ?? ''
 
 test('each balancer says why a container gets no requests, and gives its name to no other site', {
   tags: ['long'],
