@@ -12,9 +12,9 @@ import type { BuildCommand } from '../../config/application.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { killProcessesOf } from '../../replicas/applications/index.ts'
 import { type Disk, remove } from './disk.ts'
-import { ProgramError, run, type RunOptions } from './programs.ts'
+import { ProgramError, run, type RunOptions, succeeds } from './programs.ts'
 
-export interface BuildOptions extends Pick<RunOptions, 'onLine'> {
+interface BuildOptions extends Pick<RunOptions, 'onLine'> {
   /** The folder of the build's layer. It is at the same path as the running application, because builds note their path. */
   readonly layer: string
   readonly user: Account
@@ -28,7 +28,7 @@ const HOME_MS = 30 * 86_400_000
 const KILL_MS = 60_000
 const KILLED = [137, null]
 /**
- * All that serves comes first, for memory and for the CPU. Linux shares the CPU among control groups, then
+ * Services get memory and the CPU before a build. Linux shares the CPU among control groups, then
  * among sessions, and only then by `nice`.
  */
 const LOW_PRIORITY = `echo 1000 >/proc/self/oom_score_adj
@@ -81,17 +81,15 @@ export async function runBuild<T>(
 }
 
 /**
- * Kills all processes of a user. His own `kill -1` reaches them all at once, so none escapes by a fork. But they
- * can kill it first. So root also kills them one by one, until both have found nothing.
- * @throws if they keep coming
+ * Kills all processes of a user. A `kill -1` as that user reaches them all at once, so none escapes by a fork. But
+ * they can kill that command first. So root also kills them one by one, until the command has run and none is left.
+ * @throws if new processes keep coming
  */
 export async function killAll(user: Account): Promise<void> {
   const attempt = async () => {
     killProcessesOf(user.uid)
-    const hasRun = await run(killCommandOf(user)).then(
-      () => true,
-      () => false,
-    )
+    // During a fork bomb, even the start of the command can fail. The next attempt follows.
+    const hasRun = await succeeds(killCommandOf(user)).catch(() => false)
     return killProcessesOf(user.uid) === 0 && hasRun
   }
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
@@ -118,18 +116,16 @@ async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOpt
   const spec = { command, cwd, env: { ...epoch, ...env }, user: user.name, writableLayer: layer }
   const { file, args, options: spawn } = commandFor(makeServiceSpec('build', [], spec))
   const words = (argv: readonly string[]) => argv.map(shellQuote).join(' ')
-  // A daemon that the build leaves would keep the output open. systemd would replace variables in arguments.
+  // The script ends with a kill, because a daemon of the build would keep the output open.
+  // It is a file, because systemd would replace variables in arguments.
   const script = `${LOW_PRIORITY}
 nice -n 10 ${words([file, ...args])}
 status=$?
 ${words(killCommandOf(user))}
 exit $status`
   writeFileSync(`${layer}/build.sh`, script)
-  const scope = await run([...IN_SCOPE, 'true']).then(
-    () => IN_SCOPE,
-    () => [],
-  )
-  const stop = () => void killAll(user).catch(() => undefined)
+  const scope = (await succeeds([...IN_SCOPE, 'true'])) ? IN_SCOPE : []
+  const stop = () => void killAll(user).catch(() => undefined) // `finally` tries again, and throws
   signal.addEventListener('abort', stop)
   try {
     const failure = `the build has failed: ${command}`

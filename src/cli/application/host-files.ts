@@ -21,7 +21,7 @@ import { pathsOf, type Release, userOf } from '../../replicas/applications/schem
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
 import { killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'
-import { run, type RunOptions } from './programs.ts'
+import { run, type RunOptions, succeeds } from './programs.ts'
 import { copyTree, listFolder, LocalTree, type TreeReceiver } from './tree.ts'
 import { partOf, TreeStore } from './tree-store.ts'
 import { WritableLayers } from './writable-layers.ts'
@@ -29,6 +29,8 @@ import { WritableLayers } from './writable-layers.ts'
 type Step = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
 const ROOT = { uid: 0, gid: 0 }
+/** Another deploy may have stored a release, and not offered it yet. So this many recent ones stay. */
+const UNNAMED_MAX = 3
 /** The folders in which every user can write. */
 const SHARED_FOLDERS = [
   '/tmp',
@@ -66,20 +68,24 @@ export class HostFiles {
   async prepare(salt: string | undefined): Promise<void> {
     const { folder, data, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
-    if (salt !== undefined && existsSync(folder)) await writeFileAtomic(this.paths.salt, salt)
     this.#account ??= await this.#addUser(userOf(this.#application))
-    if (existsSync(layers)) return await this.trees.removeUnfinished()
-    const user = this.#account.name
-    await run(['install', '-d', '-m', '711', dirname(folder)])
-    chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
-    await run(['install', '-d', '-m', '750', '-g', user, folder, current])
-    // New files get the user's own group, and not that of a writable layer.
-    await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, data])
-    await run(['install', '-d', '-m', '700', releases, trees, layers])
+    if (!existsSync(layers)) {
+      const user = this.#account.name
+      await run(['install', '-d', '-m', '711', dirname(folder)])
+      chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
+      await run(['install', '-d', '-m', '750', '-g', user, folder, current])
+      // New files get the user's own group, and not that of a writable layer.
+      await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, data])
+      await run(['install', '-d', '-m', '700', releases, trees, layers])
+    }
+    await this.trees.removeUnfinished()
     if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
   }
 
-  /** Returns the receiver of a tree. `isNew` begins anew. The application owns `app`, or its layer would be read-only. */
+  /**
+   * Returns the receiver of a tree. The application's user owns the tree `app`, or it could not write in its layer.
+   * @param isNew true drops an earlier attempt
+   */
   receiverOf(tree: string, isNew = false): TreeReceiver {
     const known = isNew ? undefined : this.#receivers.get(tree)
     const receiver = known ?? this.trees.receive(tree, partOf(tree) === 'app' ? this.#user() : ROOT)
@@ -113,7 +119,7 @@ export class HostFiles {
       const options = { ...step, layer, user, disk: this.#disk }
       return await runBuild(this.trees.open(code).folder, commands, options, keep)
     } catch (failure) {
-      if (!this.#named().some(({ trees }) => trees?.includes(code))) await this.trees.delete(code)
+      if (!this.#namedTrees().includes(code)) await this.trees.delete(code)
       throw failure
     }
   }
@@ -144,24 +150,18 @@ export class HostFiles {
     try {
       this.#layers.keep(running.writableLayer)
       return this.#layers.findData(running.writableLayer, this.trees.open(appOf(running)), folders)
-    } catch {
-      return undefined // a damaged release must not block its successor
+    } catch (failure) {
+      // A damaged release must not block its successor.
+      step.onLine?.(
+        `warning: files that the running release has written beside its code may be lost: ${messageOf(failure)}`,
+      )
+      return undefined
     }
   }
 
   /** Ends and deletes all that the application's user has outside of its data. Its services must have stopped. */
-  async clean(): Promise<void> {
-    const user = this.#user()
-    const ifInstalled = (...command: string[]) => run(command).catch(() => undefined)
-    // Each of these could start a process, and a process could set each up again.
-    for (const _ of [1, 2]) {
-      await ifInstalled('loginctl', 'disable-linger', user.name)
-      await ifInstalled('crontab', '-r', '-u', user.name)
-      await killAll(user)
-      const folders = SHARED_FOLDERS.filter(folder => existsSync(folder))
-      const own = ['-mindepth', '1', '-maxdepth', '1', '-ignore_readdir_race', '-user', user.name]
-      await run(['find', ...folders, ...own, '-exec', 'rm', '-rf', '--one-file-system', '{}', '+'])
-    }
+  clean(): Promise<void> {
+    return cleanUser(this.#user())
   }
 
   /** Deletes the caches of the builds. */
@@ -179,19 +179,18 @@ export class HostFiles {
   /** Deletes the releases, layers, trees and images that the agent no longer names. */
   async prune(): Promise<void> {
     this.#mustPrune = false
-    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+    const { complete, offers, ids } = this.#saved()
     const { releases } = this.paths
-    const files = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])
-    const unnamed = newestFirst(releases).filter(file => !files.includes(file.replace('.json', '')))
+    const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
     for (const [index, file] of unnamed.entries())
-      if (index >= 3 || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
+      if (index >= UNNAMED_MAX || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
     const layersOf = (deploys: typeof complete) =>
       deploys.flatMap(({ release }) => this.#read(release)?.writableLayer ?? [])
     await this.#layers.prune(layersOf([...complete.slice(0, 1), ...offers]), layersOf(complete))
-    for (const tree of this.trees.unused(this.#named().flatMap(({ trees }) => trees ?? []))) {
+    for (const tree of this.trees.unused(this.#namedTrees())) {
       const image = imageNameOf(this.#application, tree)
-      // It may be gone, or a container has it.
-      if (image !== undefined) await run(['docker', 'rmi', image]).catch(() => undefined)
+      // This fails if the image is gone, or if a container still uses it.
+      if (image !== undefined) await succeeds(['docker', 'rmi', image])
       await this.trees.delete(tree)
     }
   }
@@ -224,16 +223,13 @@ export class HostFiles {
     const image = imageNameOf(this.#application, tree)
     if (image === undefined) return
     await this.#loads.run(async () => {
-      if (await run(['docker', 'image', 'inspect', image]).catch(() => undefined)) return
+      if (await succeeds(['docker', 'image', 'inspect', image])) return
       const { folder, entries } = this.trees.open(tree)
-      // The engine has the layers of the earlier image. Its own disk may be another one.
-      const isNew = ({ path }: (typeof entries)[number]) => statSync(`${folder}/${path}`).nlink === 1
-      this.#disk.assertRoom(
-        sumOf(
-          entries.filter(entry => entry.bytes > 0 && isNew(entry)),
-          'bytes',
-        ),
+      // A file with a second link is also in an earlier image, so the engine has it. The engine may use another disk.
+      const added = entries.filter(
+        ({ path, bytes }) => bytes > 0 && statSync(`${folder}/${path}`).nlink === 1,
       )
+      this.#disk.assertRoom(sumOf(added, 'bytes'))
       await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', folder], {
         signal: step.signal,
         failure: `cannot load ${image}:`,
@@ -241,11 +237,15 @@ export class HostFiles {
     })
   }
 
-  /** Returns the releases that the agent names. */
-  #named(): Release[] {
+  /** Returns the agent's deploys, and the ids of all releases that it names. */
+  #saved() {
     const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
     const ids = [...complete, ...offers].map(({ release }) => release).concat(databases ?? [])
-    return ids.flatMap(id => this.#read(id) ?? [])
+    return { complete, offers, ids }
+  }
+
+  #namedTrees(): string[] {
+    return this.#saved().ids.flatMap(id => this.#read(id)?.trees ?? [])
   }
 
   #read(id: string): Release | undefined {
@@ -270,10 +270,26 @@ export class HostFiles {
     if (account === undefined || account.uid === 0)
       throw new Error(`${name} is no user for an application`)
     // A user's own systemd would start processes outside of each layer, and with new privileges, as for crontab.
-    if (existsSync('/run/systemd/system') && known === undefined)
+    // A known user gets the mask, too, because the deploy that made it may have died before this step.
+    if (existsSync('/run/systemd/system'))
       await run(['systemctl', 'mask', '--no-reload', `user@${account.uid}.service`])
     return account
   }
+}
+
+/** Ends the processes of a user, and deletes its crontab and its files in shared folders. @throws if a process or the crontab stays */
+export async function cleanUser(user: Account): Promise<void> {
+  // Each of these could start a process, and a process could set each up again.
+  for (const _ of [1, 2]) {
+    await succeeds(['loginctl', 'disable-linger', user.name]) // it fails without logind, and then nothing lingers
+    await succeeds(['crontab', '-r', '-u', user.name]) // it also fails if there is no crontab
+    await killAll(user)
+    const folders = SHARED_FOLDERS.filter(folder => existsSync(folder))
+    const own = ['-mindepth', '1', '-maxdepth', '1', '-ignore_readdir_race', '-user', user.name]
+    await run(['find', ...folders, ...own, '-exec', 'rm', '-rf', '--one-file-system', '{}', '+'])
+  }
+  if (await succeeds(['crontab', '-l', '-u', user.name]))
+    throw new Error(`the user ${user.name} still has a crontab. Run there: crontab -r -u ${user.name}`)
 }
 
 /** A release whose file is damaged must not block the next one. */

@@ -71,6 +71,17 @@ export async function run(
   }
 }
 
+/** Runs a program as a question. @returns false if it fails, or is not installed */
+export function succeeds(command: readonly string[]): Promise<boolean> {
+  return run(command).then(
+    () => true,
+    (failure: unknown) => {
+      if (failure instanceof ProgramError) return false
+      throw failure
+    },
+  )
+}
+
 function killGroup(pid: number): void {
   try {
     process.kill(-pid, 'SIGTERM')
