@@ -243,7 +243,7 @@ function announce(hosts: ApplicationHosts, plan: Plan, work: HostWork): void {
  * Stops the application on all hosts, and ends and deletes all that it has left there. An intruder could
  * otherwise reach the new release before the old one has stopped. The databases run on.
  */
-async function stopAndClean(
+export async function stopAndClean(
   hosts: ApplicationHosts,
   targets: Targets,
   next: Target,
