@@ -261,7 +261,7 @@ export function isContainer({ build, settings }: ApplicationService): boolean {
   return typeof build === 'object' || settings['image'] !== undefined
 }
 
-function isDatabase({ settings }: ApplicationService): boolean {
+export function isDatabase({ settings }: ApplicationService): boolean {
   return settings['image'] !== undefined && ((settings['volumes'] ?? []) as string[]).some(isWritable)
 }
 

@@ -16,6 +16,7 @@ export {
   dockerBuildOf,
   imageNameOf,
   isContainer,
+  isDatabase,
   type PlacedHost,
   poolOf,
   releaseFor,

@@ -7,6 +7,7 @@ import {
   buildCommandsOf,
   dockerBuildOf,
   imageNameOf,
+  isDatabase,
   saltedHash,
 } from '../../config/application.ts'
 import type { Member } from './application-hosts.ts'
@@ -59,7 +60,7 @@ export class Builds {
     this.#work = work
   }
 
-  /** Returns the tree for a need, if it exists. Otherwise its name ends with zeros. Changes nothing. */
+  /** Returns the name of the tree for a need. If the tree is not built yet, zeros stand for its digest. Changes nothing. */
   find(need: Need, recipe: Recipe): { readonly tree: string; readonly exists: boolean } {
     const prefix = prefixOf(need, recipe)
     const { code, secrets } = recipe.source
@@ -206,7 +207,7 @@ export class Builds {
 /** Chooses the host that builds. A build can starve a database, and its host should have its secrets anyway. */
 export function builderFor({ hosts }: Need, { services }: ApplicationSpec): Member {
   const built = services.filter(({ build }) => typeof build === 'string')
-  const databases = services.filter(({ settings }) => settings['image'] && settings['volumes'])
+  const databases = services.filter(isDatabase)
   const costOf = ({ destination, agent }: Member) => {
     const runs = ({ hosts: own }: (typeof services)[number]) => own.includes(destination)
     const hasDatabase = agent.hasDatabase || databases.some(runs)

@@ -11,6 +11,7 @@ import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
 import type { Member, ApplicationHosts } from './application-hosts.ts'
 import type { Target } from './targets.ts'
+import type { WrittenData } from './writable-layers.ts'
 
 export interface RolloutOptions {
   readonly atOnce: number | undefined
@@ -88,11 +89,9 @@ export async function storeOn(
       onLine: line => terminal.say(line, host.label),
     })
     if (data !== undefined && data.count > 0) terminal.say(dataWarning(data), host.label)
-    return { databases }
+    return databases
   })
-  const touched = stored.flatMap(({ databases }) =>
-    keepsDatabases ? [] : databases.map(name => withShortNames(name, work)),
-  )
+  const touched = keepsDatabases ? [] : stored.flat().map(name => withShortNames(name, work))
   const refused = touched.filter(name => !options.mayRestart(name))
   if (refused.length > 0)
     throw new UsageError(
@@ -100,15 +99,7 @@ export async function storeOn(
     )
 }
 
-function dataWarning({
-  folder,
-  paths,
-  count,
-}: {
-  folder: string
-  paths: string[]
-  count: number
-}): string {
+function dataWarning({ folder, paths, count }: WrittenData): string {
   const names =
     count > paths.length ? `${paths.join(', ')} and ${count - paths.length} more` : joinNames(paths)
   return `warning: the running release has written ${names} beside its code. The next release starts without that. It stays in ${folder} for the next 4 releases. Keep databases and uploads in DATA_DIR`
@@ -189,7 +180,7 @@ async function runJob(
       }
       await connection
         .stage(application.name, 'follow', begun, { signal, onReport })
-        .catch(() => signal.throwIfAborted())
+        .catch(() => signal.throwIfAborted()) // the next try asks the hosts again
       return 'overtaken'
     }
     const interrupt = () => {

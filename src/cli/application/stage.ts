@@ -1,5 +1,5 @@
 /**
- * The work that `muster deploy` has done on a host, as root. The laptop imports only the types of this file.
+ * The operations that `muster deploy` runs on a host, as root. The laptop imports only the types of this file.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
@@ -58,7 +58,7 @@ export class StageHost {
 }
 
 const FOLLOW_WAIT_MS = 5_000
-/** An intruder can draw a stop out. After this time, his processes are killed. */
+/** An intruder can draw a stop out. After this time, the processes are killed. */
 const CLEAN_STOP_MS = 15_000
 const AGENT_WAIT_MS = 60_000
 
@@ -230,6 +230,7 @@ export const OPERATIONS = {
     for (let after = 0; ; ) {
       const request = { service, id, node, after, wait: FOLLOW_WAIT_MS }
       const ask = () => apiRequest(socket, 'GET /internal/deploy', request, signal)
+      // If the agent stays silent, the last request throws its error.
       const report =
         (await poll(() => ask().catch(() => undefined), {
           pauseMs: 500,

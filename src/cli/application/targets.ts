@@ -49,7 +49,7 @@ export class Targets {
     return new History(this.#hosts.members, this.#work.application)
   }
 
-  /** Returns the release of the application's file and its code, and says what it would build. Changes nothing. */
+  /** Returns the release of the application's file and its code, with warnings about its builds. Changes nothing. */
   preview(source: Source): { readonly target: Target; readonly notes: readonly string[] } {
     const recipe = this.#recipeOf(source)
     const found = this.#needsOf(recipe.application).map(need => ({
@@ -69,7 +69,7 @@ export class Targets {
       .map(need => builderFor(need, recipe.application))
     await onEach(builders, host => this.#prepare(host))
     const made = needs.map(async need => ({ need, tree: await this.#builds.make(need, recipe) }))
-    await Promise.allSettled(made)
+    await Promise.allSettled(made) // no build may still run when this throws
     return this.#newTarget(recipe, await Promise.all(made))
   }
 
@@ -200,9 +200,9 @@ export class Targets {
 
   #recipeOf(source: Source): Recipe {
     const { history } = this
-    const { releases } = history
     const known =
-      releases[0]?.origin.salt ?? this.#hosts.members.find(({ agent }) => agent.salt)?.agent.salt
+      history.releases[0]?.origin.salt ??
+      this.#hosts.members.find(({ agent }) => agent.salt)?.agent.salt
     this.#salt = (this.#isClean ? this.#salt : (known ?? this.#salt)) ?? randomBytes(32).toString('hex')
     return {
       application: this.#work.application,
@@ -240,7 +240,7 @@ function ownTreeOf({ part, hosts }: Need, release: string): string | undefined {
   return new Set(own).size === 1 ? own[0] : undefined
 }
 
-/** Says where the builds run, and warns if one part needs several. */
+/** Warns of each part that needs several builds. */
 function kindNotes(unbuilt: readonly Need[], application: ApplicationSpec): string[] {
   return [...groupBy(unbuilt, ({ part }) => part)].flatMap(([part, needs]) => {
     if (needs.length === 1) return []

@@ -13,7 +13,7 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { type Account, groupBy, hasCode, identify } from '../../base/tools/index.ts'
+import { type Account, groupBy, hasCode, identify, sumOf } from '../../base/tools/index.ts'
 import { type pathsOf, TreeName } from '../../replicas/applications/schema.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
 import { run } from './programs.ts'
@@ -39,7 +39,7 @@ const UNUSED_MAX = 2
 /** A new tree takes its files from so many earlier ones. */
 const DONORS_MAX = 2
 const BLOCK_BYTES = 4_096
-/** The folder of a tree that is arriving ends with the pid of its receiver. */
+/** The folder of a tree that arrives or is being deleted. It ends with the pid of the process that does so. */
 const INCOMING = /^incoming-\d+-(\d+)$/
 
 export class TreeStore {
@@ -68,7 +68,7 @@ export class TreeStore {
     return tree
   }
 
-  /** Returns the receiver for a new tree. Unless its `end` succeeds, `prune` removes what has arrived. */
+  /** Returns the receiver for a new tree. Unless its `end` succeeds, `removeUnfinished` removes what has arrived. */
   receive(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
     const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
@@ -89,7 +89,7 @@ export class TreeStore {
           owner,
           donors.map(donor => this.open(donor)),
         )
-        this.#disk.assertRoom(missing.reduce((sum, index) => sum + blocksOf(entries[index]), 0))
+        this.#disk.assertRoom(sumOf(missing, index => bytesOnDisk(entries[index])))
         for (const index of missing)
           writeFileSync(`${folder}/files/${entries[index]?.path}`, '', { flag: 'wx' })
         return batchesOf(missing, entries)
@@ -221,6 +221,6 @@ function damaged(what: string): string {
   return `${what} has another hash than the release names, so this host does not take it`
 }
 
-function blocksOf(entry: Entry | undefined): number {
+function bytesOnDisk(entry: Entry | undefined): number {
   return Math.ceil((entry?.bytes ?? 0) / BLOCK_BYTES) * BLOCK_BYTES
 }

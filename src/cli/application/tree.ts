@@ -8,6 +8,7 @@ import { closeSync, constants, lstatSync, openSync, readdirSync, readlinkSync, r
 import { promisify } from 'node:util'
 import { gunzip, gzip } from 'node:zlib'
 import * as z from 'zod'
+import { sumOf } from '../../base/tools/index.ts'
 
 const ENTRIES_MAX = 1_000_000
 const LIST_BYTES_MAX = 256 * 2 ** 20
@@ -66,7 +67,7 @@ export async function copyTree(
     throw failure
   }
   const copies = Array.from({ length: BATCHES_AT_ONCE }, () => copyBatches().catch(stopOthers))
-  await Promise.allSettled(copies)
+  await Promise.allSettled(copies) // no batch may still travel when this throws
   await Promise.all(copies)
   await to.end()
   return bytes
@@ -168,7 +169,7 @@ export function lengthOf(ranges: readonly Range[], entries: readonly Entry[]): n
     length > 0 &&
     isFile(entries[index]) &&
     offset + length <= (entries[index]?.bytes ?? 0)
-  const sum = ranges.reduce((total, [, , length]) => total + length, 0)
+  const sum = sumOf(ranges, ([, , length]) => length)
   if (!ranges.every(isInside) || sum > BATCH_BYTES) throw new Error('a range of a file is invalid')
   return sum
 }

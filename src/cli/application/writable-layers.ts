@@ -33,6 +33,8 @@ const UPLOAD =
   /(^|\/)(uploads?|media|attachments|storage|data)\/|\.(jpe?g|png|gif|webp|heic|pdf|docx?|xlsx?|mp[34]|zip)$/i
 const LOOKS_MAX = 100_000
 
+export type WrittenData = ReturnType<WritableLayers['findData']>
+
 export class WritableLayers {
   readonly #paths: ReturnType<typeof pathsOf>
   readonly #disk: Disk
@@ -74,7 +76,7 @@ export class WritableLayers {
   /**
    * Looks for databases and uploads that the application has written beside its code.
    * @param assets folders into which a deploy writes
-   * @returns their paths, and the folder in which root finds them
+   * @returns their number, the first paths, and the folder in which root finds them
    */
   findData(id: string, tree: LocalTree, assets: readonly string[]) {
     const folder = `${realpathSync(this.#paths.layer(id))}/files`
@@ -123,7 +125,7 @@ export class WritableLayers {
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
       counts.set(group, (counts.get(group) ?? 0) + 1)
       if ((counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))) {
-        // Another deploy may have made it a moment ago.
+        // A recent layer stays mounted, because another deploy may be about to use it.
         if (group !== '') await unmount(layer)
         continue
       }

@@ -60,7 +60,7 @@ export const Origin = z.object({
       /** Undefined for all hosts. */
       hosts: z.array(z.string()).optional(),
       digest: z.string(),
-      /** The service as it was written. If this host does not run it, its settings are left out. */
+      /** The service as it was written. If this host does not run it, its settings have only `pool`. */
       written: Settings,
     }),
   ),

@@ -17,8 +17,8 @@ const NAMED_PAGES_MAX = 3
  * requests, so one address has one vote, however much it sends. Pure.
  */
 export class ErrorRates {
-  /** The requests to the new servers, and their errors. */
-  readonly counts = { requests: 0, errors: 0 }
+  /** The number of requests to the new servers. */
+  requests = 0
   readonly #visits = {
     before: new Visits(VISITORS_MAX),
     old: new Visits(VISITORS_MAX),
@@ -29,9 +29,7 @@ export class ErrorRates {
 
   add(version: Version, visit: Visit): void {
     this.#visits[version].add({ ...visit, server: '' }) // all servers of a version count as one
-    if (version !== 'new') return
-    this.counts.requests += visit.count
-    if (isError(visit)) this.counts.errors += visit.count
+    if (version === 'new') this.requests += visit.count
   }
 
   /** Notes that an old server fails this request, too. */
@@ -45,7 +43,7 @@ export class ErrorRates {
 
   /** `doubtful`: most visitors get errors, but they are too few to tell. */
   verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
-    const errors = this.counts.errors === 0 ? [] : this.#ownErrors()
+    const errors = this.errors().length === 0 ? [] : this.#ownErrors()
     const visitors = visitorsIn(errors)
     const share = visitors === 0 ? 0 : visitors / visitorsIn(this.#visits.new.all())
     if (visitors >= BAD.visitors && share >= BAD.share && sumOf(errors, 'count') >= BAD.errors)
@@ -92,7 +90,7 @@ export function urlOf({ host = '', path = '' }: Pick<Visit, 'host' | 'path'>): s
   return host + path
 }
 
-/** Returns the share of visitors who got an error. One of them is left out, because he may want to hide a bad release. */
+/** Returns the share of visitors who got an error. One of them is left out, because that visitor may want to hide a bad release. */
 function errorShareOf(visits: readonly Visit[]): number {
   return Math.max(0, visitorsIn(visits.filter(isError)) - 1) / Math.max(1, visitorsIn(visits))
 }

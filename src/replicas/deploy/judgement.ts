@@ -61,7 +61,7 @@ export class Judgement {
   readonly #hosts: readonly JudgedHost[]
   readonly #deps: JudgementDeps
   readonly #domains: readonly Domain[]
-  /** Has each pool with a changed service. */
+  /** The error rates of each pool with a changed service. */
   readonly #rates: ReadonlyMap<string, ErrorRates>
   readonly #looks = new JobQueue()
   readonly #ownRequests = new JobQueue(OWN_REQUESTS_AT_ONCE_MAX)
@@ -93,7 +93,7 @@ export class Judgement {
 
   /** True if a longer watch would tell little: nobody asks the new servers, or many have. */
   get hasSeenEnough(): boolean {
-    const counts = [...this.#rates.values()].map(rates => rates.counts.requests)
+    const counts = [...this.#rates.values()].map(rates => rates.requests)
     return this.#repeating.size === 0 && counts.every(count => count === 0 || count >= ENOUGH_REQUESTS)
   }
 
@@ -106,6 +106,7 @@ export class Judgement {
       this.#oldStatuses.set(urlOf(page), this.#send(this.#serverOf(domain.oldPool, 'old'), page))
     }
     const limit = { clock, signal, timeoutMs: OLD_RESPONSE_MS, timeoutError: () => new Error('late') }
+    // Only the time limit or an abort rejects. A late response still counts in `#compare`.
     await withTimeout(Promise.all(this.#oldStatuses.values()), limit).catch(() => undefined)
   }
 
@@ -143,13 +144,12 @@ export class Judgement {
   evidence(): Judged {
     const rates = [...this.#rates.values()]
     const errors = rates.flatMap(each => each.errors())
-    const counts = rates.map(each => each.counts)
     const hasLog = [...this.#positions.values()].some(position => position !== undefined)
     return {
       code: 'judged',
       domains: this.#domains.map(({ name }) => ({ name, status: this.#statuses.get(name) })),
       traffic: rates.length === 0 ? 'unchanged' : hasLog ? 'read' : 'unread',
-      requests: sumOf(counts, 'requests'),
+      requests: sumOf(rates, 'requests'),
       errors: errors.length === 0 ? undefined : errorsText(errors),
     }
   }
@@ -174,7 +174,7 @@ export class Judgement {
       const request = { pools, after: this.#positions.get(balancer) }
       const traffic = await hosts
         .ask(balancer, 'GET /internal/pool-traffic', request, { signal, timeoutMs: LOOK_TIMEOUT_MS })
-        .catch(() => undefined)
+        .catch(() => undefined) // the next look reads from the same position
       return traffic === undefined ? [] : [{ balancer, traffic }]
     }
     const responses = (await Promise.all(balancers.map(read))).flat()
@@ -277,7 +277,7 @@ export class Judgement {
     return ready.find(server => this.#switchedHostOf(server) === undefined)
   }
 
-  /** @returns the status, or undefined if the balancer could not send the request */
+  /** @returns the status. Undefined if the balancer could not send the request, which says nothing about the release */
   async #send(server: Server | undefined, page: Page): Promise<number | undefined> {
     if (server === undefined) return undefined
     const { hosts, signal } = this.#deps

@@ -324,8 +324,7 @@ export class ReleaseDeploy {
   /** Waits until services work on a host. A failure ends the deploy. */
   async #waitFor(host: Host, services: Host['services'], { reports = false } = {}): Promise<void> {
     const { record } = this.#deps
-    const { node } = host
-    const { signal } = host
+    const { node, signal } = host
     const waitForOne = async ({ name }: Host['services'][number]) => {
       const onProgress = (sentence: string) =>
         reports && record.add({ code: 'host-progress', node, sentence: `${name}: ${sentence}` })

@@ -155,9 +155,10 @@ export class Reconciler {
    */
   sample(sample: ConnectionSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
-    this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
-    this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined) // the same
-    this.#renewAffinity().catch(() => undefined) // the same
+    // These fail if HAProxy does not answer. A pass reports that, and the next sample tries again.
+    this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
+    this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined)
+    this.#renewAffinity().catch(() => undefined)
     return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
   }
 

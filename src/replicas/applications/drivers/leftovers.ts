@@ -40,7 +40,7 @@ export function killLeftovers(data: string, layers: readonly string[]): void {
   }
 }
 
-/** Kills the processes of a user that one look finds. @returns their number */
+/** Kills the processes that a user has now. A child that is forked meanwhile escapes. @returns their number */
 export function killProcessesOf(user: number): number {
   const own = [...allProcesses()].filter(([, { uid }]) => uid === user)
   for (const [pid] of own) kill(pid)
