@@ -208,7 +208,7 @@ export const FileSchema = z.strictObject({
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([notifications.md](../guides/notifications.md)).',
+      'Only on balancers: a shell command that runs when an alert begins or ends, such as a mail ([notifications.md](../guides/notifications.md)).',
     ),
   stop_timeout: duration
     .optional()

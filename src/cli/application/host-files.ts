@@ -180,6 +180,8 @@ export class HostFiles {
   async prune(): Promise<void> {
     this.#mustPrune = false
     const { complete, offers, ids } = this.#saved()
+    // Without the file of the active release, nobody knows which tree and layer are in use.
+    if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
     const { releases } = this.paths
     const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
     for (const [index, file] of unnamed.entries())
