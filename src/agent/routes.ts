@@ -1,6 +1,7 @@
 /** Joins the promised API and the internal routes of all modules. */
 import { ACME_ROUTES } from '../balancer/acme/routes.ts'
 import { DRAIN_ROUTES } from '../balancer/drain/routes.ts'
+import { METRICS_ROUTES } from '../balancer/metrics/routes.ts'
 import { PROVIDER_ROUTES } from '../balancer/providers/routes.ts'
 import { VIP_ROUTES } from '../balancer/vip/routes.ts'
 import type { RouteTable } from '../cluster/api/index.ts'
@@ -16,6 +17,7 @@ const INTERNAL_ROUTES = {
   ...STATE_ROUTES,
   ...VIP_ROUTES,
   ...ACME_ROUTES,
+  ...METRICS_ROUTES,
   ...PROVIDER_ROUTES,
   ...DRAIN_ROUTES,
   ...APPLICATION_ROUTES,

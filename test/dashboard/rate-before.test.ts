@@ -6,6 +6,7 @@ const rateAfter = (...rates: number[]) => {
     atMs: index * 10_000,
     requests,
     failed: 0,
+    clientErrors: 0,
     waiting: 0,
   }))
   return rateBefore({ points, stepMs: 10_000 }, rates.length * 10_000 - 5_000)

@@ -228,11 +228,10 @@ test('real agents answer each request with the fields of its schema, and with no
   await ask(lb, 'GET /v1/traffic')
   await ask(lb, 'GET /v1/metric-history', { range: '10m', each: true })
   await ask(lb, 'GET /v1/failures', { range: '10m' })
-  await ask(lb, 'GET /internal/own-metrics', { range: '10m' })
-  await ask(lb, 'GET /internal/own-traffic', { servers: true })
+  await ask(lb, 'GET /internal/counts', { range: '10m' })
+  await ask(lb, 'GET /internal/counts', { servers: true })
   await ask(lb, 'GET /internal/in-traffic', { pool: 'web' })
   await ask(lb, 'GET /internal/outlier', { pool: 'web', host: server, port: 3000 })
-  await ask(lb, 'POST /internal/counts', { body: { balancer: 'other', pools: [] } })
   await ask(web, 'GET /internal/usage', { service: 'jobs' })
   await ask(lb, 'GET /v1/hosts')
   await eventually(

@@ -35,6 +35,7 @@ const order: Record<string, readonly string[]> = {
   firewall: ['.', 'drivers'],
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
+  metrics: ['drivers', '.'],
   vip: ['.', 'drivers'],
   'event-log': ['.', 'drivers'],
   api: ['responses', '.', 'drivers'],

@@ -10,6 +10,8 @@ export function sampleOf(
     wallMs: 1_000,
     spanMs: 1_000,
     pools: new Map(Object.entries(pools).map(([name, pool]) => [name, { ...NO_REQUESTS, ...pool }])),
+    noPool: NO_REQUESTS,
+    refused: 0,
     servers: [],
     serverSpanMs: 1_000,
     isReloaded: false,

@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import type { ReportProvider } from '../../cluster/api/index.ts'
 import {
   componentLog,
@@ -44,7 +45,7 @@ import {
   writePlaceholders,
 } from './balancer-config.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
-import { AccessLogReader, Metrics } from '../../balancer/metrics/index.ts'
+import { AccessLogReader, CountsExchange, Metrics, TrafficStore } from '../../balancer/metrics/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -70,6 +71,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly longSessions: BalancerForDrains['longSessions']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly metrics: Metrics
+  readonly store: TrafficStore
 }
 
 const ALERTS_MAX = 20
@@ -79,6 +81,7 @@ export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
   readonly metrics: Metrics
+  readonly counts: CountsExchange
   readonly countRequests: BalancerForDrains['countRequests']
   readonly longSessions: BalancerForDrains['longSessions']
   /** @throws RuntimeSocketError */
@@ -105,6 +108,10 @@ export class Balancing implements BalancerForDrains {
     this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
     this.metrics = deps.metrics
+    this.counts = new CountsExchange({
+      ...deps,
+      wantsAccessLog: () => this.settings().access_log !== false,
+    })
     this.countRequests = deps.countRequests
     this.longSessions = deps.longSessions
     this.serverStatistics = deps.serverStatistics
@@ -153,15 +160,21 @@ export class Balancing implements BalancerForDrains {
     this.updateServers()
   }
 
-  /** Returns the alerts about providers, label routes, and the servers that a user's template lists. */
+  /** Returns the alerts about open files, providers, label routes, and the servers that a user's template lists. */
   alerts(): RaisedAlert[] {
     const all = [
+      ...this.#tooFewFiles(),
       ...this.#deps.providers.alerts(),
       ...this.#routes.alerts(),
       ...this.#refusedWithoutServer(),
       ...this.#downInTemplate(),
     ]
     return all.slice(0, ALERTS_MAX)
+  }
+
+  #tooFewFiles(): RaisedAlert[] {
+    const [wanted, limit] = [this.settings().max_connections, this.balancer.fileLimit()]
+    return wanted === undefined || limit === undefined ? [] : [{ code: 'open-files', wanted, ...limit }]
   }
 
   /**
@@ -407,12 +420,13 @@ export async function startBalancing(
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
     longSessions,
+    store: scope.use(new TrafficStore(join(config.state_dir, 'traffic'), { clock, log })),
     metrics: new Metrics({
       clock,
       log,
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
-      notableVisitors: () => haproxy.notableVisitors(paths, clock),
+      notableVisitors: () => haproxy.notableVisitors(paths, clock, balancer?.fileLimit()),
       serverCounters: before => haproxy.serverCounters(paths, clock, endpointsOf, before),
       longSessions,
     }),

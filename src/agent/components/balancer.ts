@@ -37,6 +37,7 @@ export async function startBalancer(
     providers &&
     (await startBalancing(config, active, { ...node, docker, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
+  await balancing?.counts.start(scope)
   await balancing?.metrics.start(scope)
   const reportDeps = {
     clock,

@@ -1,4 +1,3 @@
-import { join } from 'node:path'
 import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
@@ -16,6 +15,7 @@ import {
   whyReport,
 } from '../../operator/diagnostics/index.ts'
 import { askForAddresses, type OperatorDrains } from '../../balancer/drain/index.ts'
+import { askForCounts } from '../../balancer/metrics/index.ts'
 import { labeledServers } from '../../balancer/routes/index.ts'
 import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
@@ -56,7 +56,12 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   const { reporter, traffic } = report ?? {}
   const askForMetrics = async () => {
     const query = { range: '10m' } as const
-    return await (traffic?.metrics(query) ?? (await loadTrafficMetrics()).askForMetrics(node, query))
+    if (traffic !== undefined) return await traffic.metrics(query)
+    const [{ allMetricsOf }, counts] = await Promise.all([
+      loadTrafficMetrics(),
+      askForCounts(node, query),
+    ])
+    return allMetricsOf(query, node.clock.wallMs(), counts)
   }
   components.add({
     api: {
@@ -110,20 +115,11 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
 }
 
 async function startReport(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
-  const { config, clock, serf, peers, eventLog, scope, components } = node
+  const { clock, serf, peers, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
-  const { Hosts, Reporter, ClusterTraffic, TrafficStore } = await loadReport()
-  const store = scope.use(new TrafficStore(join(config.state_dir, 'traffic'), node))
-  await store.load()
-  const traffic = new ClusterTraffic({
-    clock,
-    serf,
-    peers,
-    metrics: balancing.metrics,
-    store,
-    wantsAccessLog: () => balancing.settings().access_log !== false,
-  })
+  const { Hosts, Reporter, ClusterTraffic } = await loadReport()
+  const traffic = new ClusterTraffic({ clock, counts: balancing.counts })
   const hosts = new Hosts({ clock, serf, peers })
   const reporter = new Reporter({
     sources,
@@ -154,8 +150,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
       'GET /v1/hosts': () => hosts.list(reporter.report().pools),
-      'GET /internal/own-metrics': query => traffic.ownMetrics(query),
-      'GET /internal/own-traffic': query => traffic.ownTraffic(query),
+      'GET /internal/counts': query => balancing.counts.answer(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
       'GET /metrics': () => metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool)),
     },

@@ -24,7 +24,7 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
   const usage = new HostUsage({ ...node, specs: () => configuring.active.services, findProcesses })
   components.add({ api: { 'GET /internal/usage': request => usage.answer(request) } })
   if (balancing === undefined) return undefined
-  const { balancer, metrics } = balancing
+  const { balancer, metrics, counts } = balancing
   const deps = {
     ...node,
     serf: node.allowed,
@@ -32,19 +32,12 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
     overrides,
     balancer,
     metrics,
+    counts,
     pools: () => balancing.settings().pools,
     onSettings: (listener: () => void) => balancing.onSettings(listener),
     isDeploying: (service: string) => deploys.isRunning(service),
   }
   const scaling = Scaling.start(deps, scope)
-  components.add({
-    api: {
-      'POST /internal/counts': ({ body }) => {
-        scaling.hearCounts(body.balancer, body.pools)
-        return { counts: 'noted' }
-      },
-    },
-    alerts: () => scaling.alerts(),
-  })
+  components.add({ alerts: () => scaling.alerts() })
   return scaling
 }

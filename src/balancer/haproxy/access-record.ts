@@ -4,7 +4,7 @@ import { poolOf } from '../pool/index.ts'
 import type { Reconciler } from './apply/reconciler.ts'
 
 /** A request in the access log. */
-export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | 'server'> {
+export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | 'server' | 'isUpload'> {
   readonly pool: string
   /** The name of the server's member, or its address if the member is not known any more. */
   readonly server: string | undefined
@@ -25,6 +25,9 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
  */
 const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
+/** A response that has run for this long is a stream, and no early response. */
+const STREAM_MS_MIN = 1_000
+
 /** @returns undefined if the line is not from the access log */
 export function accessRecordOf(
   line: string,
@@ -32,7 +35,7 @@ export function accessRecordOf(
 ): AccessRecord | undefined {
   const found = parseAccessLine(line)
   if (found === undefined) return undefined
-  const { backend, server, address, ...request } = found
+  const { backend, server, address, isUpload: _isUpload, ...request } = found
   const pool = poolOf(backend)
   const member =
     decisions.table.get(pool, address)?.wanted.name ??
@@ -42,7 +45,8 @@ export function accessRecordOf(
   const isRetried = layout.config.pools[pool]?.retries.attempts !== 0
   // `muster_watch` has answered for a server that closed the connection, or was too slow.
   const isWatched = hasServer && request.ending === 'LH'
-  const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? request.ending
+  const loggedEnding = isEarlyResponse(found) ? '--' : request.ending
+  const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? loggedEnding
   const isSuspect = isWatched && ending === 'SH' && backend === pool && isRetried
   const isStalledUpload = isWatched && ending === 'sH'
   return {
@@ -52,6 +56,15 @@ export function accessRecordOf(
     isSuspect,
     isStalledUpload,
     server: hasServer ? member : undefined,
-    address: hasServer ? address : undefined,
+    address: hasServer ? (decisions.endpointsOf(`${backend}/${server}`)?.[0] ?? address) : undefined,
   }
+}
+
+/**
+ * A server may answer an upload that it has not read, and close the connection (RFC 9112, section 9.6).
+ * HAProxy then logs the same as for a response that breaks off. Such a request counts by its status alone.
+ */
+function isEarlyResponse({ isUpload, ending, status, bodyMs = 0 }: AccessLine): boolean {
+  const isStream = status < 300 && bodyMs >= STREAM_MS_MIN
+  return isUpload === true && ending === 'SD' && status >= 200 && !isStream
 }

@@ -4,6 +4,7 @@ import {
   AFFINITY_TABLE,
   DASHBOARD_BACKEND,
   OWN_REQUESTS,
+  REFUSED_TABLE,
   STREAMS_TABLE,
   VISITORS_TABLE,
 } from './config/config.ts'
@@ -15,6 +16,8 @@ import type { Layout } from './plan/layout.ts'
 
 type Loaded = HaproxyControl['loaded']
 
+const TABLES = [VISITORS_TABLE, STREAMS_TABLE, REFUSED_TABLE, AFFINITY_TABLE]
+
 /**
  * Returns the name under which a backend's requests are counted: its pool, or else the backend's name.
  * @returns undefined for the backends whose requests are not counted:
@@ -23,8 +26,7 @@ type Loaded = HaproxyControl['loaded']
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)
-  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE, AFFINITY_TABLE, OWN_REQUESTS].includes(name))
-    return undefined
+  if (name === NO_SITE_POOL || name === OWN_REQUESTS || TABLES.includes(name)) return undefined
   if (layout.hasPool(name)) return name
   const pool = layout.staticServers()?.poolOf(backend)
   if (pool !== undefined) return pool

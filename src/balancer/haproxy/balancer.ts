@@ -28,7 +28,7 @@ import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
 import { type OwnRequest, sendOwnRequest } from './drivers/own-request.ts'
 import { loadTemplate } from './load-template.ts'
-import type { CompiledConfig } from './plan/layout.ts'
+import type { CompiledConfig, FileLimit } from './plan/layout.ts'
 import { ServerFilter } from './server-filter.ts'
 import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
@@ -65,7 +65,6 @@ interface BalancerParts extends BalancerDeps {
   readonly requestQueue: RequestQueue
   /** Why HAProxy was not started with the newest configuration. */
   readonly startProblem: HaproxyProblem | undefined
-  readonly version: string
   readonly wasHaproxyRunning: boolean
 }
 
@@ -340,6 +339,16 @@ export class Balancer implements AsyncDisposable {
     return totals.read(oldWorkers.map(({ pid }) => pid))
   }
 
+  /** Counts the connections that were refused because HAProxy was nearly full, up to the last call of `counters`. */
+  countRefused(): number {
+    return this.#parts.control.totals.refused
+  }
+
+  /** Returns HAProxy's limit of open files, if that allows fewer connections than `max_connections`. */
+  fileLimit(): FileLimit | undefined {
+    return this.#parts.reconciler.layout.fileLimit()
+  }
+
   /**
    * Counts for each pool the requests that wait for a server `now`, and the requests that have `ever`
    * waited.
@@ -354,14 +363,14 @@ export class Balancer implements AsyncDisposable {
   }
 
   status(): BalancerStatus {
-    const { control, reconciler, haproxyProcess, version } = this.#parts
+    const { control, reconciler, haproxyProcess } = this.#parts
     const { lastFailure } = this.#passes
     const passProblem = lastFailure === undefined ? undefined : problemOf(lastFailure)
     const isUnreachable = lastFailure instanceof RuntimeSocketError
     const parts = this.#parts
     return {
       haproxy: {
-        version,
+        version: control.version,
         workerPid: control.workerPid,
         state: isUnreachable ? 'unreachable' : haproxyProcess.status().state,
         adopted: this.#parts.wasHaproxyRunning,

@@ -19,6 +19,13 @@ export type BalancerAlert =
       readonly server: string
       readonly address: string
     }
+  /** The limit of open files allows fewer connections than the operator's `max_connections`. */
+  | {
+      readonly code: 'open-files'
+      readonly filesMax: number
+      readonly allowed: number
+      readonly wanted: number
+    }
   /** This balancer does not share its stick tables with the balancers in `silent`. */
   | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
 
@@ -57,6 +64,14 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
     ...UNWRITABLE_DISK,
     description: ({ message }) =>
       say`HAProxy keeps running, but this node cannot write files: ${message}`,
+  },
+  'open-files': {
+    topic: 'host',
+    severity: 'info',
+    summary: ({ node }) => say`${node} may open too few files for balancer.max_connections`,
+    description: ({ filesMax, allowed, wanted }) =>
+      say`HAProxy takes only ${allowed} of the ${wanted} connections of balancer.max_connections, because the agent may open only ${filesMax} files`,
+    next: 'Raise the limit of open files (LimitNOFILE, or ulimit -Hn), then stop and start the agent',
   },
   'stick-tables-unshared': {
     ...CANNOT_ASK,

@@ -22,7 +22,7 @@ import {
   TemplateError,
 } from './config/errors.ts'
 import { loadTemplate } from './load-template.ts'
-import { Layout, maxconnFor } from './plan/layout.ts'
+import { Layout } from './plan/layout.ts'
 import { renderSample } from './plan/static-servers.ts'
 import type { FormerState } from './apply/adoption.ts'
 import { Reconciler } from './apply/reconciler.ts'
@@ -69,9 +69,7 @@ export async function startBalancer(
   const makeControl = deps.makeControl ?? ((...parts) => new HaproxyControl(...parts))
   const control = makeControl(haproxy, paths, clock, log)
   const { render, startProblem } = await loadTemplateOrLastFile(config, control, log)
-  const descriptors = await descriptorLimit()
-  warnOfFewDescriptors(config, descriptors, log)
-  const layout = new Layout(config, render, descriptors)
+  const layout = new Layout(config, render, await descriptorLimit())
   const reconciler = new Reconciler(layout, { clock, log, control })
   const wasHaproxyRunning = running !== undefined
   const savedServers = layout.hasUserTemplate ? await control.readSavedServers() : undefined
@@ -89,8 +87,7 @@ export async function startBalancer(
     scope.defer(() => haproxyProcess.stop())
     await waitUntilReady(control, deps, signal)
   }
-  const { version } = haproxy
-  const parts = { control, reconciler, requestQueue, startProblem, version, wasHaproxyRunning }
+  const parts = { control, reconciler, requestQueue, startProblem, wasHaproxyRunning }
   const balancer = new Balancer({ ...deps, ...parts })
   scope.move() // `balancer.stop()` will stop the request queue and HAProxy
   balancer.wake()
@@ -110,16 +107,6 @@ export function haproxySpec(config: BalancerConfig, haproxyPath: string): Haprox
   const slowestMs = Math.max(0, ...httpPools.map(({ timeouts }) => timeouts.server))
   const stopTimeoutMs = slowestMs + STOP_SPARE_MS
   return { name: 'haproxy', command, stopSignal: 'SIGUSR1', stopTimeoutMs }
-}
-
-function warnOfFewDescriptors(config: BalancerConfig, descriptors: number, log: Log): void {
-  const wanted = config.max_connections
-  const allowed = maxconnFor(descriptors, 0, wanted) // 0 health checks: no server is known yet
-  if (wanted !== undefined && allowed < wanted)
-    log.warn(
-      { wanted, allowed },
-      'the descriptor limit (ulimit -n) allows fewer connections than balancer.max_connections',
-    )
 }
 
 async function loadTemplateOrLastFile(

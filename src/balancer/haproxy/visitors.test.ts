@@ -144,6 +144,8 @@ test('one address gets most connections, but never the last ones', async () => {
   expect(await countOpened(site.port, '127.0.8.1', 220)).toBe(160)
   expect(await countOpened(site.port, '127.0.8.2', 6)).toBe(6)
   expect(await countOpened(site.port, '127.0.9.1', 30)).toBe(30)
+  await until(() => site.balancer.counters().then(Boolean, () => false)) // a busy HAProxy can answer too late
+  expect(site.balancer.countRefused()).toBe(60)
 })
 
 test('2,000 connections from one address work by default', { tags: 'long' }, async () => {

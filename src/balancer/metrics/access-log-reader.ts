@@ -31,12 +31,12 @@ const PAGES_MAX = 20
  */
 export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
-/** How much of the log's end is read to find a past time, in the first try and in the next ones. */
-const TAIL_BYTES = [2 ** 16, 2 ** 19, 2 ** 22]
 /** `readAfter` begins with this much of the log's end: about 5,000 requests. */
 const RECENT_BYTES = 2 ** 20
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
+/** A request that found no server. If it has no route, no counter shows it. */
+const NO_SERVER = / SC \S+ <NOSRV> /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
 
 /**
@@ -69,23 +69,10 @@ export class AccessLogReader {
     this.#samplesLeft = hasFailures ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
     const needsAll = this.#samplesLeft > 0
     const { lines, weight } = this.#readLines(needsAll)
-    // No counter shows a failed call. So the first one that is seen makes the next samples read all lines.
-    if (lines.some(text => FAILED_CALL.test(text))) this.#samplesLeft = LATE_SAMPLES + 1
+    // The first failure that no counter shows makes the next samples read all lines.
+    if (lines.some(text => FAILED_CALL.test(text) || NO_SERVER.test(text)))
+      this.#samplesLeft = LATE_SAMPLES + 1
     return this.#requestsIn(lines, weight, needsAll ? weight : 1)
-  }
-
-  /** Returns the requests that have ended between two wall clock times. It does not affect `read`. */
-  readBetween(sinceMs: number, untilMs: number): LoggedRequests {
-    // A line begins with its time. The log's own times are not exact for a time without an agent.
-    const timeOf = (text = '') => Number.parseInt(text, 10)
-    const end = this.#endOfLog()
-    let lines: string[] = []
-    for (const bytes of TAIL_BYTES) {
-      lines = this.#readPages(Math.max(0, end - bytes), end).lines.slice(end > bytes ? 1 : 0)
-      if (end <= bytes || timeOf(lines[0]) < sinceMs) break
-    }
-    const wanted = lines.filter(text => timeOf(text) >= sinceMs && timeOf(text) <= untilMs)
-    return this.#requestsIn(wanted, 1, 1)
   }
 
   /**

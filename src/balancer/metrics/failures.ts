@@ -28,7 +28,7 @@ const GAVE_UP_MS_MIN = 1_000
 const PATH_LENGTH_MAX = 80
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
 /** The wildcard that replaces a segment of a path, or a method or path that is too rare to be listed. */
-const ANY = '*'
+export const ANY = '*'
 /**
  * Matches a path segment that may be an ID or a secret: a number, a long word with a digit, a very long
  * word, or a mail address.
@@ -102,6 +102,21 @@ export function isAbandoned({ ending, status, durationMs }: AccessRecord): boole
   return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }
 
+/** True if the client has left before any response came. HAProxy counts a 400 for it, which nobody got. */
+export function isUnsent400({ ending, status }: AccessRecord): boolean {
+  return /^C[RQCH]$/.test(ending) && status === 400
+}
+
+/** True if the server has closed the connection in the middle of a request or a response, and no 5xx says so. */
+export function isBrokenOff({ ending, status }: AccessRecord): boolean {
+  return ending === 'SD' && status !== 101 && status < 500
+}
+
+/** True if the operator's `deny` or `tarpit` has answered with a 5xx. A header that HAProxy cannot rewrite gives `PR` with 500. */
+export function isDenied({ ending, status }: AccessRecord): boolean {
+  return (ending === 'PT' && status >= 500) || (ending === 'PR' && status > 500)
+}
+
 /** True if a gRPC call has failed by the server's fault. HAProxy counts such a call as a success. */
 export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
   return status === 200 && GRPC_FAULTS.includes(grpcStatus ?? 0)
@@ -171,7 +186,7 @@ function codeOf(request: AccessRecord): FailureCode | undefined {
   if (isFailedCall(request)) return 'call-failed'
   if (isAbandoned(request)) return 'given-up'
   const isCutShort = ending === 'SD' ? status !== 101 : status < 0 && /^[SsPRI][QCH]$/.test(ending)
-  if ((status < 500 && !isCutShort) || ending === 'PT') return undefined // `PT` is a tarpit
+  if ((status < 500 && !isCutShort) || isDenied(request)) return undefined
   if (server === undefined && status === 503 && ending !== 'sQ') return 'no-server'
   return (server === undefined && ending === '--' ? undefined : CODES[ending]) ?? 'other'
 }

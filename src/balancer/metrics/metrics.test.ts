@@ -11,6 +11,8 @@ const BACKEND: BackendTotals = {
   backend: 'web.unsafe',
   requests: 0,
   errors: 0,
+  clientErrors: 0,
+  denied: 0,
   unanswered: 0,
   open: 0,
   openInOldWorkers: 0,
@@ -37,6 +39,7 @@ const SERVER: ServerCounters = {
   responses: 0,
   errors: 0,
   broken: 0,
+  serverAborts: 0,
   connectErrors: 0,
   retries: 0,
   clientAborts: 0,
@@ -56,7 +59,7 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }]) {
   const metrics = new Metrics({
     clock,
     log: silentLog,
-    accessLog: { read: () => undefined, readBetween: () => expect.unreachable() },
+    accessLog: { read: () => undefined },
     notableVisitors: async () => ({ full: undefined, proxies: [], addressCount: 0 }),
     serverCounters: async () => haproxy,
     longSessions: async () => {
@@ -64,6 +67,7 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }]) {
       return new Map([['web/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
     },
     balancer: {
+      countRefused: () => 0,
       countWaiting: () => new Map(),
       poolOfBackend: () => 'web',
       counters: async () => [

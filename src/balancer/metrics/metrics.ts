@@ -1,6 +1,5 @@
 import type { PoolMetrics, TrafficHistory } from '../../cluster/api/index.ts'
 import {
-  type Clock,
   groupBy,
   Listeners,
   type Log,
@@ -14,12 +13,11 @@ import type { Balancer, NotableVisitors, Receipt } from '../haproxy/index.ts'
 import { failedOn, LastHour, poolMetrics, serverMetrics, sumMetrics } from './traffic-metrics.ts'
 import { countUpTo } from './histogram.ts'
 import { PoolSampler, type PoolSamplerDeps } from './pool-sampler.ts'
-import type { BackupServer, Sample } from './sample.ts'
+import { type BackupServer, NO_POOL, type Sample } from './sample.ts'
 import { NO_TRAFFIC, Series } from './series.ts'
 import { ServerSampler, type ServerSamplerDeps } from './server-sampler.ts'
 
 export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
-  readonly clock: Clock
   readonly log: Log
   readonly balancer: PoolSamplerDeps['balancer'] & Pick<Balancer, 'onReceipt'>
   /** @throws RuntimeSocketError */
@@ -94,7 +92,7 @@ export class Metrics {
     return this.#misses.add(listener)
   }
 
-  /** Returns a pool's series. It begins at the agent's start, or when the pool was added. */
+  /** Returns a pool's series. It begins at the agent's start, or when the pool was added. `NO_POOL` has one, too. */
   ofPool(pool: string): Series | undefined {
     return this.#pools.get(pool)
   }
@@ -133,23 +131,6 @@ export class Metrics {
    */
   countNewFailures(pool?: string): Promise<number> {
     return this.#poolSampler.countNewFailures(pool)
-  }
-
-  /**
-   * Returns the failures in the `spanMs` before the last sample, even if this agent did not run then.
-   * They are not added to the series, because the previous agent may have counted them.
-   * @returns a sample with the time of the last failure. Undefined if the access log has no failure
-   */
-  earlierFailures(spanMs: number): Sample | undefined {
-    const { clock } = this.#deps
-    const atMs = this.#lastAtMs ?? clock.nowMs()
-    const untilMs = clock.wallMs() - (clock.nowMs() - atMs)
-    const { pools, earlyEnds } = this.#poolSampler.readBetween(untilMs - spanMs, untilMs)
-    if (pools.size === 0) return undefined
-    const failures = [...pools.values()].flatMap(pool => pool.failures)
-    const wallMs = Math.max(...failures.map(({ lastMs }) => lastMs))
-    const noServers = { servers: [], serverSpanMs: 0, isReloaded: false, backups: [] }
-    return { atMs, wallMs, spanMs, pools, earlyEnds, timed: undefined, isSampled: true, ...noServers }
   }
 
   async #everySecond(signal: AbortSignal): Promise<void> {
@@ -192,7 +173,11 @@ export class Metrics {
     this.#lastAtMs = atMs
     this.#count++
     const hasTraffic = [...ofPools.pools.values()].some(pool => pool.requests + pool.open > 0)
-    const ofServers = await this.#serverSampler.read(atMs, hasTraffic)
+    const ofServers = await this.#serverSampler.read(
+      atMs,
+      hasTraffic,
+      ofPools.timed && ofPools.earlyEnds,
+    )
     this.#backups = ofServers.backups
     const timed = groupBy(ofPools.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
     const servers = ofServers.servers.map(server => {
@@ -203,11 +188,11 @@ export class Metrics {
   }
 
   /** Adds a sample to the series of each pool. Drops the series of pools that are gone. */
-  #addPools({ atMs, wallMs, spanMs, pools, timed = [] }: Sample): void {
+  #addPools({ atMs, wallMs, spanMs, pools, noPool, timed = [] }: Sample): void {
     const responses = groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
     this.#pools = new Map()
-    for (const [name, pool] of pools) {
+    for (const [name, pool] of [...pools, [NO_POOL, noPool] as const]) {
       const series = before.get(name) ?? new Series()
       this.#pools.set(name, series)
       series.metrics = poolMetrics(pool, spanMs)

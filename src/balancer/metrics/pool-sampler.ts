@@ -1,10 +1,16 @@
-import { groupBy, sumOf } from '../../base/tools/index.ts'
+import { type Clock, groupBy, sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
+import { NO_SITE_POOL } from '../pool/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
 import {
+  ANY,
   failureOf,
   isAbandoned,
+  isBrokenOff,
+  isDenied,
   isFailedCall,
+  isUnsent400,
+  type RequestFailure,
   mergeFailures,
   shownRequest,
   visitorOf,
@@ -14,8 +20,9 @@ import { NO_REQUESTS, type PoolSample, type Sample, type TimedResponse } from '.
 import { SLOW_MS } from './slow-paths.ts'
 
 export interface PoolSamplerDeps {
-  readonly balancer: Pick<Balancer, 'counters' | 'countWaiting' | 'poolOfBackend'>
-  readonly accessLog: Pick<AccessLogReader, 'read' | 'readBetween'>
+  readonly clock: Clock
+  readonly balancer: Pick<Balancer, 'counters' | 'countRefused' | 'countWaiting' | 'poolOfBackend'>
+  readonly accessLog: Pick<AccessLogReader, 'read'>
 }
 
 type Change = ReturnType<typeof changeSince>
@@ -30,6 +37,10 @@ export class PoolSampler {
   /** The totals of each backend at the last sample. */
   #last: ReadonlyMap<string, BackendTotals> | undefined
   #waiting: ReturnType<Balancer['countWaiting']> = new Map()
+  #refused = 0
+  #hasLog = false
+  /** The rest of each `#corrected` count that belongs to the next sample, by pool and counter. */
+  readonly #carried = new Map<string, number>()
 
   constructor(deps: PoolSamplerDeps) {
     this.#deps = deps
@@ -40,14 +51,19 @@ export class PoolSampler {
    * Returns the traffic since the last call. The first call only reads the baseline, and counts nothing.
    * @throws RuntimeSocketError
    */
-  async read(): Promise<Pick<Sample, 'pools' | 'earlyEnds' | 'timed' | 'isSampled'>> {
+  async read(): Promise<
+    Pick<Sample, 'pools' | 'noPool' | 'refused' | 'earlyEnds' | 'timed' | 'isSampled'>
+  > {
     const backends = await this.#readCounters()
     const changes = this.#changesOf(backends)
     const [waitingBefore, waiting] = [this.#waiting, this.#deps.balancer.countWaiting()]
     this.#last = new Map(backends.map(row => [row.backend, row]))
     this.#waiting = waiting
+    const refused = this.#deps.balancer.countRefused() - this.#refused
+    this.#refused += refused
     const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
-    const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => pool)
+    this.#hasLog = logged !== undefined
+    const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
     const failuresOf = logged && failuresIn(logged, this.#poolOf)
     const byVisitor = failedByVisitor(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
@@ -59,42 +75,60 @@ export class PoolSampler {
         failures: failuresOf?.(pool) ?? [],
         failedByVisitor: byVisitor.get(pool) ?? NO_REQUESTS.failedByVisitor,
         ...sumOfBackends(rows),
-        ...failedIn(rows, logged && (earlyEnds.get(pool) ?? [])),
+        ...(logged
+          ? this.#outcomesOf(pool, rows, earlyEnds.get(pool) ?? [])
+          : outcomesWithoutLog(rows)),
       })
     }
+    // The log has the frontend's name where a request has no backend.
+    const isUnrouted = ({ pool, ending }: AccessRecord) =>
+      ending === 'SC' && (pool === NO_SITE_POOL || (this.#poolOf(pool) === pool && !pools.has(pool)))
     return {
       pools,
+      noPool: noPoolOf(logged?.earlyEnds.filter(isUnrouted) ?? [], refused, this.#deps.clock.wallMs()),
+      refused,
       earlyEnds: logged?.earlyEnds ?? [],
       timed: logged && timedIn(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
       isSampled: (logged?.all.weight ?? 1) > 1,
     }
   }
 
-  /** Returns the pools in which requests have failed between two wall clock times. Only the access log tells that. */
-  readBetween(sinceMs: number, untilMs: number): Pick<Sample, 'pools' | 'earlyEnds'> {
-    const logged = this.#deps.accessLog.readBetween(sinceMs, untilMs)
-    const { earlyEnds, errors, all } = logged
-    const failuresOf = failuresIn(logged, this.#poolOf)
-    const names = [...earlyEnds, ...errors.requests].flatMap(({ pool }) => this.#poolOf(pool) ?? [])
-    const pools = new Map<string, PoolSample>()
-    for (const name of new Set(names)) {
-      const isOwn = ({ pool }: AccessRecord) => this.#poolOf(pool) === name
-      const failures = failuresOf(name)
-      const failed = Math.round(sumOf(failures, 'count'))
-      const requests = Math.max(failed, Math.round(all.requests.filter(isOwn).length * all.weight))
-      const abandoned = earlyEnds.filter(isOwn).filter(isAbandoned).length
-      const responses = requests - abandoned
-      if (failed > 0)
-        pools.set(name, { ...NO_REQUESTS, requests, responses, failed, abandoned, failures })
-    }
-    return { pools, earlyEnds }
-  }
-
   /** Counts the requests that have failed since the last `read`. @param pool default: all. @throws RuntimeSocketError */
   async countNewFailures(pool?: string): Promise<number> {
     const changes = this.#changesOf(await this.#readCounters())
     const isCounted = ({ backend }: Change) => pool === undefined || this.#poolOf(backend) === pool
-    return sumOf(changes.filter(isCounted), 'failed')
+    return sumOf(changes.filter(isCounted), this.#hasLog ? 'failedAtOnce' : 'failed')
+  }
+
+  /** Corrects HAProxy's counters by the log. Only the log tells how long a client has waited, and why a request ended. */
+  #outcomesOf(pool: string, rows: readonly Change[], earlyEnds: readonly AccessRecord[]) {
+    const count = (isWanted: (request: AccessRecord) => boolean) => earlyEnds.filter(isWanted).length
+    const abandoned = count(isAbandoned)
+    const failedAtOnce = this.#corrected(`${pool} failed`, {
+      counted: sumOf(rows, 'failedAtOnce'),
+      doubtful: sumOf(rows, 'denied'),
+      wrong: count(isDenied),
+    })
+    const clientErrors = this.#corrected(`${pool} 4xx`, {
+      counted: sumOf(rows, 'clientErrors'),
+      doubtful: sumOf(rows, 'clientAborts'),
+      wrong: count(isUnsent400),
+    })
+    const failed = failedAtOnce + abandoned + count(isBrokenOff) + count(isFailedCall)
+    return { failed, abandoned, clientErrors }
+  }
+
+  /**
+   * Subtracts the requests that the log shows as `wrong` from those that HAProxy has `counted`. A line can
+   * come a sample before or after its count. So the `doubtful` requests wait for the next sample.
+   */
+  #corrected(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
+    const rest = (this.#carried.get(key) ?? 0) + counts.counted - counts.wrong
+    const sure = Math.max(0, rest - Math.max(0, counts.doubtful - counts.wrong))
+    const carried = Math.max(rest - sure, -counts.wrong)
+    if (carried === 0) this.#carried.delete(key)
+    else this.#carried.set(key, carried)
+    return sure
   }
 
   #changesOf(backends: readonly BackendTotals[]): Change[] {
@@ -124,13 +158,18 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
   const [errors, clientAborts] = [since('errors'), since('clientAborts')]
   // A connection that the server resets before its response counts on both sides.
-  const failed = Math.max(errors + Math.max(0, since('unanswered') - clientAborts), brokenOff)
+  const failedAtOnce = errors + Math.max(0, since('unanswered') - clientAborts)
+  const failed = Math.max(failedAtOnce, brokenOff)
   return {
     failed,
+    /** The part of `failed` that got a 5xx or no response. */
+    failedAtOnce,
     ...now,
     requests: since('requests'),
     responses: Math.max(0, since('responses') - clientAborts),
     errors,
+    clientErrors: since('clientErrors'),
+    denied: since('denied'),
     clientAborts,
     hasEarlyEnds: failed + clientAborts + since('responseErrors') + since('serverAborts') > 0,
   }
@@ -152,17 +191,36 @@ function sumOfBackends(rows: readonly Change[]) {
   }
 }
 
-/** Corrects HAProxy's count of failed requests. @param earlyEnds undefined without an access log */
-function failedIn(rows: readonly Change[], earlyEnds: readonly AccessRecord[] | undefined) {
-  const counted = sumOf(rows, 'failed')
-  // Only the log tells how long a client has waited. Without it, clients count who leave a silent pool.
-  const abandoned =
-    earlyEnds?.filter(isAbandoned).length ??
-    (sumOf(rows, 'responses') > 0 ? 0 : sumOf(rows, 'clientAborts'))
-  // A tarpit answers with 500, but the operator wants that.
-  const caught = earlyEnds?.filter(({ ending, status }) => ending === 'PT' && status >= 500).length ?? 0
-  const calls = earlyEnds?.filter(isFailedCall).length ?? 0
-  return { failed: Math.max(0, counted - caught) + abandoned + calls, abandoned }
+/** Estimates the outcomes from the counters alone. Clients have given up if they leave a pool that answers nobody. */
+function outcomesWithoutLog(rows: readonly Change[]) {
+  const clientAborts = sumOf(rows, 'clientAborts')
+  const abandoned = sumOf(rows, 'responses') > 0 ? 0 : clientAborts
+  const clientErrors = Math.max(0, sumOf(rows, 'clientErrors') - clientAborts)
+  return { failed: sumOf(rows, 'failed') + abandoned, abandoned, clientErrors }
+}
+
+function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: number): PoolSample {
+  const failed = unrouted.filter(({ status }) => status >= 500)
+  const newest = failed.slice(-SAMPLE_LINES_MAX)
+  const failures = newest.flatMap((request): RequestFailure | [] => {
+    const failure = failureOf(request, failed.length / newest.length)
+    return failure ? { ...failure, code: 'no-route' } : []
+  })
+  if (refused > 0)
+    failures.push({
+      code: 'refused',
+      method: ANY,
+      path: ANY,
+      count: refused,
+      lastMs: Math.round(wallMs),
+    })
+  return {
+    ...NO_REQUESTS,
+    requests: unrouted.length + refused,
+    failed: failed.length + refused,
+    clientErrors: unrouted.filter(({ status }) => status >= 400 && status < 500).length,
+    failures: mergeFailures(failures, FAILURES_MAX),
+  }
 }
 
 /** Groups the failed requests of the log by their pool. */

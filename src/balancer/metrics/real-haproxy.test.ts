@@ -24,7 +24,7 @@ test('a sample adds up both backends of a server, and tells a stream from a requ
     clock: systemClock,
     log: silentLog,
     balancer,
-    accessLog: { read: () => undefined, readBetween: () => expect.unreachable() },
+    accessLog: { read: () => undefined },
     notableVisitors: () => notableVisitors(paths, systemClock),
     serverCounters: before => serverCounters(paths, systemClock, () => undefined, before),
     longSessions: () => longSessions(paths, systemClock),

@@ -11,6 +11,10 @@ export interface Sample {
   readonly spanMs: number
   /** The sample of each pool, by name. No pool is left out. */
   readonly pools: ReadonlyMap<string, PoolSample>
+  /** The requests that fit no route, which only the access log shows, and the `refused` connections. */
+  readonly noPool: PoolSample
+  /** Connections that HAProxy has closed at once, because it was nearly full and their address had its share. */
+  readonly refused: number
   /** The samples of the servers. A server that is missing here was idle, unless `serverSpanMs` is 0. */
   readonly servers: readonly ServerSample[]
   /**
@@ -39,6 +43,8 @@ export interface PoolSample {
   readonly responses: number
   /** Responses with a status 5xx. In mode tcp: connections that no server took. */
   readonly errors: number
+  /** Responses with a status 4xx that a client has got. */
+  readonly clientErrors: number
   /** Requests whose client has left before the end of the response. */
   readonly clientAborts: number
   /** Requests that have failed for the visitor: with an error status, no response, or a broken response. */
@@ -65,10 +71,14 @@ export interface PoolSample {
   readonly meanMs: number
 }
 
+/** The name under which `Sample.noPool` is shown. No pool can have it. */
+export const NO_POOL = ''
+
 export const NO_REQUESTS: PoolSample = {
   requests: 0,
   responses: 0,
   errors: 0,
+  clientErrors: 0,
   clientAborts: 0,
   failed: 0,
   abandoned: 0,
@@ -94,7 +104,7 @@ export interface ServerSample {
   readonly responses: number
   /** The part of `responses` with a status 5xx. */
   readonly errors: number
-  /** Responses that were invalid, broke off or timed out (`eresp`). */
+  /** Responses that were invalid, broke off or timed out (`eresp`). An early response to an upload is none. */
   readonly broken: number
   /** Requests that have failed because HAProxy could not connect to the server (`econ`). */
   readonly connectErrors: number

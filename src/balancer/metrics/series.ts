@@ -25,6 +25,8 @@ interface Counts {
   readonly failed: number
   /** Responses with a status 5xx. */
   readonly errors: number
+  /** Responses with a status 4xx. Set only for a pool. */
+  readonly clientErrors?: number
   /** `connectErrors` and `broken` are set only for a server, not for a pool. */
   readonly connectErrors?: number
   readonly broken?: number
@@ -37,7 +39,15 @@ export class Series {
   /** The server's mean response time, as HAProxy reports it. The value can be old. */
   meanMs = 0
   /** The counts since the series began. */
-  readonly totals = { requests: 0, failed: 0, errors: 0, connectErrors: 0, broken: 0, timesSumMs: 0 }
+  readonly totals = {
+    requests: 0,
+    failed: 0,
+    errors: 0,
+    clientErrors: 0,
+    connectErrors: 0,
+    broken: 0,
+    timesSumMs: 0,
+  }
   /** The response times since the series began. */
   readonly times: Histogram = new Map()
   /** The failed requests since the series began, by status and code. */
@@ -50,7 +60,14 @@ export class Series {
 
   addCounts(atMs: number, counts: Counts): void {
     const { requests, failed } = counts
-    for (const name of ['requests', 'failed', 'errors', 'connectErrors', 'broken'] as const)
+    for (const name of [
+      'requests',
+      'failed',
+      'errors',
+      'clientErrors',
+      'connectErrors',
+      'broken',
+    ] as const)
       this.totals[name] += counts[name] ?? 0
     if (requests === 0) return
     this.#counts = recentOf(

@@ -1,5 +1,6 @@
 import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
-import type { Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
+import type { AccessRecord, Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
+import { isBrokenOff } from './failures.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
 
 /** The counters of the servers in one worker of HAProxy, by `backend/server`. */
@@ -28,6 +29,7 @@ const COUNTERS = [
   'responses',
   'errors',
   'broken',
+  'serverAborts',
   'connectErrors',
   'retries',
   'clientAborts',
@@ -58,6 +60,8 @@ export class ServerSampler {
   /** The time up to which earlier samples have reported the traffic of the servers. */
   #toldUntilMs: number | undefined
   #hasUntoldTraffic = false
+  /** The broken off responses in the access log since the last read, by `pool address`. Undefined without that log. */
+  #brokenOff: Map<string, number> | undefined
   #long: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
   /** True if the last list of sessions is out of date: a session has begun, got a response or ended. */
@@ -71,9 +75,19 @@ export class ServerSampler {
    * Returns the traffic of the servers. Call this each second: it queries HAProxy only when a read is
    * due. The first call counts no traffic.
    * @param hasTraffic true if any pool has had requests since the last call
+   * @param earlyEnds undefined without an access log
    */
-  async read(nowMs: number, hasTraffic: boolean): Promise<OfServers> {
-    this.#hasUntoldTraffic ||= hasTraffic
+  async read(
+    nowMs: number,
+    hasTraffic: boolean,
+    earlyEnds?: readonly AccessRecord[],
+  ): Promise<OfServers> {
+    this.#brokenOff = earlyEnds && (this.#brokenOff ?? new Map())
+    for (const { pool, address } of earlyEnds?.filter(isBrokenOff) ?? []) {
+      const key = `${this.#deps.balancer.poolOfBackend(pool)} ${address}`
+      this.#brokenOff?.set(key, (this.#brokenOff.get(key) ?? 0) + 1)
+    }
+    this.#hasUntoldTraffic ||= hasTraffic || Boolean(this.#brokenOff?.size)
     const secondsMin = Math.max(
       this.#serverCount / SERVERS_PER_SECOND,
       this.#hasUntoldTraffic ? 0 : IDLE_SECONDS,
@@ -110,7 +124,9 @@ export class ServerSampler {
     this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
     this.#readAtMs = nowMs
     this.#serverCount = groups.size
-    return { servers: [...groups.values()].map(group => this.#sampleOf(group)), isReloaded, backups }
+    const servers = [...groups.values()].map(group => this.#sampleOf(group))
+    this.#brokenOff?.clear()
+    return { servers, isReloaded, backups }
   }
 
   async #listSessions(rows: readonly ServerCounters[], nowMs: number, isReloaded: boolean) {
@@ -134,10 +150,15 @@ export class ServerSampler {
         ? { tunnels: Math.min(row.open, tunnels), long: Math.min(row.open, tunnels + streams) }
         : { tunnels: 0, long: row.open }
     })
+    const { serverAborts, ...counters } = countersOf(name => sumOf(rows, name))
+    // The counters take an early response for one that broke off. So the log decides about all of these.
+    const counted = Math.min(counters.broken, serverAborts)
+    const brokenOff = this.#brokenOff ? (this.#brokenOff.get(`${pool} ${address}`) ?? 0) : counted
     return {
       pool,
       address,
-      ...countersOf(name => sumOf(rows, name)),
+      ...counters,
+      broken: counters.broken - counted + brokenOff,
       open: sumOf(rows, 'open'),
       long: sumOf(sessions, 'long'),
       tunnels: sumOf(sessions, 'tunnels'),

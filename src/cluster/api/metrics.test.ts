@@ -28,6 +28,7 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
   const web = {
     requests: 900,
     failed: 4,
+    clientErrors: 7,
     waiting: 3,
     responses: [
       { msMax: 16, count: 890 },
@@ -58,7 +59,11 @@ test('the metrics have the status, the traffic, the servers and each certificate
     'muster_status 1',
     'muster_alerts{code="crashed",severity="warning"} 2',
     'muster_requests_total{pool="web"} 900',
+    'muster_requests_total{pool=""} 0',
     'muster_requests_failed_total{pool="web"} 4',
+    'muster_requests_failed_total{pool=""} 0',
+    'muster_requests_client_errors_total{pool="web"} 7',
+    'muster_requests_client_errors_total{pool=""} 0',
     'muster_requests_waiting{pool="web"} 3',
     'muster_logged_failures_total{pool="web",status="502",cause="server-error"} 3',
     'muster_logged_failures_total{pool="web",status="none",cause="given-up"} 1',

@@ -9,6 +9,7 @@ import type { Status, ReportAddress, HealthReport, ScaleReport, SinkReport } fro
 export interface PoolMetrics {
   readonly requests: number
   readonly failed: number
+  readonly clientErrors: number
   readonly waiting: number
   /**
    * The histogram of response times: `count` responses took at most `msMax`. The last `msMax` is infinite.
@@ -37,9 +38,11 @@ export function metricsText(
   report: HealthReport,
   metricsOf: (pool: string) => PoolMetrics | undefined,
 ): string {
-  const totalOf = new Map(report.pools.map(({ name }) => [name, metricsOf(name)]))
+  // The empty name stands for what has reached no pool.
+  const pools = [...report.pools.map(({ name }) => name), '']
+  const totalOf = new Map(pools.map(name => [name, metricsOf(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
-    report.pools.map(({ name }) => [{ pool: name }, value(name)])
+    pools.map(pool => [{ pool }, value(pool)])
   // A host name can have several certificates. The one that ends first must be the last sample.
   const latestEndFirst = report.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
@@ -62,8 +65,13 @@ export function metricsText(
     ),
     metric(
       'requests_failed_total',
-      'Requests that got a status 5xx or were broken off.',
+      'Requests that got a status 5xx, a broken response, or none.',
       byPool(pool => totalOf.get(pool)?.failed ?? 0),
+    ),
+    metric(
+      'requests_client_errors_total',
+      'Requests that got a status 4xx.',
+      byPool(pool => totalOf.get(pool)?.clientErrors ?? 0),
     ),
     metric(
       'requests_waiting',

@@ -5,7 +5,7 @@
  * count and that alert. Nothing here says whether users are affected.
  * - `drivers/`: the network link, and the files that tell when an agent last ran.
  * - `alerts/`: the rules and texts of alerts. `alerts.ts` joins them with those that other modules raise.
- * - `traffic/`: watches the samples of `metrics`, keeps them for a week, and adds up those of all balancers.
+ * - `traffic/`: watches the samples of `metrics`, and makes charts from the counts of all balancers.
  * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
  * - `report/`: on a balancer, lets alerts fire, records and notifies them, and keeps the dashboard's report.
  */
@@ -25,8 +25,7 @@ export const loadReport = async () => ({
   ...(await import('./report/reporter.ts')),
   ...(await import('./report/hosts.ts')),
   ...(await import('./report/cluster-traffic.ts')),
-  ...(await import('./traffic/traffic-store.ts')),
 })
 
-/** Loads the code that asks the balancers for their metrics. Other hosts need it only for `muster why`. */
-export const loadTrafficMetrics = () => import('./traffic/ask-balancers.ts')
+/** Loads the code that adds up the metrics of the balancers. Other hosts need it only for `muster why`. */
+export const loadTrafficMetrics = () => import('./traffic/cluster-metrics.ts')

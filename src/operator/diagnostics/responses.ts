@@ -156,7 +156,3 @@ export const ClusterView = z.object({
 export type ClusterView = Infer<typeof ClusterView>
 
 export const NotifyTest = z.object({ node: text, problem: text.optional() })
-
-/** Counts and histograms in a short form. `askBalancer` checks the fields. */
-export const PeerMetrics = z.looseObject({})
-export type PeerMetrics = Infer<typeof PeerMetrics>

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.ts'
+import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 
 const responses = () => import('./responses.ts')
 
@@ -36,25 +36,5 @@ export const DIAGNOSTICS_ROUTES = {
     rights: ['socket'],
     response: async () => (await responses()).NotifyTest,
     isForBalancers: true,
-  },
-  /** Returns one second of this balancer's traffic: the last one, or the one `ago` ms before now. */
-  'GET /internal/own-traffic': {
-    rights: ['socket', 'cluster'],
-    isCommand: false,
-    query: z.object({ ago: params.wholeNumber().optional(), servers: params.flag }),
-    response: async () => (await responses()).PeerMetrics,
-    responseBytesMax: MIB,
-    isForBalancers: true,
-    showsSecrets: true,
-  },
-  /** Returns this balancer's part of `GET /v1/metric-history` and `GET /v1/failures`. */
-  'GET /internal/own-metrics': {
-    rights: ['socket', 'cluster'],
-    isCommand: false,
-    query: z.object({ range: params.range, pool: params.subject, each: params.flag }),
-    response: async () => (await responses()).PeerMetrics,
-    responseBytesMax: 2 * MIB,
-    isForBalancers: true,
-    showsSecrets: true,
   },
 } as const satisfies InternalRoutes

@@ -16,14 +16,13 @@ test('tunnels are not in flight, and a client that gives up has failed', () => {
     ready: 2,
   }
   expect(countsOf(pool, [{ open: 9, tunnels: 5 }])).toEqual({
-    arrived: 15,
+    requests: 15,
     good: 8,
-    failed: 2,
+    lost: 2,
     inFlight: 5,
     excess: 0,
     queued: 1,
     tunnels: 5,
-    ready: 2,
   })
 })
 

@@ -2,11 +2,12 @@ import { expect, test } from 'vitest'
 import { localReplicasTags } from '../../cluster/tags/index.ts'
 import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { ReplicaUsage } from './responses.ts'
+import type { PoolCounts } from './own-counts.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 
 const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
-const NOTHING = { arrived: 0, good: 0, failed: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }
+const NOTHING = { requests: 0, good: 0, lost: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }
 const USAGE: ReplicaUsage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait: 0, backlog: 0 }
 
 function host(
@@ -26,10 +27,15 @@ function scalerOf(members = [host('a'), host('b')], settings = WEB): PoolScaler 
   return new PoolScaler(scaledPoolsOf({ web: settings }, members)[0] as ScaledPool)
 }
 
-function run(scaler: PoolScaler, seconds: number, own: object, eachSecond: () => void = () => {}) {
+function run(
+  scaler: PoolScaler,
+  seconds: number,
+  { ready = 2, ...counts }: Partial<PoolCounts & { ready: number }>,
+  eachSecond: () => void = () => {},
+) {
   for (let second = 0; second < seconds; second++) {
     eachSecond()
-    scaler.step({ ...NOTHING, ready: 2, ...own }, { isDeploying: false })
+    scaler.step({ ...NOTHING, ...counts }, { ready, isDeploying: false })
   }
   return scaler.demand()
 }
@@ -56,19 +62,16 @@ test('a second scale for one pool is named', () => {
   ])
 })
 
-test("another balancer's traffic counts, until that balancer has been silent for 3 s", () => {
+test("the pool's max_connections is the default of the concurrency", () => {
   const scaler = scalerOf(undefined, { ...WEB, max_connections: 10 })
-  const half = { ...NOTHING, arrived: 40, good: 40, inFlight: 8 }
-  const both = run(scaler, 20, half, () => scaler.hearCounts('lb-2', half))
-  expect(both).toMatchObject({ requestsPerSecond: 80, need: expect.closeTo(1.76) })
-  expect(run(scaler, 2, half)).toMatchObject({ requestsPerSecond: 80 })
-  expect(run(scaler, 5, half)).toMatchObject({ requestsPerSecond: 40 })
+  const demand = run(scaler, 20, { requests: 80, good: 80, inFlight: 16 })
+  expect(demand).toMatchObject({ requestsPerSecond: 80, need: expect.closeTo(1.76) })
 })
 
 test('the replicas of a silent host count like the others', () => {
   const scaler = scalerOf()
   const hear = () => scaler.hearUsage(new Map([['a', { ...USAGE, cpu: 0.5 }]]))
-  expect(run(scaler, 20, { arrived: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
+  expect(run(scaler, 20, { requests: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
 })
 
 test('hosts count as busy only if each one with capacity is', () => {
@@ -76,7 +79,7 @@ test('hosts count as busy only if each one with capacity is', () => {
   const alertsWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
     const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
-    return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.alerts
+    return run(scaler, 20, { requests: 10, good: 10, inFlight: 50 }, hear)?.alerts
   }
   expect(alertsWith({ capacity: 5 })).toEqual([])
   expect(alertsWith({ capacity: 0 })).toEqual(['hosts-busy'])
@@ -121,7 +124,7 @@ test('requests wait for the first server of a command until scale.timeout is ove
 test('a sticky pool sleeps only when nobody has clicked for 30 minutes', () => {
   const scaler = scalerOf([host('a', { min: 0 })], { ...WEB, sticky: { source: true } })
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(0)
-  run(scaler, 1, { ready: 1, arrived: 1, good: 1 })
+  run(scaler, 1, { ready: 1, requests: 1, good: 1 })
   expect(run(scaler, 29 * 60, { ready: 1 })).toMatchObject({ wanted: 1, reason: { fallsInMs: 60_000 } })
   expect(run(scaler, 60, { ready: 1 })?.wanted).toBe(0)
 })

@@ -3,13 +3,12 @@ import type { Demand, ReplicaUsage } from './responses.ts'
 import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
-import type { Counts, OwnCounts } from './own-counts.ts'
+import type { PoolCounts } from './own-counts.ts'
 import { type Recommendation, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
-/** The maximum ages, in seconds, of another balancer's counts and of a host's usage report. */
-const COUNTS_SECONDS_MAX = 3
+/** The maximum age, in seconds, of a host's usage report. */
 const USAGE_SECONDS_MAX = 5
 /**
  * The seconds between two usage requests to the hosts, with and without traffic. Without traffic, only
@@ -34,7 +33,6 @@ export class PoolScaler {
   #usedAt = Number.NEGATIVE_INFINITY
   #askedAt = Number.NEGATIVE_INFINITY
   #isCrowded = false
-  readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
   /** The last response of each host. */
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
   /** The members whose replica count `takeOver` has already adopted. */
@@ -105,10 +103,6 @@ export class PoolScaler {
     return true
   }
 
-  hearCounts(balancer: string, counts: Counts): void {
-    this.#otherCounts.set(balancer, { counts, at: this.#seconds })
-  }
-
   hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
     const { locals } = this.pool
     for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
@@ -129,12 +123,13 @@ export class PoolScaler {
 
   /**
    * Runs the scaling rule for one second.
+   * @param counts the sum of all balancers
+   * @param state.ready the number of servers in traffic
    * @param state.running the number of running servers, including those whose checks fail
    */
-  step(own: OwnCounts, state: { isDeploying: boolean; running?: number }): void {
+  step(counts: PoolCounts, state: { ready: number; isDeploying: boolean; running?: number }): void {
     this.#seconds++
-    const ready = Math.max(own.ready, state.running ?? 0)
-    const counts = this.#withOthers(own)
+    const ready = Math.max(state.ready, state.running ?? 0)
     if (isUsed(counts)) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
@@ -143,6 +138,8 @@ export class PoolScaler {
     const { backlog, ...cpus } = cpusOf(byHost, this.pool.locals)
     const second = {
       ...counts,
+      arrived: counts.requests,
+      failed: counts.lost,
       ...cpus,
       ready,
       queued: counts.queued + backlog,
@@ -151,7 +148,7 @@ export class PoolScaler {
     const wasAsleep = this.#advice?.wanted === 0
     this.#advice = this.#rule.step(second, this.#settings())
     if (wasAsleep && this.#advice.wanted > 0) this.#wokenAt = this.#seconds
-    if (own.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
+    if (state.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
   }
 
   /** Raises the wanted replicas to this number, as if the traffic had needed so many just now. */
@@ -160,21 +157,6 @@ export class PoolScaler {
     this.#rule.raiseTo(wanted)
     if (this.#advice !== undefined && wanted > this.#advice.wanted)
       this.#advice = { ...this.#advice, wanted, reason: { code: 'traffic' } }
-  }
-
-  #withOthers(own: Counts): Counts {
-    for (const [balancer, { at }] of this.#otherCounts)
-      if (this.#seconds - at > COUNTS_SECONDS_MAX) this.#otherCounts.delete(balancer)
-    const all = [own, ...[...this.#otherCounts.values()].map(({ counts }) => counts)]
-    return {
-      arrived: sumOf(all, 'arrived'),
-      good: sumOf(all, 'good'),
-      failed: sumOf(all, 'failed'),
-      inFlight: sumOf(all, 'inFlight'),
-      excess: sumOf(all, 'excess'),
-      queued: sumOf(all, 'queued'),
-      tunnels: sumOf(all, 'tunnels'),
-    }
   }
 
   /** Merges the settings of the hosts. Where they differ, the value that gives more replicas wins. */
@@ -194,8 +176,8 @@ export class PoolScaler {
   }
 }
 
-export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): boolean {
-  return arrived + good + failed + inFlight + tunnels > 0
+function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts): boolean {
+  return requests + good + lost + inFlight + tunnels > 0
 }
 
 /**

@@ -15,8 +15,6 @@ export const ReplicaUsage = z.object({
 })
 export type ReplicaUsage = Infer<typeof ReplicaUsage>
 
-export const CountsNoted = z.object({ counts: z.literal('noted') })
-
 /** The reason for the value of `wanted`. */
 const DemandReason = z.union([
   // More replicas were needed `agoMs` ago. Without a new peak, `wanted` falls in `fallsInMs`.

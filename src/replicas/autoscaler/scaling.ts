@@ -1,25 +1,30 @@
-import { groupBy, Listeners, type Log, type Scope } from '../../base/tools/index.ts'
+import { groupBy, Listeners, type Log, messageOf, type Scope } from '../../base/tools/index.ts'
 import { balancerViewIn, hostsOf, otherBalancers, wantedTags } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import type { Balancer, ServerStatus } from '../../balancer/haproxy/index.ts'
 import {
+  addTally,
+  type CountsExchange,
+  emptyTally,
   type Metrics,
   NO_REQUESTS,
   type Sample,
   type ServerSample,
+  sumOfBalancers,
 } from '../../balancer/metrics/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Demand } from './responses.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
-import { isUsed, PoolScaler } from './pool-scaler.ts'
+import { PoolScaler } from './pool-scaler.ts'
 import { duringDeploy } from './rule.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
+  readonly counts: Pick<CountsExchange, 'loads' | 'ask' | 'ofOthers'>
   readonly log: Log
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
@@ -48,11 +53,6 @@ export class Scaling {
   readonly #scalers = new Map<string, PoolScaler>()
   /** The latest counters of the servers. Not every sample includes them. */
   #servers: readonly ServerSample[] = []
-  /**
-   * The pools that had traffic in the last second. When a pool's traffic ends, its counts are sent once
-   * more, so that the other balancers see the end.
-   */
-  #usedPools: ReadonlySet<string> = new Set()
   #announcedJson = '[]'
 
   private constructor(deps: ScalingDeps) {
@@ -62,7 +62,10 @@ export class Scaling {
 
   static start(deps: ScalingDeps, scope: Scope): Scaling {
     const scaling = new Scaling(deps)
-    scope.defer(deps.metrics.onSample(sample => scaling.#runSecond(sample)))
+    const logFailure = (failure: unknown) =>
+      deps.log.error({ reason: messageOf(failure) }, 'cannot scale with the traffic')
+    scope.defer(() => scaling.#scalers.clear())
+    scope.defer(deps.metrics.onSample(sample => void scaling.#runSecond(sample).catch(logFailure)))
     scope.defer(deps.serf.onChange(() => scaling.#findPools()))
     scope.defer(deps.onSettings(() => scaling.#findPools()))
     scope.defer(
@@ -98,12 +101,6 @@ export class Scaling {
   raiseTo(pool: string, replicas: number): void {
     this.#scalers.get(pool)?.raiseTo(replicas)
     this.#announce()
-  }
-
-  /** Receives the traffic counts of another balancer for one second. */
-  hearCounts(balancer: string, pools: readonly PoolCounts[]): void {
-    if (otherBalancers(this.#deps.serf).includes(balancer))
-      for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
   }
 
   alerts(): ScalingAlert[] {
@@ -151,27 +148,35 @@ export class Scaling {
     return this.#deps.overrides.get(service ?? name) !== undefined
   }
 
-  #runSecond({ pools, servers, spanMs, serverSpanMs }: Sample): void {
+  async #runSecond({ pools, servers, spanMs, serverSpanMs }: Sample): Promise<void> {
+    const { balancer, counts, serf } = this.#deps
     if (serverSpanMs > 0) this.#servers = servers
-    if (this.#scalers.size === 0) return
     const serversOf = groupBy(this.#servers, ({ pool }) => pool)
-    const statuses = this.#deps.balancer.status().pools
-    const counts: PoolCounts[] = []
+    const own = new Map<string, PoolCounts>()
     for (const [name, scaler] of this.#scalers) {
-      const own = ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], {
-        spanMs,
-        concurrency: scaler.concurrency(),
-      })
-      counts.push({ ...own, pool: name })
-      const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
-      scaler.step(own, {
-        isDeploying,
+      const options = { spanMs, concurrency: scaler.concurrency() }
+      own.set(name, ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], options))
+    }
+    counts.loads = own
+    if (own.size === 0) return
+    await counts.ask(false, 'scale')
+    if (this.#scalers.size === 0) return // the agent has stopped meanwhile
+    const allowed = otherBalancers(serf)
+    const others = sumOfBalancers(
+      [...counts.ofOthers()].map(([name, heard]) =>
+        allowed.includes(name) && typeof heard === 'object' ? heard.second : undefined,
+      ),
+    )
+    const statuses = balancer.status().pools
+    for (const [name, scaler] of this.#scalers) {
+      scaler.step(addTally({ ...emptyTally(), ...own.get(name) }, others.get(name) ?? emptyTally()), {
+        ready: pools.get(name)?.ready ?? 0,
+        isDeploying: this.#deps.isDeploying(scaler.pool.service ?? name),
         running: runningIn(statuses.find(pool => pool.name === name)?.servers ?? []),
       })
       this.#askHosts(scaler)
     }
     this.#announce()
-    this.#tellBalancers(counts)
   }
 
   #askHosts(scaler: PoolScaler): void {
@@ -182,19 +187,6 @@ export class Scaling {
       ...ASKING,
       onResponse: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
     })
-  }
-
-  /**
-   * Sends this balancer's counts to the other balancers while it has traffic. The counts are pushed, not
-   * polled, so a quiet site causes no requests between balancers.
-   */
-  #tellBalancers(all: readonly PoolCounts[]): void {
-    const { serf, peers } = this.#deps
-    const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
-    this.#usedPools = new Set(all.filter(isUsed).map(({ pool }) => pool))
-    const body = { balancer: serf.local().name, pools }
-    if (pools.length > 0)
-      void peers.askEach(otherBalancers(serf), 'POST /internal/counts', { body }, ASKING)
   }
 
   #announce(): void {

@@ -184,10 +184,17 @@ export class ScriptedAgent implements AsyncDisposable {
         const { total, pools } = sampleOf(this.#report, atMs)
         const { requests, failed, waiting, times } = pools[pool ?? ''] ?? total
         const isCalm = atMs < sinceMs
-        return { atMs, requests, failed: isCalm ? 0 : failed, waiting: isCalm ? 0 : waiting, ...times }
+        return {
+          atMs,
+          requests,
+          failed: isCalm ? 0 : failed,
+          clientErrors: 0,
+          waiting: isCalm ? 0 : waiting,
+          ...times,
+        }
       })
     const failed = this.#failures(range, pool).failed
-    return { ...coverage, series: { stepMs, points, requests: 90_000, failed } }
+    return { ...coverage, series: { stepMs, points, requests: 90_000, failed, clientErrors: 0 } }
   }
 
   #failures(range: Range, wanted: string | null): FailureList {

@@ -86,6 +86,7 @@ const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
+const NEW_PROGRAM: PassCause = { what: 'another program of HAProxy was installed' }
 const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
 const OLD_FILE_AT_RESTART =
   '. HAProxy serves what is wanted; after a restart it would serve the old file'
@@ -126,6 +127,8 @@ export class Reconciler {
   #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
   /** The configuration that HAProxy refused, and when to try it again. */
   #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
+  /** True if the last pass has found another program installed than HAProxy runs. */
+  #hasNewProgram = false
   #followUps = 0
   #lastReloadMs = Number.NEGATIVE_INFINITY
   #nextReloadForUnknownReplyMs = Number.NEGATIVE_INFINITY
@@ -197,11 +200,18 @@ export class Reconciler {
     const previous = this.#lastObserved
     this.#lastObserved = observed
     await this.#sendLimits(observed)
-    if (this.#isAllApplied && !this.decisions.isDue && isSameHaproxy(previous, observed)) return NEVER
+    this.#hasNewProgram = await this.#deps.control.hasNewProgram()
+    const isDue = this.decisions.isDue || this.#hasNewProgram
+    if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) return NEVER
     const decided = this.#decide(observed)
     if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
     if (observed.workerPid !== undefined) await this.#renewAffinity() // before a new server makes its first page
-    const planned = planFor(observed, decided, this.layout)
+    const planned = planFor(
+      observed,
+      decided,
+      this.layout,
+      this.#hasNewProgram ? [NEW_PROGRAM.what] : [],
+    )
     const countBefore = this.commandCount
     const postponedUntilMs = await this.#apply(planned, observed, previous, signal)
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
@@ -322,6 +332,10 @@ export class Reconciler {
    * HAProxy's servers or configuration
    */
   #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
+    if (this.#hasNewProgram) {
+      const causes = [NEW_PROGRAM, ...this.#receipts.causesOfDecision]
+      return { author: { actor: 'muster', causes }, isAltered: false }
+    }
     const last = this.#lastCompleted
     const isSame = last?.text === text && changesBetween(last.servers, servers).length === 0
     const isNothingNew = isSame && removed.length === 0

@@ -212,6 +212,8 @@ export const OWN_REQUESTS = 'muster-own-requests'
 export const VISITORS_TABLE = 'muster-visitors'
 /** The stick table that counts the HTTP/2 streams of each address. */
 export const STREAMS_TABLE = 'muster-streams'
+/** The stick table whose only entry counts the connections that Muster's own limit has refused. */
+export const REFUSED_TABLE = 'muster-refused'
 /** The stick table that leads a page's requests to its server during a deploy. */
 export const AFFINITY_TABLE = 'muster-affinity'
 

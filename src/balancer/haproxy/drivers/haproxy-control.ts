@@ -24,9 +24,11 @@ import { addStatistics, showStatisticsOf } from '../runtime/statistics.ts'
 import {
   assertAccepted,
   checkConfig,
+  findHaproxy,
   type Haproxy,
   limitOldWorkers,
   type OldWorker,
+  programId,
   readIfThere,
   reload,
   showProcesses,
@@ -49,6 +51,8 @@ export class HaproxyControl {
   /** HAProxy's file as this agent last wrote it, or found it at the start. */
   fileText: string | undefined
   workerPid: number | undefined
+  /** The version of the worker. The installed program can be another one. */
+  version: string
   /** Why the loaded configuration could not be saved as `<config>.loaded`. */
   loadedFileError: string | undefined
   /** True if a text of several lines, such as a certificate, can follow a command. */
@@ -65,11 +69,14 @@ export class HaproxyControl {
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: Structure | undefined
   #lastServers: ReadonlyMap<string, ObservedServer> | undefined
+  /** The `programId` of the program that the worker runs. Empty if that file is gone. */
+  #programId: string | undefined
   #nextWorkerCheckMs = 0
   #nextRecreateMs = 0
 
   constructor(haproxy: Haproxy, paths: Paths, clock: Clock, log: Log) {
     this.#haproxy = haproxy
+    this.version = haproxy.version
     this.#paths = paths
     this.#clock = clock
     this.#log = log
@@ -112,10 +119,11 @@ export class HaproxyControl {
     withStatistics: ReadonlySet<string> = new Set(),
   ): Promise<{ readonly workerPid: number; readonly servers: ReadonlyMap<string, ObservedServer> }> {
     return this.#withSession(async session => {
-      const [workerPid, shown] = await Promise.all([
-        pidOf(session),
+      const [{ workerPid, version }, shown] = await Promise.all([
+        workerOf(session),
         session.command('show servers state'),
       ])
+      this.version = version ?? this.version
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const servers = parseServersState(shown, this.#lastServers)
       this.#lastServers = servers
@@ -126,6 +134,13 @@ export class HaproxyControl {
     })
   }
 
+  /** Tells whether another program is installed than the worker runs. Call `observe` first. */
+  async hasNewProgram(): Promise<boolean> {
+    const installed = await programId(this.#haproxy.path)
+    this.#programId ??= this.version === this.#haproxy.version ? installed : ''
+    return installed !== undefined && installed !== this.#programId
+  }
+
   /**
    * Sends commands to the worker that was last observed.
    * @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands
@@ -133,7 +148,7 @@ export class HaproxyControl {
   async send(commands: readonly RuntimeCommand[]): Promise<void> {
     if (commands.length === 0) return
     await this.#withSession(async session => {
-      if ((await pidOf(session)) !== this.workerPid)
+      if ((await workerOf(session)).workerPid !== this.workerPid)
         throw new RuntimeSocketError('HAProxy was reloaded in the meantime')
       const sent = commands.map(command => session.command(commandLine(command), payloadOf(command)))
       const replies = await Promise.all(sent)
@@ -287,17 +302,21 @@ export class HaproxyControl {
 
   /**
    * Loads a new file without losing a connection. If HAProxy cannot load it, restores the old
-   * file, so that HAProxy can restart.
+   * file, so that HAProxy can restart. The master also runs its program anew, so an update of HAProxy takes effect.
    * @returns the new worker's pid
-   * @throws ConfigRefusedError, ReloadFailedError, BindError: the old worker and its file remain
+   * @throws ConfigRefusedError, ReloadFailedError, BindError, HaproxyMissingError, HaproxyTooOldError: the old worker and its file remain
    */
   async reload(text: string, signal?: AbortSignal): Promise<number> {
     const before = this.fileText
+    const installed = await programId(this.#haproxy.path)
+    // An empty file would pass the check of the configuration, and then end the master.
+    if (installed !== this.#programId) await findHaproxy(this.#haproxy.path)
     await this.#assertBindable(text)
     await this.install(text)
     try {
       const workerPid = await this.totals.across(() => reload(this.#paths.master, this.#clock, signal))
       this.#setWorker(workerPid, text)
+      this.#programId = installed
       await this.#saveLoaded(workerPid, text)
       return workerPid
     } catch (failure) {
@@ -386,8 +405,10 @@ function failureOf(write: Promise<void>): Promise<string | undefined> {
   return write.then(() => undefined, messageOf)
 }
 
-async function pidOf(session: RuntimeSession): Promise<number> {
-  const pid = numberIn(await session.command('show info'), 'Pid')
-  if (pid === undefined) throw new RuntimeSocketError("HAProxy's response to `show info` has no pid")
-  return pid
+async function workerOf(session: RuntimeSession) {
+  const info = await session.command('show info')
+  const workerPid = numberIn(info, 'Pid')
+  if (workerPid === undefined)
+    throw new RuntimeSocketError("HAProxy's response to `show info` has no pid")
+  return { workerPid, version: /^Version: (\S+)/m.exec(info)?.[1] }
 }

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
-import { readFile, readlink, rm } from 'node:fs/promises'
-import { resolve as resolvePath } from 'node:path'
+import { readFile, readlink, rm, stat } from 'node:fs/promises'
+import { delimiter, resolve as resolvePath } from 'node:path'
 import {
   type Clock,
   hasCode,
@@ -59,6 +59,16 @@ export async function findHaproxy(path?: string): Promise<Haproxy> {
     }
   }
   throw new HaproxyMissingError(path ?? 'haproxy', { cause: failure })
+}
+
+/** Returns a text that changes when the program's file is replaced. Undefined if there is no such file. */
+export async function programId(path: string): Promise<string | undefined> {
+  const directories = path.includes('/') ? [''] : (process.env['PATH'] ?? '').split(delimiter)
+  for (const directory of directories) {
+    const file = await stat(resolvePath(directory, path)).catch(() => undefined)
+    if (file?.isFile()) return `${file.ino} ${file.size} ${file.mtimeMs}`
+  }
+  return undefined
 }
 
 async function versionOf(path: string): Promise<Haproxy> {

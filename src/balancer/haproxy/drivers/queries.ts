@@ -23,6 +23,7 @@ import {
   NO_REQUESTS,
 } from '../runtime/remaining-requests.ts'
 import { numberIn, parseServersState } from '../runtime/commands.ts'
+import type { FileLimit } from '../plan/layout.ts'
 import type { QueryServingPools } from './request-queue.ts'
 import { showProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
@@ -94,7 +95,13 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
 export interface NotableVisitors {
   /** Defined while HAProxy is near its connection limit. `largest` is the visitor with the most connections. */
   readonly full:
-    | { readonly used: number; readonly max: number; readonly largest: Visitor | undefined }
+    | {
+        readonly used: number
+        readonly max: number
+        readonly largest: Visitor | undefined
+        /** The limit of open files, if that is the reason for `max`. A higher `max_connections` then changes nothing. */
+        readonly filesMax?: number | undefined
+      }
     | undefined
   /** Addresses that may be proxies, but are not in `trusted_proxies`. */
   readonly proxies: readonly Visitor[]
@@ -107,7 +114,11 @@ export interface NotableVisitors {
  * template lacks that table.
  * @throws RuntimeSocketError
  */
-export function notableVisitors(sockets: Sockets, clock: Clock): Promise<NotableVisitors> {
+export function notableVisitors(
+  sockets: Sockets,
+  clock: Clock,
+  fileLimit?: FileLimit,
+): Promise<NotableVisitors> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
     const show = (filter: string) => session.command(`show table ${VISITORS_TABLE} data.${filter}`)
     const table = await show('gpc0_rate gt 0')
@@ -121,7 +132,8 @@ export function notableVisitors(sockets: Sockets, clock: Clock): Promise<Notable
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
     const large = parseVisitors(await show(`conn_cur gt ${Math.floor(max / 20)}`))
     const [largest] = large.sort((a, b) => b.connections - a.connections)
-    return { full: { used, max, largest }, ...known }
+    const filesMax = fileLimit?.allowed === max ? fileLimit.filesMax : undefined // a template can have its own `maxconn`
+    return { full: { used, max, largest, filesMax }, ...known }
   })
 }
 

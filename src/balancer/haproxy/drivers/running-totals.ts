@@ -1,4 +1,5 @@
 import { type Clock, groupBy, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
+import { REFUSED_TABLE } from '../config/config.ts'
 import { numberIn } from '../runtime/commands.ts'
 import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
 import {
@@ -13,6 +14,8 @@ import {
 const SUMS = [
   'requests',
   'errors',
+  'clientErrors',
+  'denied',
   'unanswered',
   'responses',
   'clientAborts',
@@ -48,10 +51,15 @@ const DROPPED_LOGS =
 
 /** Adds up the counters of all workers. HAProxy itself counts from 0 after each reload. */
 export class RunningTotals {
+  /** The connections that `limitLines` has refused, up to the last `read`. */
+  refused = 0
   readonly #sockets: Sockets
   readonly #options: { readonly clock: Clock; readonly timeoutMs: number }
   /** The last counters of each worker, by its pid and the backend. */
-  readonly #workers = new Map<number | undefined, Map<string, BackendCounters>>()
+  readonly #workers = new Map<
+    number | undefined,
+    { backends: Map<string, BackendCounters>; refused: number }
+  >()
   #totals = new Map<string, Sums>()
   /**
    * Open socket sessions with the workers that a reload is replacing. An open session keeps its worker
@@ -155,19 +163,22 @@ export class RunningTotals {
   async #ask(session: RuntimeSession) {
     const info = await session.command('show info')
     const backends = parseBackends(await session.command(SHOW_BACKENDS))
-    this.#add(numberIn(info, 'Pid'), backends)
+    const table = await session.command(`show table ${REFUSED_TABLE}`) // a user's template may lack it
+    this.#add(numberIn(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
     return { backends, info, connections: numberIn(info, 'CurrConns') }
   }
 
-  #add(pid: number | undefined, backends: readonly BackendCounters[]): void {
-    const last = this.#workers.get(pid) ?? new Map<string, BackendCounters>()
+  #add(pid: number | undefined, backends: readonly BackendCounters[], refused = 0): void {
+    const last = this.#workers.get(pid) ?? { backends: new Map<string, BackendCounters>(), refused: 0 }
     this.#workers.set(pid, last)
+    this.refused += Math.max(0, refused - last.refused)
+    last.refused = Math.max(refused, last.refused)
     if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
     for (const now of backends) {
-      const [before, total] = [last.get(now.backend), this.#totals.get(now.backend)]
+      const [before, total] = [last.backends.get(now.backend), this.#totals.get(now.backend)]
       const sums = sumsOf(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
       this.#totals.set(now.backend, sums)
-      last.set(now.backend, now)
+      last.backends.set(now.backend, now)
     }
   }
 }

@@ -2,7 +2,13 @@
  * The lines of a frontend that protect against untrusted visitors. They limit each visitor's
  * connections, and clean up the headers of requests.
  */
-import { type BalancerConfig, frontendNameOf, STREAMS_TABLE, VISITORS_TABLE } from '../config/config.ts'
+import {
+  type BalancerConfig,
+  frontendNameOf,
+  REFUSED_TABLE,
+  STREAMS_TABLE,
+  VISITORS_TABLE,
+} from '../config/config.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 /**
@@ -14,6 +20,8 @@ export const TABLE_LINES = [
   '    stick-table type ipv6 size 100k expire 1m store conn_cur,gpc0_rate(1m)',
   `backend ${STREAMS_TABLE}`,
   '    stick-table type ipv6 size 100k expire 1s store conn_cur',
+  `backend ${REFUSED_TABLE}`,
+  '    stick-table type integer size 1k store conn_cnt',
 ]
 
 /** The expression that identifies a visitor. An IPv6 visitor has a whole /64 network. */
@@ -26,7 +34,8 @@ export const NEARLY_FULL = 0.8
 
 /**
  * Returns the lines that limit the connections of each address. While HAProxy is nearly full, one
- * address may have at most as many connections as are still free.
+ * address may have at most as many connections as are still free. A stick table counts the refused ones,
+ * because HAProxy's own counter includes those that the operator's rules reject.
  */
 export function limitLines(
   frontend: FrontendSettings,
@@ -41,11 +50,13 @@ export function limitLines(
   })
   const isNearlyFull = `{ var(sess.muster_used) -m int gt ${Math.floor(maxconn * NEARLY_FULL)} }`
   const hasTooMany = `{ sc2_conn_cur,add(sess.muster_used) gt ${maxconn} }`
+  const isRefused = `${isNearlyFull} ${hasTooMany}${andUntrusted(config)}`
   return [
     ...config.trusted_proxies.map(network => `acl muster.trusted src ${network}`),
     `${rule} track-sc2 ${VISITOR} table ${VISITORS_TABLE}`,
     ...counts,
-    `${rule} reject if ${isNearlyFull} ${hasTooMany}${andUntrusted(config)}`,
+    `${rule} track-sc1 int(0) table ${REFUSED_TABLE} if ${isRefused}`,
+    `${rule} reject if ${isRefused}`,
   ]
 }
 

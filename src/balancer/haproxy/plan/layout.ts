@@ -50,6 +50,7 @@ export class Layout {
   readonly #slots: SlotsByPool
   readonly #lineCache: LineCache = new Map()
   #lastFile: RenderedFile | undefined
+  #checkCount = 0
   #staticServers: StaticServers | undefined
 
   /**
@@ -141,6 +142,7 @@ export class Layout {
     const checkCount = this.usesSlots
       ? [...slots.values()].reduce((sum, { length }) => sum + length, 0)
       : inFile.length
+    this.#checkCount = checkCount
     const data = inFile.map(toTemplateServer)
     const key = JSON.stringify([checkCount, data, inFile.map(server => this.slotOf(server))])
     if (this.#lastFile?.key === key) return this.#lastFile
@@ -148,6 +150,13 @@ export class Layout {
     const text = this.render(templateData(this.config, data, slots, maxconn, this.staticServers()))
     this.#lastFile = { key, text, structure: parseStructure(text, this.#lineCache) }
     return this.#lastFile
+  }
+
+  /** Returns the limit of open files, if that has lowered `maxconn` in the last file. */
+  fileLimit(): FileLimit | undefined {
+    const wanted = this.config.max_connections ?? MAXCONN
+    const allowed = maxconnFor(this.#descriptors, this.#checkCount, wanted)
+    return allowed < wanted ? { filesMax: this.#descriptors, allowed } : undefined
   }
 
   /** Returns a function that finds these servers on the lines of HAProxy's file. */
@@ -178,8 +187,16 @@ export class Layout {
   }
 }
 
+/** A limit of open files, and the connections that it allows. */
+export interface FileLimit {
+  readonly filesMax: number
+  readonly allowed: number
+}
+
 /** The number of checks is rounded up to a multiple of this, so `maxconn` seldom changes. */
 const CHECKS_BLOCK = 100
+/** The default of `max_connections`. */
+const MAXCONN = 10_000
 
 /**
  * Returns HAProxy's `maxconn` for a descriptor limit. With a higher value, HAProxy accepts the
@@ -187,7 +204,7 @@ const CHECKS_BLOCK = 100
  * @param checks number of checked servers in the file, free slots included
  * @param wanted the configured maximum
  */
-export function maxconnFor(descriptors: number, checks: number, wanted = 10_000): number {
+export function maxconnFor(descriptors: number, checks: number, wanted = MAXCONN): number {
   // An estimate: listeners need 1,000 descriptors, or 30% of a low limit.
   const available = descriptors >= 4_096 ? descriptors - 1_000 : descriptors * 0.7
   const forChecks = Math.ceil(checks / CHECKS_BLOCK) * CHECKS_BLOCK // one descriptor for each

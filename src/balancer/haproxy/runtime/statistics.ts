@@ -83,6 +83,10 @@ function countersOf(row: StatRow) {
     requests: count('stot'),
     /** Responses with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
+    /** Responses with 4xx. This includes the 400 that HAProxy counts for a client that has left. */
+    clientErrors: count('hrsp_4xx'),
+    /** Requests that a rule of the backend has denied, or has sent to a tarpit. */
+    denied: count('dreq'),
     /**
      * Requests whose connection HAProxy has closed without a response. `show stat` has no column for
      * them.
@@ -156,6 +160,7 @@ function serverCountersOf(row: StatRow) {
     responses: isHttp ? responsesIn(row) : count('stot'),
     errors: count('hrsp_5xx'),
     broken: count('eresp'),
+    serverAborts: count('srv_abrt'),
     connectErrors: count('econ'),
     // A request that is sent again to another server after a bad response counts as both.
     retries: Math.max(count('wretr'), count('wredis')),

@@ -31,6 +31,7 @@ export const MetricPoint = z.object({
   atMs: number.describe('The start of its step.'),
   requests: number.describe('All requests a second.'),
   failed: number.describe('Failed requests a second.'),
+  clientErrors: number.describe('Requests a second that got a 4xx.'),
   waiting: number.describe('The most requests that waited for a server at one time.'),
   medianMs: number.optional().describe('Absent, like `p95Ms`, if no response was timed in this step.'),
   p95Ms: number.optional(),
@@ -49,6 +50,7 @@ export const MetricSeries = z.object({
     ),
   requests: integer.describe('The number of requests in the whole range.'),
   failed: integer.describe('The number of those that have failed.'),
+  clientErrors: integer.describe('The number of those that got a 4xx.'),
   times: ResponseTimes.optional().describe('Of the whole range.'),
 })
 export type MetricSeries = Infer<typeof MetricSeries>
@@ -75,7 +77,7 @@ export type MetricHistory = Infer<typeof MetricHistory>
 
 export const FailedRequests = z
   .object({
-    pool: text,
+    pool: text.describe('Empty for refused connections, and for requests that fit no route.'),
     status: integer.optional().describe('The HTTP status. Absent if the client got none.'),
     what: text.describe('A few words, such as `the server did not answer in time`.'),
     method: text,

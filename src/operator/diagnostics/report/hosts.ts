@@ -1,9 +1,18 @@
 import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.ts'
-import { groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
+import { type Clock, groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
 import { isBalancer, mayHaveServers, localReplicasIn } from '../../../cluster/tags/index.ts'
-import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { RESPONSE_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
+import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
+import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import { sortedByName } from './parts.ts'
+
+interface HostsDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Serf, 'members' | 'local'>
+  readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
+}
+
+/** The time limit for a response. It is short, because a person waits. */
+const RESPONSE_MS_MAX = 3_000
 
 interface Known {
   /** The member's version of Muster. Undefined if the member has never reported one. */
@@ -27,11 +36,11 @@ const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
  * but only when somebody requests the list.
  */
 export class Hosts {
-  readonly #deps: AskDeps
+  readonly #deps: HostsDeps
   readonly #known = new Map<string, Known>()
   readonly #questions = new JobQueue(QUESTIONS_AT_ONCE)
 
-  constructor(deps: AskDeps) {
+  constructor(deps: HostsDeps) {
     this.#deps = deps
   }
 

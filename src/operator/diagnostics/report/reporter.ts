@@ -310,7 +310,7 @@ export class Reporter {
       ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
       : areServersDue
     if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
-    this.#deps.traffic.add(sample, pools)
+    this.#deps.traffic.setPools(pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
     this.#askOthers()
     const [own, others] = [this.#ownView(), this.#others.views()]

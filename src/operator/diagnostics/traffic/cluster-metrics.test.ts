@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../../cluster/api/index.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
-import type { RequestFailure, SlowPath } from '../../../balancer/metrics/index.ts'
+import { ALL, emptyTally, type RequestFailure } from '../../../balancer/metrics/index.ts'
 import { bucketOf } from '../../../balancer/metrics/histogram.ts'
+import type { SlowPath } from '../../../balancer/metrics/slow-paths.ts'
+import { Counts, countsJson, TrafficStore } from '../../../balancer/metrics/traffic-store.ts'
 import { failuresOf, historyOf } from './cluster-metrics.ts'
-import { ALL } from './rollup.ts'
-import { OwnMetrics, ownMetricsJson, TrafficStore } from './traffic-store.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 1_440 * MINUTE_MS
@@ -39,9 +39,9 @@ class Counter {
     for (let doneMs = 0; doneMs < forMs; doneMs += stepMs, this.wallMs += stepMs) {
       const requests = (rate * stepMs) / 1_000
       const web = {
+        ...emptyTally(),
         requests,
         failed: failures.length,
-        waiting: 0,
         times: new Map([[bucketOf(ms), requests]]),
         failures,
         slow,
@@ -73,8 +73,8 @@ async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web', each: true }
   const responses = new Map()
   for (const [index, { store }] of counters.entries()) {
-    const json = JSON.stringify(ownMetricsJson(await store.metrics(query)))
-    responses.set(`lb-${index + 1}`, OwnMetrics.parse(JSON.parse(json)))
+    const json = JSON.stringify(countsJson(await store.metrics(query)))
+    responses.set(`lb-${index + 1}`, Counts.parse(JSON.parse(json)))
   }
   return { query, untilMs: counters[0]?.wallMs ?? 0, responses, missing: [] }
 }
@@ -91,6 +91,7 @@ test('the times of two balancers are those of all their requests, also if their 
     atMs: MIDNIGHT_MS,
     requests: 100,
     failed: 0,
+    clientErrors: 0,
     waiting: 0,
     medianMs: 21,
     p95Ms: 940,
@@ -176,17 +177,17 @@ test('a disk that takes no metrics is named', async () => {
 
 test('metrics from a member are refused if they have a wrong form, or control characters', () => {
   const accepts = (tally: unknown[]) =>
-    OwnMetrics.safeParse({
+    Counts.safeParse({
       untilMs: 1,
       steps: [],
       shortSteps: [],
       whole: [1, 1, false, [['web', ...tally, []]]],
       lacks: [],
     }).success
-  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/', null, 1, 1]]])).toBe(true)
-  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/\u001b[2J', null, 1, 1]]])).toBe(false)
-  expect(accepts([1, 1, 0, [1e9, 1], []])).toBe(false)
-  expect(accepts([-1, 1, 0, [], []])).toBe(false)
+  expect(accepts([[1, 1, 0], [], [['closed', 502, 'GET', '/', null, 1, 1]]])).toBe(true)
+  expect(accepts([[1, 1, 0], [], [['closed', 502, 'GET', '/\u001b[2J', null, 1, 1]]])).toBe(false)
+  expect(accepts([[1, 1, 0], [1e9, 1], []])).toBe(false)
+  expect(accepts([[-1, 1, 0], [], []])).toBe(false)
 })
 
 test('the slowest paths of all balancers are listed, the slowest first', async () => {

@@ -6,13 +6,28 @@ import type {
   MetricPoint,
   MetricSeries,
   MissingBalancer,
+  RequestCounts,
+  ResponseTimes,
 } from '../../../cluster/api/index.ts'
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
-import { countUpTo, mergeFailures, percentilesOf } from '../../../balancer/metrics/index.ts'
-import { failureText } from '../../../balancer/metrics/sentences.ts'
+import {
+  addTally,
+  ALL,
+  type AllCounts,
+  type Counts,
+  countUpTo,
+  emptyTally,
+  mergeFailures,
+  type MetricQuery,
+  percentilesOf,
+  POOLS_MAX,
+  type Rollup,
+  startOfStep,
+  STEPS,
+  type Tally,
+} from '../../../balancer/metrics/index.ts'
+import { absenceText, failureText } from '../../../balancer/metrics/sentences.ts'
 import { type MetricsLack, gapText, lackText } from './sentences.ts'
-import { addTally, ALL, emptyTally, POOLS_MAX, type Rollup, startOfStep, type Tally } from './rollup.ts'
-import { type MetricQuery, type OwnMetrics, STEPS } from './traffic-store.ts'
 
 /** The responses of all balancers to one question. */
 export interface AllMetrics {
@@ -20,7 +35,7 @@ export interface AllMetrics {
   /** The time of the question, by this node's clock. */
   readonly untilMs: number
   /** The response of each balancer, by its name. */
-  readonly responses: ReadonlyMap<string, OwnMetrics>
+  readonly responses: ReadonlyMap<string, Counts>
   readonly missing: readonly MissingBalancer[]
 }
 
@@ -30,6 +45,27 @@ export interface AllMetrics {
  */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
+
+export function allMetricsOf(query: MetricQuery, wallMs: number, all: AllCounts): AllMetrics {
+  const responses = new Map<string, Counts>()
+  const missing: MissingBalancer[] = []
+  for (const [name, counts] of all)
+    if (typeof counts === 'string') missing.push({ name, why: absenceText(counts) })
+    else responses.set(name, counts)
+  return { query, untilMs: Math.round(wallMs), responses, missing }
+}
+
+/** A request counts when it begins, and its outcome when it ends. So `requests` is raised to cover all outcomes. */
+export function requestCountsOf(tally: Tally, windowMs: number): RequestCounts {
+  const [failed, clientErrors] = [Math.round(tally.failed), Math.round(tally.clientErrors)]
+  const requests = Math.max(Math.round(tally.requests), failed, clientErrors)
+  return { requests, failed, clientErrors, times: timesOf(tally, windowMs) }
+}
+
+export function timesOf({ times }: Tally, windowMs: number): ResponseTimes | undefined {
+  const percentiles = percentilesOf(times)
+  return percentiles && { ...percentiles, responses: countUpTo(times), windowMs }
+}
 
 export function historyOf(all: AllMetrics): MetricHistory {
   const { range, pool = ALL, each } = all.query
@@ -45,7 +81,7 @@ export function historyOf(all: AllMetrics): MetricHistory {
 
 export function failuresOf(all: AllMetrics): FailureList {
   const { pool: asked = ALL } = all.query
-  const requests = (asked === ALL ? poolsIn(all) : [asked])
+  const requests = (asked === ALL ? [ALL, ...poolsIn(all)] : [asked])
     .flatMap(pool =>
       mergeFailures(wholeOf(all, pool).failures, REQUESTS_LISTED).map(
         ({ code, ...failure }): FailedRequests => ({ pool, what: failureText(code), ...failure }),
@@ -63,7 +99,7 @@ export function failuresOf(all: AllMetrics): FailureList {
     )
     .sort((a, b) => b.meanMs - a.meanMs)
     .slice(0, REQUESTS_LISTED)
-  const { failed } = wholeOf(all, asked)
+  const failed = Math.round(wholeOf(all, asked).failed)
   return {
     ...coverageOf(all),
     failed,
@@ -109,15 +145,7 @@ function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', s
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
     if (rollups.length > 0) points.push({ atMs, ...pointOf(rollups, pool), isPartial })
   }
-  const { requests, failed, times } = wholeOf(all, pool)
-  const percentiles = percentilesOf(times)
-  return {
-    stepMs,
-    points,
-    requests,
-    failed,
-    times: percentiles && { ...percentiles, responses: countUpTo(times), windowMs: rangeMs },
-  } satisfies MetricSeries
+  return { stepMs, points, ...requestCountsOf(wholeOf(all, pool), rangeMs) } satisfies MetricSeries
 }
 
 /**
@@ -128,15 +156,21 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
   const parts = rollups.map(({ pools, measuredMs }) => {
     const tally = pools.get(pool) ?? emptyTally()
     const seconds = measuredMs / 1_000
-    return { ...tally, requests: tally.requests / seconds, failed: tally.failed / seconds }
+    return {
+      ...tally,
+      requests: tally.requests / seconds,
+      failed: tally.failed / seconds,
+      clientErrors: tally.clientErrors / seconds,
+    }
   })
-  const { requests, failed, times } = parts.reduce(addTally, emptyTally())
+  const { requests, failed, clientErrors, waiting, times } = parts.reduce(addTally, emptyTally())
   // One failure in half an hour must not become 0.
   const rounded = (rate: number) => Number(rate >= 100 ? rate.toFixed() : rate.toPrecision(3))
   return {
     requests: rounded(requests),
     failed: rounded(failed),
-    waiting: sumOf(parts, 'waiting'),
+    clientErrors: rounded(clientErrors),
+    waiting,
     ...percentilesOf(times),
   }
 }
@@ -145,12 +179,7 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
  * Returns how much of a period a balancer has not measured. `beginMs` and `endMs` are times of that
  * balancer's clock.
  */
-function gapIn(
-  metrics: OwnMetrics,
-  beginMs: number,
-  endMs: number,
-  rollup: Rollup | undefined,
-): number {
+function gapIn(metrics: Counts, beginMs: number, endMs: number, rollup: Rollup | undefined): number {
   const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
   const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
   const gapMs = expectedMs - (rollup?.measuredMs ?? 0)

@@ -1,22 +1,6 @@
 /** The sentences that say which data is missing from the traffic metrics. */
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
-const ABSENCES = {
-  'too-many': 'is not asked, because the cluster has more than 16 other balancers',
-  silent: 'does not answer',
-  left: 'has left the cluster',
-  'no-key': 'cannot be asked without a cluster key (cluster.encrypt)',
-  invalid: 'has sent metrics that cannot be read',
-  unmeasured: 'has no metrics from its HAProxy',
-} as const
-
-/** The reason why the traffic of a balancer is not in the metrics. */
-export type Absence = keyof typeof ABSENCES
-
-export function absenceText(absence: Absence): string {
-  return ABSENCES[absence]
-}
-
 /** Something that the metrics of some balancers lack. */
 export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 

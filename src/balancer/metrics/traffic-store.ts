@@ -1,8 +1,8 @@
 /** Keeps a week of this balancer's traffic on disk. docs/decisions/0039 has the reasons. */
 import { join } from 'node:path'
 import * as z from 'zod'
-import type { Range } from '../../../cluster/api/index.ts'
-import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
+import type { Range } from '../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf } from '../../base/tools/index.ts'
 import { LineFiles } from './drivers/line-files.ts'
 import {
   addRollup,
@@ -12,8 +12,11 @@ import {
   type Rollup,
   RollupJson,
   rollupJson,
+  rollupSchema,
+  SERVERS_MAX,
   startOfStep,
   type Tally,
+  withoutPaths,
 } from './rollup.ts'
 
 const MINUTE_MS = 60_000
@@ -35,9 +38,11 @@ const KEPT_RANGES = ['1h', '24h', '7d'] as const
 /** The size limit of each of the six files: enough for about 150 busy pools. With more, the oldest metrics go early. */
 const FILE_BYTES_MAX = 8 * 2 ** 20
 const ROLLUPS_MAX = 400
+/** The length of the recent counts. They begin with a whole step, so they can be up to 10 s shorter. */
+export const RECENT_MS = 5 * MINUTE_MS
 
-/** The metrics of one balancer for one question. */
-export const OwnMetrics = z.object({
+/** The counts of one balancer for one question. */
+export const Counts = z.object({
   /** The time of the response, by that balancer's clock. */
   untilMs: count,
   /**
@@ -49,19 +54,25 @@ export const OwnMetrics = z.object({
   steps: z.array(RollupJson).max(ROLLUPS_MAX),
   /** A coarse time series of all pools, in steps of `shortStepMs`. Empty unless the query asks for it. */
   shortSteps: z.array(RollupJson).max(ROLLUPS_MAX),
-  /** The whole range. */
+  /** The whole range. Without a range in the question, it is the last 5 minutes, and has no paths. */
   whole: RollupJson,
+  /** The rates of the last second. Only without a range, and while HAProxy answers. */
+  second: RollupJson.optional(),
+  /** The same for each server, by its id. Only on request. */
+  servers: rollupSchema(SERVERS_MAX).optional(),
   lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
 })
-export type OwnMetrics = z.output<typeof OwnMetrics>
+export type Counts = z.output<typeof Counts>
 
-/** Writes metrics so that the schema `OwnMetrics` can read them. */
-export function ownMetricsJson({ steps, shortSteps, whole, ...rest }: OwnMetrics) {
+/** Writes counts so that the schema `Counts` can read them. */
+export function countsJson({ steps, shortSteps, whole, second, servers, ...rest }: Counts) {
   return {
     ...rest,
-    steps: steps.map(rollupJson),
-    shortSteps: shortSteps.map(rollupJson),
+    steps: steps.map(step => rollupJson(step)),
+    shortSteps: shortSteps.map(step => rollupJson(step)),
     whole: rollupJson(whole),
+    second: second && rollupJson(second),
+    servers: servers && rollupJson(servers, SERVERS_MAX),
   }
 }
 
@@ -88,6 +99,10 @@ export class TrafficStore implements AsyncDisposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log }
   readonly #tiers: readonly Tier[]
   #isUnsaved = false
+  /** The finest steps of the last 5 minutes, by their starts. */
+  readonly #recentSteps = new Map<number, Rollup>()
+  /** The sum of `#recentSteps`. It is added up anew once in each step, which saves 29 of 30 additions. */
+  #recent = emptyRollup(0)
 
   constructor(directory: string, deps: { readonly clock: Clock; readonly log: Log }) {
     this.#deps = deps
@@ -103,7 +118,7 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   /**
-   * Rebuilds the unfinished coarser steps from the finest steps on disk. Call this before `add`. Never
+   * Rebuilds the recent counts and the unfinished coarser steps from the finest steps on disk. Call this before `add`. Never
    * throws.
    */
   async load(): Promise<void> {
@@ -112,6 +127,7 @@ export class TrafficStore implements AsyncDisposable {
     const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100 // each stop adds a line
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
     const rollups = lastLines.flatMap(line => rollupIn(line) ?? [])
+    for (const rollup of rollups) this.#addRecent(rollup)
     for (const tier of longer) {
       const stepOf = (atMs: number) => startOfStep(atMs, tier.stepMs)
       const lastStep = stepOf(rollups.at(-1)?.atMs ?? 0)
@@ -125,10 +141,17 @@ export class TrafficStore implements AsyncDisposable {
   /** @param rollup one sample */
   add(rollup: Rollup): void {
     for (const tier of this.#tiers) this.#addTo(tier, rollup)
+    this.#addRecent(rollup)
+  }
+
+  /** Returns the counts of the last 5 minutes, from memory. */
+  recent(): Counts {
+    const untilMs = Math.round(this.#deps.clock.wallMs())
+    return { untilMs, steps: [], shortSteps: [], whole: this.#recentSum(), lacks: [] }
   }
 
   /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
-  async metrics({ range, pool = ALL, each = false }: MetricQuery): Promise<OwnMetrics> {
+  async metrics({ range, pool = ALL, each = false }: MetricQuery): Promise<Counts> {
     const { rangeMs, stepMs, shortStepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())
@@ -144,7 +167,7 @@ export class TrafficStore implements AsyncDisposable {
       if (rollup === undefined) return
       addRollup(whole, rollup, (tally, name) => (isAsked(name) ? tally : undefined))
       addRollup(rollupFor(steps, atMs, stepMs), rollup, (tally, name) =>
-        name === pool ? { ...tally, failures: [], slow: [] } : undefined,
+        name === pool ? withoutPaths(tally) : undefined,
       )
       if (each) addRollup(rollupFor(shortSteps, atMs, shortStepMs), rollup, countsOf)
     }
@@ -163,6 +186,24 @@ export class TrafficStore implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#write(this.#tiers[0] as Tier)
+  }
+
+  #addRecent(rollup: Rollup): void {
+    const sum = this.#recentSum()
+    if (rollup.atMs < sum.atMs || rollup.atMs >= sum.atMs + RECENT_MS) return
+    addRollup(sum, rollup, withoutPaths)
+    addRollup(rollupFor(this.#recentSteps, rollup.atMs, STEPS['1h'].stepMs), rollup, withoutPaths)
+  }
+
+  #recentSum(): Rollup {
+    const { stepMs } = STEPS['1h']
+    const fromMs = startOfStep(Math.round(this.#deps.clock.wallMs()) - RECENT_MS, stepMs) + stepMs
+    if (this.#recent.atMs === fromMs) return this.#recent
+    this.#recent = emptyRollup(fromMs)
+    for (const [atMs, step] of this.#recentSteps)
+      if (atMs >= fromMs && atMs < fromMs + RECENT_MS) addRollup(this.#recent, step)
+      else this.#recentSteps.delete(atMs)
+    return this.#recent
   }
 
   #addTo(tier: Tier, rollup: Rollup): void {

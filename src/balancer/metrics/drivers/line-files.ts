@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs'
 import { appendFile, rename } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { createInterface } from 'node:readline'
-import { hasCode, JobQueue, makeDirectory } from '../../../../base/tools/index.ts'
+import { hasCode, JobQueue, makeDirectory } from '../../../base/tools/index.ts'
 
 interface Limits {
   readonly linesMax: number

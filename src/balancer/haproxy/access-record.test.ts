@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest'
+import { accessRecordOf } from './access-record.ts'
+
+const PARTS = {
+  decisions: { table: new Map(), endpointsOf: () => undefined },
+  layout: { memberInSlot: () => 'web-1', config: { pools: {} } },
+} as unknown as Parameters<typeof accessRecordOf>[1]
+
+function endingOf(status: number, bodyMs: number, upload = '1') {
+  const request = `1800000000000 10.0.0.9 POST ${status} 9000 SD web.unsafe slot1 10.0.0.7:3000 "/"`
+  return accessRecordOf(`${request} host=- id=- body=${bodyMs} upload=${upload} grpc=-`, PARTS)?.ending
+}
+
+test('a server may close the connection after its response to an upload, but not before it or in a stream', () => {
+  expect([endingOf(200, 5), endingOf(413, 5_000), endingOf(500, 5)]).toEqual(['--', '--', '--'])
+  expect([endingOf(-1, -1), endingOf(200, 5_000), endingOf(200, 5, '-')]).toEqual(['SD', 'SD', 'SD'])
+})

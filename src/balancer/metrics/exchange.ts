@@ -1,0 +1,270 @@
+/** Balancers exchange their counts here, and nowhere else. Responses are not trusted, so they are validated. */
+import * as z from 'zod'
+import { InvalidResponseError, KeyNeededError, type RequestOf } from '../../cluster/api/index.ts'
+import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
+import type { Metrics } from './metrics.ts'
+import { ALL, emptyRollup, emptyTally, type Load, type Rollup, rollupOf, type Tally } from './rollup.ts'
+import type { Sample } from './sample.ts'
+import type { Absence } from './sentences.ts'
+import { NO_TRAFFIC, type Series } from './series.ts'
+import { Counts, countsJson, type MetricQuery, type TrafficStore } from './traffic-store.ts'
+
+interface AskDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Serf, 'members' | 'local'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+}
+
+interface ExchangeDeps extends AskDeps {
+  readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer' | 'onSample' | 'onMiss'>
+  readonly store: TrafficStore
+  /** The setting `access_log`. */
+  readonly wantsAccessLog: () => boolean
+}
+
+type Query = RequestOf<'GET /internal/counts'>
+
+/** The counts of each balancer by its name, or the reason why there are none. */
+export type AllCounts = ReadonlyMap<string, Counts | Absence>
+
+/** A server with the `id` under which all balancers count it. */
+interface NamedServer {
+  readonly id: string
+  readonly address?: string | undefined
+  readonly isSlow?: boolean | undefined
+}
+
+/** The last question to a balancer, and its last response. */
+interface Question {
+  askedAtMs: number
+  pending?: { readonly response: Promise<unknown>; readonly servers: boolean } | undefined
+  heard?: { readonly counts: Counts | Absence; readonly untilMs: number }
+}
+
+/** The maximum number of balancers that are asked. Any member can claim to be a balancer. */
+const BALANCERS_MAX = 16
+/** The time limit for a response. It is short, because a person waits. */
+const RESPONSE_MS_MAX = 3_000
+/** The longest wait of `ask`. The response may still come. */
+const WAIT_MS = 500
+/** A response stays valid for this long after the next one is due. So one late response does not make a balancer missing. */
+const VALID_MS = 3_500
+/** The pause between two questions while neither of the two balancers has traffic. */
+const IDLE_PAUSE_MS = 5_000
+
+/** Keeps the counts of this balancer, gives them to others, and fetches theirs on demand. */
+export class CountsExchange {
+  /** The pools whose servers are counted one by one. */
+  pools: readonly { readonly name: string; readonly servers: readonly NamedServer[] }[] = []
+  /** The loads of the pools with `scale` in the last sample. */
+  loads: ReadonlyMap<string, Load> = new Map()
+  readonly #deps: ExchangeDeps
+  /** The questions to the other balancers, by their names. */
+  readonly #questions = new Map<string, Question>()
+  /** The newest sample. Undefined while HAProxy does not answer. */
+  #sample: Sample | undefined
+  #hasLog = true
+
+  constructor(deps: ExchangeDeps) {
+    this.#deps = deps
+  }
+
+  /** Loads the stored counts, and adds each sample to them. Never throws. */
+  async start(scope: Scope): Promise<void> {
+    const { metrics, store } = this.#deps
+    await store.load()
+    scope.defer(metrics.onMiss(() => (this.#sample = undefined)))
+    scope.defer(
+      metrics.onSample(sample => {
+        this.#sample = sample
+        this.#hasLog = sample.timed !== undefined
+        store.add(rollupOf(sample))
+      }),
+    )
+  }
+
+  /** Answers `GET /internal/counts`. */
+  async answer({ range, servers = false, ...query }: Query) {
+    return countsJson(range ? await this.#ownIn({ range, ...query }) : this.#own(servers))
+  }
+
+  /** Collects the counts of all balancers in a range. Never throws. */
+  async inRange(query: MetricQuery): Promise<AllCounts> {
+    const [own, others] = await Promise.all([this.#ownIn(query), askForCounts(this.#deps, query)])
+    return new Map([[this.#deps.serf.local().name, own], ...others])
+  }
+
+  /**
+   * Asks the other balancers for their newest counts. Never throws, and waits only a moment. It may be called
+   * each second: without `servers`, two idle balancers ask each other only every 5 s.
+   * @param purpose raises an alert if a balancer cannot be asked
+   */
+  async ask(servers: boolean, purpose?: 'scale'): Promise<void> {
+    const { clock } = this.#deps
+    const questions = this.#questions
+    const names = otherBalancersOf(this.#deps).flatMap(({ name, absence }) => (absence ? [] : name))
+    for (const name of questions.keys()) if (!names.includes(name)) questions.delete(name)
+    const hasTraffic = [...(this.#sample?.pools.values() ?? [])].some(
+      ({ requests, responses, open }) => requests + responses + open > 0,
+    )
+    for (const name of names) {
+      const question = questions.get(name) ?? { askedAtMs: Number.NEGATIVE_INFINITY }
+      questions.set(name, question)
+      const isIdle = !servers && !hasTraffic && !isBusy(question.heard?.counts)
+      const isDue = !isIdle || clock.nowMs() - question.askedAtMs >= IDLE_PAUSE_MS
+      const isAsked = question.pending !== undefined && (question.pending.servers || !servers)
+      if (isDue && !isAsked)
+        question.pending = { response: this.#askOne(name, question, servers, purpose), servers }
+    }
+    await Promise.all(
+      [...questions.values()].flatMap(({ pending, askedAtMs }) =>
+        pending ? this.#wait(pending.response, askedAtMs) : [],
+      ),
+    )
+  }
+
+  /** Returns the newest counts of all balancers. Those of the others are the responses to `ask`. */
+  newest(servers: boolean): AllCounts {
+    return new Map([[this.#deps.serf.local().name, this.#own(servers)], ...this.ofOthers()])
+  }
+
+  ofOthers(): AllCounts {
+    const nowMs = this.#deps.clock.nowMs()
+    return new Map(
+      otherBalancersOf(this.#deps).map(({ name, absence }) => {
+        const heard = this.#questions.get(name)?.heard
+        return [name, absence ?? (heard && nowMs < heard.untilMs ? heard.counts : 'silent')]
+      }),
+    )
+  }
+
+  async #askOne(name: string, question: Question, servers: boolean, purpose: 'scale' | undefined) {
+    const { clock } = this.#deps
+    question.askedAtMs = clock.nowMs()
+    const counts = await askBalancer(this.#deps, name, { servers }, purpose)
+    const untilMs = clock.nowMs() + VALID_MS + (isBusy(counts) ? 0 : IDLE_PAUSE_MS)
+    const { counts: last, untilMs: lastUntilMs = 0 } = question.heard ?? {}
+    // Servers are asked for less often, so the last ones stay.
+    if (typeof counts === 'object' && typeof last === 'object' && clock.nowMs() < lastUntilMs)
+      counts.servers ??= last.servers
+    if (counts !== 'silent') question.heard = { counts, untilMs }
+    if (question.pending?.servers === servers) question.pending = undefined
+  }
+
+  async #wait(response: Promise<unknown>, askedAtMs: number): Promise<void> {
+    const { clock } = this.#deps
+    const done = new AbortController()
+    const timeout = sleep(clock, Math.max(0, askedAtMs + WAIT_MS - clock.nowMs()), done.signal)
+    await Promise.race([response, timeout.catch(() => undefined)])
+    done.abort()
+  }
+
+  async #ownIn(query: MetricQuery): Promise<Counts> {
+    const counts = await this.#deps.store.metrics(query)
+    if (this.#hasLog) return counts
+    const lack = this.#deps.wantsAccessLog() ? 'log-unknown' : 'log-off'
+    return { ...counts, lacks: [...counts.lacks, lack] }
+  }
+
+  #own(withServers: boolean): Counts {
+    const { clock, metrics, store } = this.#deps
+    if (this.#sample === undefined) return store.recent()
+    const { pools, wallMs } = this.#sample
+    const second = emptyRollup(wallMs)
+    second.pools.set(ALL, ratesOf(metrics.all, clock.nowMs()))
+    for (const pool of pools.keys())
+      second.pools.set(
+        pool,
+        ratesOf(metrics.ofPool(pool), clock.nowMs(), { load: this.loads.get(pool) }),
+      )
+    return { ...store.recent(), second, servers: withServers ? this.#servers(wallMs) : undefined }
+  }
+
+  #servers(wallMs: number): Rollup {
+    const { clock, metrics } = this.#deps
+    const rollup = emptyRollup(wallMs)
+    for (const { name: pool, servers } of this.pools)
+      for (const { id, address = '', isSlow } of servers) {
+        const series = metrics.ofServer(pool, address)
+        // A slow server gets few requests, but its response time is what people look for.
+        rollup.pools.set(
+          id,
+          ratesOf(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
+        )
+      }
+    return rollup
+  }
+}
+
+/** Asks all other balancers for their counts in a range. This node need not be a balancer. Never throws. */
+export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<AllCounts> {
+  const asked = otherBalancersOf(deps).map(
+    async ({ name, absence }) => [name, absence ?? (await askBalancer(deps, name, query))] as const,
+  )
+  return new Map(await Promise.all(asked))
+}
+
+/** Lists the other balancers. Those with an `absence` cannot be asked. */
+function otherBalancersOf({ serf }: AskDeps) {
+  const self = serf.local().name
+  const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
+  const listed = others.map(({ name, status }) => ({
+    name,
+    absence: ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status],
+  }))
+  const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
+  // One that lives is always named, so that the metrics do not look complete without it.
+  return listed
+    .sort((a, b) => rankOf(a) - rankOf(b))
+    .flatMap((balancer, index) => {
+      if (index < BALANCERS_MAX) return [balancer]
+      return balancer.absence === undefined ? [{ ...balancer, absence: 'too-many' as const }] : []
+    })
+}
+
+/** Asks one balancer. Returns its validated response, or the reason why there is none. Never throws. */
+async function askBalancer(
+  { peers }: AskDeps,
+  name: string,
+  query: Query,
+  purpose?: 'scale',
+): Promise<Counts | Absence> {
+  const options = { timeoutMs: RESPONSE_MS_MAX, purpose }
+  const { responses, failures } = await peers.askEach([name], 'GET /internal/counts', query, options)
+  const [response, failure] = [responses.get(name), failures.get(name)]
+  if (failure === undefined) return z.validate(Counts, response) ? Counts.parse(response) : 'invalid'
+  if (failure instanceof KeyNeededError) return 'no-key'
+  return failure instanceof InvalidResponseError ? 'invalid' : 'silent'
+}
+
+function isBusy(counts: Counts | Absence | undefined): boolean {
+  const tallies = typeof counts === 'object' ? [...(counts.second?.pools.values() ?? [])] : []
+  return tallies.some(
+    ({ requests, waiting, good, lost, inFlight }) => requests + waiting + good + lost + inFlight > 0,
+  )
+}
+
+/** Returns the rates of a series' last sample, and its recent response times. */
+function ratesOf(
+  series: Series | undefined,
+  nowMs: number,
+  { load, meanMs }: { load?: Load | undefined; meanMs?: number | undefined } = {},
+): Tally {
+  const { requests, failed, waiting, responseMs } = series?.metrics ?? NO_TRAFFIC
+  const ms = meanMs ?? responseMs
+  const timed = ms === undefined ? 0 : requests || 1 // a slow server has a mean, although it may have no request now
+  const timedMs = timed * (ms ?? 0)
+  return {
+    ...emptyTally(),
+    ...load,
+    requests,
+    failed,
+    waiting,
+    timed,
+    timedMs,
+    ...series?.recentTimes(nowMs),
+  }
+}

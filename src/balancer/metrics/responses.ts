@@ -1,0 +1,4 @@
+import * as z from 'zod'
+
+/** `Counts` in their short form. The exchange checks the fields. */
+export const PeerCounts = z.looseObject({})
