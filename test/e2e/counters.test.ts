@@ -89,6 +89,13 @@ test.concurrent("refused connections and requests without a route have failed, b
     counts => counts.refused >= 30 && counts.failed === counts.refused + 1,
   )
   const failed = refused + 1
+  await eventually(
+    () => tier.ask(lb, 'status'),
+    text =>
+      new RegExp(
+        `^${failed} of \\d+ requests failed .* HAProxy on lb .*connections. .status: degraded`,
+      ).test(text),
+  )
   for (const socket of sockets) socket.destroy()
   await untilCounted(tier, lb)
 

@@ -32,7 +32,9 @@ test('the status is that of the worst alert, and the headline has a count and it
 
 test('the count of one pool never hides that most failures are elsewhere', () => {
   const { headline } = summaryOf(reportWith([CRASH], { web: 0, blog: 0, total: 1_166 }))
-  expect(headline).toMatch(/^1,166 of 6,000 requests failed/)
+  expect(headline).toMatch(
+    /^1,166 of 6,000 requests failed .*, 1,166 of them before they reached a pool/,
+  )
 })
 
 test('an info leaves the status ok, and the headline is only the count', () => {

@@ -64,12 +64,15 @@ export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'e
 }
 
 /** Returns for example `shop.example.org: 12 of 4,310 requests failed in the last 5 minutes.` */
-export function countText({ name, requests, failed, missing }: SummaryCount): string {
+export function countText({ name, requests, failed, withoutPool = 0, missing }: SummaryCount): string {
   const count =
     requests === 0
       ? `${name === undefined ? 'No' : 'no'} request was counted`
       : `${formatNumber(failed)} of ${formatCount(requests, 'request')} failed`
-  return say`${ifKnown`${name}: `}${count} in the last 5 minutes${ifKnown`, without those of ${missing}`}.`
+  // Scanners ask for names that no application has.
+  const early =
+    withoutPool > 0 ? `, ${formatNumber(withoutPool)} of them before they reached a pool` : ''
+  return say`${ifKnown`${name}: `}${count} in the last 5 minutes${early}${ifKnown`, without those of ${missing}`}.`
 }
 
 /** Returns the sentences of `muster why`. The first one is the answer. */
@@ -120,8 +123,14 @@ function countOf(report: Counted, scope?: SummaryScope, alert?: Alert): SummaryC
   const pool = candidates.find(({ name }) =>
     failed === 0 ? alert?.labels.pools.length === 1 : 2 * sum([name], 'failed') > failed,
   )
-  if (pool === undefined) return { requests, failed, missing }
+  const total = {
+    requests,
+    failed,
+    withoutPool: Math.max(0, failed - sum(Object.keys(recent.pools), 'failed')),
+    missing,
+  }
+  if (pool === undefined) return total
   const { host, path = '' } = routes.find(route => route.pool === pool.name && route.host) ?? {}
   if (host !== undefined) return countIn(host + path, [pool.name])
-  return pools.length > 1 ? countIn(pool.title, [pool.name]) : { requests, failed, missing }
+  return pools.length > 1 ? countIn(pool.title, [pool.name]) : total
 }

@@ -46,6 +46,10 @@ export const SummaryCount = z
     name: text.optional().describe('The host name, application or pool. Absent: all requests.'),
     requests: integer.min(0),
     failed: integer.min(0),
+    withoutPool: integer
+      .min(0)
+      .optional()
+      .describe('The failed requests that fit no route, and the refused connections.'),
     missing: texts.describe('The balancers whose requests are not in the count.'),
   })
   .describe('The requests of the last 5 minutes.')

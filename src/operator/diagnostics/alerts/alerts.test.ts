@@ -749,6 +749,13 @@ test('an application that no alive balancer has is critical, unless a deploy run
   expect(found('7,8', [])).toEqual([])
 })
 
+test('if the limit of open files makes HAProxy full, the next step names that limit and not the setting', () => {
+  const full = { used: 1_300, max: 1_361, largest: undefined, filesMax: 4_096 }
+  const { next } = firstAlert(raised({ code: 'connections-full', full, refused: 9 }))
+  expect(next.advice).toContain('open files, which is 4096')
+  expect(next.advice).not.toContain('max_connections')
+})
+
 test('a dead HAProxy is only a warning while another balancer holds the shared address', () => {
   const found = (active: string) =>
     codesOf(

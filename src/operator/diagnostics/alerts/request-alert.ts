@@ -44,6 +44,11 @@ export type RequestAlert =
   | { readonly code: 'request-too-large'; readonly refused: number }
   /** All servers of the pool have reached their `maxconn`. */
   | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
-  | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
+  /** HAProxy is nearly `full`, or has `refused` connections for that reason in the last 10 s. */
+  | {
+      readonly code: 'connections-full'
+      readonly full: NotableVisitors['full']
+      readonly refused: number
+    }
   /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }

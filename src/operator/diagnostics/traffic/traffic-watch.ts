@@ -29,7 +29,7 @@ const UNREAD_MIN = 10
 /** Has the conditions of the alerts that come from the counts of this balancer. Pure. */
 export class TrafficWatch {
   /** The samples of the last minute. The newest is first. */
-  #samples: readonly Pick<Sample, 'atMs' | 'wallMs' | 'spanMs' | 'pools'>[] = []
+  #samples: readonly Pick<Sample, 'atMs' | 'wallMs' | 'spanMs' | 'pools' | 'refused'>[] = []
   readonly #causes = new RequestCauses()
   #visitors: NotableVisitors = { full: undefined, proxies: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
@@ -43,8 +43,8 @@ export class TrafficWatch {
   add(nowMs: number, sample: Sample | undefined): void {
     this.#samples = this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.max)
     if (sample !== undefined) {
-      const { atMs, wallMs, spanMs, pools } = sample
-      this.#samples = [{ atMs, wallMs, spanMs, pools }, ...this.#samples]
+      const { atMs, wallMs, spanMs, pools, refused } = sample
+      this.#samples = [{ atMs, wallMs, spanMs, pools, refused }, ...this.#samples]
       this.#causes.add(sample.earlyEnds, wallMs)
       this.#visitors = sample.visitors ?? this.#visitors
     }
@@ -55,7 +55,7 @@ export class TrafficWatch {
         ...this.#failuresIn(pool, nowMs),
       ]),
       ...this.#causes.since(0).filter(isLasting),
-      ...this.#visitorAlerts(),
+      ...this.#visitorAlerts(nowMs),
       ...(refused >= UNREAD_MIN ? [{ code: 'request-too-large', refused } as const] : []),
     ]
   }
@@ -83,9 +83,14 @@ export class TrafficWatch {
     ]
   }
 
-  #visitorAlerts(): RequestAlert[] {
+  #visitorAlerts(nowMs: number): RequestAlert[] {
     const { full, proxies } = this.#visitors
-    const alerts: RequestAlert[] = full === undefined ? [] : [{ code: 'connections-full', ...full }]
+    const refused = sumOf(
+      this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.min),
+      'refused',
+    )
+    const alerts: RequestAlert[] =
+      full || refused > 0 ? [{ code: 'connections-full', full, refused }] : []
     const requests = this.#samples.reduce((sum, sample) => sum + rateOf(sample), 0)
     if (sumOf(proxies, 'forwarded') >= Math.max(PROXY.requestsMin, PROXY.shareMin * requests)) {
       const addresses = proxies

@@ -119,11 +119,22 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   },
   'connections-full': {
     topic: 'server',
-    severity: 'warning',
-    summary: ({ node }) => say`HAProxy on ${node} is nearly full`,
-    description: ({ used, max, largest }) =>
-      say`HAProxy has ${used} of its ${max} connections${ifKnown`, and ${largest?.address} has ${largest?.connections} of them`}. An address gets no more connections than are free, unless it is in balancer.trusted_proxies`,
-    next: 'If these are your users, raise balancer.max_connections',
+    // One address cannot take the last connections.
+    severity: ({ full }) => (full !== undefined && full.used >= full.max ? 'critical' : 'warning'),
+    summary: ({ node, refused }) =>
+      say`HAProxy on ${node} ${refused > 0 ? 'refuses connections' : 'has few free connections'}`,
+    description: ({ full, refused }) => {
+      const { used, max, largest } = full ?? {}
+      const facts = [
+        ifKnown`HAProxy has ${used} of its ${max} connections${ifKnown`, and ${largest?.address} has ${largest?.connections} of them` || ' in use'}`,
+        refused > 0 && say`HAProxy has refused ${count(refused, 'connection')} in the last 10 s`,
+        'An address gets no more connections than are free, unless it is in balancer.trusted_proxies',
+      ]
+      return facts.filter(Boolean).join('. ')
+    },
+    next: ({ full }) =>
+      ifKnown`If these are your users, raise the limit of open files, which is ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
+      'If these are your users, raise balancer.max_connections',
   },
   'unlisted-proxy': {
     topic: 'server',
