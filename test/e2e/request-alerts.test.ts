@@ -18,7 +18,7 @@ createServer(({ url }, response) => {
     appendFileSync(process.env.SERVER_LEDGER, 'crash\\n')
     throw new Error('cannot export')
   }
-  if (url === '/login') response.setHeader('set-cookie', 'x'.repeat(20_000))
+  if (url.startsWith('/login')) response.setHeader('set-cookie', 'x'.repeat(20_000))
   if (url === '/report') response.write('x', () => setTimeout(() => response.destroy(), 100))
   else if (url === '/stream') response.write('x')
   else if (url !== '/hang') response.end()
