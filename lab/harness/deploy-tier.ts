@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { Machines } from './machines.ts'
 import { MUSTER, programPath, SHOP_APP } from './programs.ts'
 import { TestProcess } from './test-process.ts'
-import { linesOf, Tier, type TierAgent } from './tier.ts'
+import { linesOf, type MusterConfig, Tier, type TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
 
 /** All hosts have the same path for their state, or each would need a build of its own. */
@@ -31,15 +31,18 @@ export class DeployTier implements AsyncDisposable {
   readonly machines: Machines
   readonly #agents = new Map<number, TierAgent>()
   readonly #commands: TestProcess[] = []
+  readonly #balancerConfig: MusterConfig
 
-  private constructor(machines: Machines, tier: Tier) {
+  private constructor(machines: Machines, tier: Tier, balancerConfig: MusterConfig) {
+    this.#balancerConfig = balancerConfig
     this.machines = machines
     this.tier = tier
   }
 
-  static async open(hosts: readonly number[]): Promise<DeployTier> {
+  /** @param balancerConfig more sections of the balancer's own file */
+  static async open(hosts: readonly number[], balancerConfig: MusterConfig = {}): Promise<DeployTier> {
     const machines = await Machines.open(hosts, 'lan')
-    const fleet = new DeployTier(machines, await Tier.open(machines))
+    const fleet = new DeployTier(machines, await Tier.open(machines), balancerConfig)
     try {
       fleet.#prepareLaptop()
       await Promise.all(hosts.map(host => fleet.#start(host)))
@@ -177,7 +180,7 @@ export class DeployTier implements AsyncDisposable {
     const agent = tier.muster(`host-${host}`, host, {
       cluster,
       state_dir: STATE_DIR,
-      ...(host === 1 && { balancer }),
+      ...(host === 1 && { balancer, ...this.#balancerConfig }),
     })
     this.#agents.set(host, agent)
     const path = `${this.#path('bin')}:${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`

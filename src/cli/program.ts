@@ -41,8 +41,8 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   ],
   'Every day': [
     {
-      usage: 'status',
-      description: 'show services, pools and servers, with the reason for each state',
+      usage: 'status [application]',
+      description: "show an application, or this host's services, pools and servers",
       load: () => import('./commands/status.ts'),
     },
     {

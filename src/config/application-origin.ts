@@ -16,6 +16,7 @@ export function originOf(application: ApplicationSpec, salt: string, code: strin
     name: written.name,
     hosts: hosts.length === application.hosts.length ? undefined : hosts.map(labelOf),
     digest: saltedHash(salt, written),
+    variables: Object.keys(written.settings['env'] ?? {}),
     written,
   }))
   return { salt, code, packages, trees: {}, sections, services }

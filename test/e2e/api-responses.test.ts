@@ -206,6 +206,7 @@ async function deployApplication(lb: string): Promise<void> {
     ({ end }) => end === 'done',
   )
   await ask(lb, 'POST /internal/deploy-interrupt', { id: 'shop' })
+  await ask(lb, 'GET /v1/application', { name: application })
   const { servers } = await ask(lb, 'GET /internal/pool-traffic', { pools: 'web' })
   const address = servers[0]?.address ?? ''
   await ask(lb, 'POST /internal/own-request', { pool: 'web', address, path: '/' })

@@ -37,7 +37,7 @@ asRoot("the daily commands in an application's folder act on all its hosts", asy
   const before = await pids()
   expect(await muster('restart web')).toMatch(/^application shop\n/)
   await eventually(pids, after => after.every(pid => pid !== undefined && !before.includes(pid)))
-  expect(await muster('status')).toMatch(/^shop_web +host-2 .* ready/m)
+  expect(await muster(`status --host ${fleet.tier.ip(1)}`)).toMatch(/^shop_web +host-2 .* ready/m)
   expect(await muster('history web --kind command')).toContain('restart')
 
   fleet.commit('shop', 'v2')

@@ -142,7 +142,7 @@ asRoot(
     expect(fleet.migrations()).toEqual(['v1', 'v2-errors', 'v3', 'v3'])
     expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
-    expect((await fleet.muster('shop', ['status'])).output).toMatch(/^shop +\w{12} +complete/m)
+    expect((await fleet.muster('shop', ['status'])).output).toMatch(/^complete +\w{7,} by /m)
     const { report } = await apiRequest(fleet.agent(1).socket, 'GET /v1/report')
     expect(report).toMatchObject({ releases: [{ application: 'shop', commit: expect.any(String) }] })
     await deploy(fleet, ['--remove'])

@@ -67,7 +67,7 @@ export function followReleases(
   })
 }
 
-function portsOf(balancing: Balancing) {
+export function portsOf(balancing: Balancing) {
   const frontends = Object.values(balancing.settings().frontends)
   const frontend = frontends.find(({ bind, mode }) => bind.length > 0 && mode !== 'tcp')
   const portOf = (binds: readonly string[] = []) =>

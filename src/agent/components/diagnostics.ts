@@ -1,7 +1,6 @@
 import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
-import type { Applications } from '../../replicas/applications/index.ts'
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type Applications, readRelease } from '../../replicas/applications/index.ts'
 import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
 import {
   answerFacts,
@@ -23,6 +22,7 @@ import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../event-log/event-log-api.ts'
 import { statusOf } from '../status.ts'
+import { portsOf } from './applications.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
 import type { Shipping } from './shipping.ts'
@@ -118,9 +118,18 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   const { clock, serf, peers, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
-  const { Hosts, Reporter, ClusterTraffic } = await loadReport()
+  const { ApplicationList, Hosts, Reporter, ClusterTraffic } = await loadReport()
   const traffic = new ClusterTraffic({ clock, counts: balancing.counts })
   const hosts = new Hosts({ clock, serf, peers })
+  const applications = new ApplicationList({
+    serf,
+    peers,
+    eventLog,
+    reports: () => parts.applications.reports(),
+    readRelease: (name, id) => readRelease(node.config.state_dir, name, id),
+    ports: () => portsOf(balancing),
+  })
+  await applications.start(scope)
   const reporter = new Reporter({
     sources,
     balancing,
@@ -129,13 +138,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     config: () => configuring.active,
     peers,
     deploys: () => deploys.jobs(),
-    releases: () => {
-      const all = parts.applications.reports()
-      const releases = all.flatMap(({ name, complete: [own] }) =>
-        own ? { ...own, release: releaseNameOf(own.release), application: name } : [],
-      )
-      return releases.length === 0 ? undefined : releases
-    },
+    applications: () => applications.list(),
   })
   components.add({
     api: {
@@ -146,6 +149,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
         node: node.node,
         problem: await reporter.notifier.test(),
       }),
+      'GET /v1/application': async ({ name }) => applications.statusOf(name, await reporter.moment()),
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),

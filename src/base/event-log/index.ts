@@ -12,6 +12,7 @@ export type {
   EventLogEntry,
   EventLogRecord,
   MemberEntry,
+  RecordedDeploy,
   RecordedMember,
   PoolServer,
   RecordedReceipt,

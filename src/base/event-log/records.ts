@@ -118,6 +118,27 @@ export interface CommandEntry {
   /** Why the command was refused, as a text. `why` has the code. */
   readonly refusal?: string
   readonly why?: RecordedReason | undefined
+  /** Only for the start and the end of a deploy. */
+  readonly deploy?: RecordedDeploy | undefined
+}
+
+export interface RecordedDeploy {
+  readonly application: string
+  readonly number: number
+  readonly outcome: 'running' | 'complete' | 'failed' | 'unknown'
+  readonly reason?: string | undefined
+  /** The deploy as root has offered it to this host. Undefined if this host has no such offer. */
+  readonly offer?:
+    | {
+        readonly number: number
+        readonly release: string
+        readonly commit?: string | undefined
+        readonly subject?: string | undefined
+        readonly user: string
+        readonly atMs: number
+        readonly keepsDatabases?: boolean | undefined
+      }
+    | undefined
 }
 
 /** Outlier detection has found a fault, or the fault is over. */

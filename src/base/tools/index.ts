@@ -40,6 +40,7 @@ export { Feed } from './feed.ts'
 export {
   CONTROL_CHARACTERS,
   formatAge,
+  formatNumber,
   formatBytes,
   formatCount,
   quote,

@@ -36,6 +36,8 @@ test.each([
   ['restart shop_web --on web-2', 'root@b: restart --on=web-2 shop_web'],
   ['restart web --host a --no-wait', 'root@a: restart --no-wait shop_web'],
   ['logs web -f --grep web', 'root@b: logs --follow --grep=web --all-hosts shop_web'],
+  ['status -o json', 'root@b: status --output=json shop'],
+  ['status --host a', 'root@a: status'],
   ['logs web-2:20417', 'root@b: logs web-2:20417'],
   ['drain a --pool web', 'root@b: drain --pool=shop_web a'],
   ['run a -- ls --host x', 'root@a: run shop_a -- ls --host x'],
@@ -90,5 +92,5 @@ test('a command asks the agent that a variable names', () => {
 
 test.runIf(process.getuid?.() === 0)("root follows another user's file only if he names it", () => {
   expect(musterIn({}, 'status', {}, 65_534)).toMatchObject({ status: 2, stdout: '' })
-  expect(musterIn({}, 'status -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status\n')
+  expect(musterIn({}, 'status -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status shop\n')
 })

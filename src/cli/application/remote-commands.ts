@@ -54,6 +54,7 @@ export function remoteWordsOf(
   const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
   if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
   const args = name === undefined ? [] : [name, ...others]
+  if (remote.takesApplication && name === undefined && !namesHost) args.push(application.name)
   const { args: own, program } = splitAtDashes(command)
   if (program !== undefined) args.splice(own.length, 0, '--')
   return [command.name(), ...flags, ...args]

@@ -57,6 +57,7 @@ export async function rollOut(
     release: target.id,
     number,
     commit: target.commit,
+    subject: target.subject,
     user: deployer(),
     keepsDatabases: options.isBack,
   }

@@ -23,6 +23,8 @@ import { UsageError } from '../output/usage-error.ts'
 import { run, type RunOptions } from './programs.ts'
 import { LocalTree } from './tree.ts'
 
+const SUBJECT_LENGTH_MAX = 120
+
 export interface Source {
   /** A temporary folder with the code. It has no file that a setting names as a secret. */
   readonly folder: string
@@ -31,6 +33,8 @@ export interface Source {
   readonly secrets: ReadonlyMap<string, LocalTree>
   /** Such as `3f9c2a7`, or `3f9c2a7-dirty` with uncommitted changes. */
   readonly commit: string
+  /** The first line of the commit's message. */
+  readonly subject: string
   /** Sentences about what is not sent. */
   readonly notes: readonly string[]
 }
@@ -93,6 +97,9 @@ export async function collectSource(
     folder,
     code: new LocalTree(folder),
     secrets,
+    subject: (await git('log', '-1', '--no-show-signature', '--format=%s'))
+      .trim()
+      .slice(0, SUBJECT_LENGTH_MAX),
     commit: isDirty && changed.length > 0 ? `${commit}-dirty` : commit,
     notes: isLeftOut
       ? [`not committed, so not sent: ${joinNames(names)}. To send them, too: --dirty`]

@@ -12,7 +12,12 @@ import {
   releaseFor,
   saltedHash,
 } from '../../config/application.ts'
-import { EMPTY_RELEASE, type Origin, type Release } from '../../replicas/applications/schema.ts'
+import {
+  type Deploy,
+  EMPTY_RELEASE,
+  type Origin,
+  type Release,
+} from '../../replicas/applications/schema.ts'
 import type { ApplicationHosts, Member } from './application-hosts.ts'
 import { builderFor, Builds, kindOf, type Need, type Recipe } from './builds.ts'
 import { History } from './history.ts'
@@ -23,6 +28,7 @@ import type { Source } from './source.ts'
 export interface Target {
   readonly id: string
   readonly commit: string | undefined
+  readonly subject?: string | undefined
   /** Returns a host's part. */
   readonly releaseOf: (host: Member) => Release
   /** Sends what a host lacks. @returns the assets that the release shares there */
@@ -93,7 +99,7 @@ export class Targets {
         )
       trees[keyOf(need)] = tree
     }
-    return { ...this.#targetOf(past.name, past.deploy.commit, { ...origin, trees }), application }
+    return { ...this.#targetOf(past.name, past.deploy, { ...origin, trees }), application }
   }
 
   /** Returns a release without services and pools. */
@@ -131,10 +137,14 @@ export class Targets {
     const { code, packages, sections, services } = origin
     const digests = [...services, ...source.secrets.values()].map(({ digest }) => digest)
     const name = saltedHash(salt, [code, packages, sections, digests])
-    return this.#targetOf(name.slice(0, 12), source.commit, origin)
+    return this.#targetOf(name.slice(0, 12), source, origin)
   }
 
-  #targetOf(name: string, commit: string | undefined, origin: Origin): Target {
+  #targetOf(
+    name: string,
+    { commit, subject }: Pick<Deploy, 'commit' | 'subject'>,
+    origin: Origin,
+  ): Target {
     const application = applicationFrom(origin, this.#work.application)
     const placed = this.#hosts.placed()
     const placement = [
@@ -167,7 +177,13 @@ export class Targets {
       await this.#builds.bring(host, releaseOf(host).trees ?? [])
       return await this.#bringEarlier(host, plans)
     }
-    return { id: name + saltedHash(origin.salt, placement).slice(0, 8), commit, releaseOf, bring }
+    return {
+      id: name + saltedHash(origin.salt, placement).slice(0, 8),
+      commit,
+      subject,
+      releaseOf,
+      bring,
+    }
   }
 
   /** Old pages can also ask a new host for their scripts. Without them, the deploy still goes on. */

@@ -9,9 +9,12 @@ import {
 } from '../../cluster/api/index.ts'
 import { count, formatAge, messageOf, shell } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
+import { isBalancer } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { alertsText, headlineText } from '../output/alerts-text.ts'
+import { applicationText } from '../output/application-text.ts'
+import { EXIT } from '../output/exit.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { scaleText } from '../output/scale-text.ts'
@@ -20,15 +23,17 @@ import type { CommandSpec } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [],
-  examples: ['muster status -o json'],
+  examples: ['muster status shop', 'muster status -o json'],
   connection: 'api',
-  remote: {},
-  run: runStatus,
+  remote: { takesApplication: true },
+  run: (options, [name]) =>
+    name === undefined ? runStatus(options) : runApplicationStatus(name, options),
 }
 
 /** The time limit for the response of the balancers. */
 const DRAINS_MS_MAX = 3_000
 const ADDRESSES_MS_MAX = 1_500
+const BALANCERS_ASKED_MAX = 3
 
 async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
@@ -58,6 +63,29 @@ async function runStatus(options: ApiOptions): Promise<void> {
 
 function wordsOf(alert: Alert | undefined) {
   return alert && { description: alert.description, next: alert.next }
+}
+
+/** Asks one balancer after the other, this node first. If none can tell, shows the status of this host. */
+async function runApplicationStatus(name: string, options: ApiOptions): Promise<void> {
+  const socket = socketOf(options)
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  const balancers = members.filter(({ tags, status }) => isBalancer(tags) && status === 'alive')
+  let problem = 'no balancer is alive'
+  for (const node of [
+    undefined,
+    ...balancers.slice(0, BALANCERS_ASKED_MAX).map(member => member.name),
+  ]) {
+    const found = await apiRequest(socket, 'GET /v1/application', { name, node }).catch(
+      (failure: unknown) => {
+        if (node !== undefined) problem = messageOf(failure)
+      },
+    )
+    if (found)
+      return formatOf(options) === 'json' ? printJson(found) : print(applicationText(found, Date.now()))
+  }
+  printMessage(printable(`cannot show ${name}, so this is the status of one host: ${problem}`))
+  process.exitCode = EXIT.failed
+  await runStatus(options)
 }
 
 /** Asks the balancers for their shared addresses. Returns undefined if there are none, or no response. */
@@ -109,10 +137,20 @@ function applicationTable(applications: readonly ApplicationReport[]): string {
       if (deploy === undefined) return []
       const state = deploy === lease ? 'deploying' : isOutdated ? 'outdated' : 'complete'
       const age = `${formatAge(Math.max(0, Date.now() - deploy.atMs))} ago`
-      return [[name, releaseNameOf(deploy.release), state, deploy.commit ?? '-', deploy.user, age]]
+      return [
+        [
+          name,
+          releaseNameOf(deploy.release),
+          state,
+          deploy.commit ?? '-',
+          deploy.user,
+          age,
+          deploy.subject ?? '',
+        ],
+      ]
     }),
   )
-  return formatTable([['APPLICATION', 'RELEASE', 'STATE', 'COMMIT', 'BY', 'WHEN'], ...rows])
+  return formatTable([['APPLICATION', 'RELEASE', 'STATE', 'COMMIT', 'BY', 'WHEN', 'SUBJECT'], ...rows])
 }
 
 function addressTable(addresses: readonly AddressReport[]): string {

@@ -25,6 +25,8 @@ export interface CommandSpec {
 export interface Remote {
   /** True if the first argument can be a service, by its name in the application's file. */
   readonly takesService?: true
+  /** True if the first argument is an application. It is the folder's own, unless the user names a host. */
+  readonly takesApplication?: true
   /** True if the command gets `--all-hosts`, unless the user names a host. */
   readonly allHosts?: true
   /** True if it must run on a host of that service. Default: on a balancer, if one answers. */

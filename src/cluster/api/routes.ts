@@ -136,6 +136,16 @@ export const ROUTES = {
     response: 'ReportMoment',
     isForBalancers: true,
   },
+  'GET /v1/application': {
+    summary: 'Returns the status, the replicas and the last deploys of an application.',
+    rights: ['socket', 'viewer', 'operator', 'cluster'],
+    isCommand: true, // its alerts quote log lines
+    query: z.object({ name: params.text.describe('The name of an application.') }),
+    response: 'ApplicationStatus',
+    hasSentences: true,
+    responseBytesMax: 2 * MIB,
+    isForBalancers: true,
+  },
   'GET /v1/traffic': {
     summary: 'Returns the traffic of the last hour.',
     rights: ['socket', 'viewer', 'operator'],

@@ -94,6 +94,7 @@ const allowedForAgent = (key: Buffer, query = '') =>
 // These lists repeat the table on purpose: a right over the network must be given in two places.
 const FOR_VIEWERS = [
   'GET /v1/addresses',
+  'GET /v1/application',
   'GET /metrics',
   'GET /v1/drains',
   'GET /v1/failures',
@@ -139,6 +140,7 @@ const FOR_AGENTS = [
   'GET /internal/view',
   'GET /internal/cluster-view',
   'GET /internal/pre-deploy',
+  'GET /v1/application',
   'GET /v1/rollout',
   'GET /internal/routes',
   'GET /v1/status',

@@ -23,6 +23,7 @@ export type { Sources } from './why/sources.ts'
 /** Loads the code of the report, which only balancers need. */
 export const loadReport = async () => ({
   ...(await import('./report/reporter.ts')),
+  ...(await import('./report/applications.ts')),
   ...(await import('./report/hosts.ts')),
   ...(await import('./report/cluster-traffic.ts')),
 })

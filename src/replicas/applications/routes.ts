@@ -21,6 +21,7 @@ export const APPLICATION_ROUTES = {
       release,
       number: deployNumber.optional(),
       commit: params.optionalShortText,
+      subject: params.optionalShortText,
       user: params.optionalText,
       keepsDatabases: params.flag,
     }),

@@ -21,6 +21,8 @@ export const Deploy = z.object({
   number: z.int().min(1),
   release: Id,
   commit: z.string().optional(),
+  /** The first line of the commit's message. */
+  subject: z.string().optional(),
   user: z.string(),
   /** The time of the offer, by this host's wall clock. */
   atMs: z.number(),
@@ -60,6 +62,8 @@ export const Origin = z.object({
       /** Undefined for all hosts. */
       hosts: z.array(z.string()).optional(),
       digest: z.string(),
+      /** The names in its `env`. */
+      variables: z.array(z.string()).optional(),
       /** The service as it was written. If this host does not run it, its settings have only `pool`. */
       written: Settings,
     }),

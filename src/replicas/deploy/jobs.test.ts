@@ -52,8 +52,13 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
     members: () =>
       HOSTS.map(name => ({ name, status: 'alive', tags: name === 'c' ? withBalancerRole({}) : {} })),
   }
-  const append = (entry: object) => history.push(Object.values(entry).slice(2).join(': '))
-  const reported = new ReportedDeploys({ clock, log: silentLog, eventLog: { append } })
+  const append = (entry: object) => history.push(Object.values(entry).slice(2, 4).join(': '))
+  const reported = new ReportedDeploys({
+    clock,
+    log: silentLog,
+    eventLog: { append },
+    applications: { findOffer: () => undefined },
+  })
   const file = {
     read: () =>
       saved.states instanceof Error ? Promise.reject(saved.states) : Promise.resolve(saved.states),

@@ -144,6 +144,7 @@ export class DeployJobs {
     const record = this.#addRecord({
       id: request.id,
       service: request.application,
+      number: deploy.number,
       user: deploy.user,
       since: new Date(clock.wallMs()).toISOString(),
       hosts: [],

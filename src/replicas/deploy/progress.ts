@@ -100,22 +100,21 @@ export class ProgressReporter implements Disposable {
 
 /** Sums up a deploy for balancers and the history. @param next the hosts that are about to begin */
 export function progressOf(state: DeployState, next: readonly string[] = []): DeployProgress {
-  const { id, service, user, hosts, unchanged, preDeploy, preDeployHost, end } = state
+  const { id, service, number, user, hosts, unchanged, preDeploy, preDeployHost, end } = state
   const running = [...hosts.filter(host => host.state === 'running').map(({ node }) => node), ...next]
   const names = running.length > NAMES_MAX ? `${running.length} hosts` : joinNames(running)
   const failed = hosts.find(host => host.state === 'failed' || host.state === 'stuck')
   const isMigrating = preDeploy !== undefined && preDeploy !== 'done'
+  const problem = [state.error?.message ?? failed?.node, failed?.sentence].filter(Boolean).join(': ')
   return {
     id,
     service,
+    number,
     user,
     done: hosts.filter(host => host.state === 'done').length,
     total: hosts.length + unchanged.length,
     now: isMigrating ? `the migration on ${preDeployHost}` : running.length === 0 ? '' : names,
-    problem: (state.error?.message ?? (failed && `${failed.node}: ${failed.sentence}`))?.slice(
-      0,
-      PROBLEM_CHARACTERS_MAX,
-    ),
+    problem: problem.slice(0, PROBLEM_CHARACTERS_MAX) || undefined,
     end,
   }
 }

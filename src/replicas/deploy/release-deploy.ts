@@ -116,7 +116,7 @@ export class ReleaseDeploy {
   /** Resolves when the deploy is over, and its outcome is in the record. Never rejects. */
   async run(): Promise<void> {
     const { record, reporter, save } = this.#deps
-    await save()
+    await Promise.all([save(), reporter.report(progressOf(record.state))])
     const isComplete = await this.#try().then(
       () => true,
       (failure: unknown) => {

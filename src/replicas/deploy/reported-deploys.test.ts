@@ -8,11 +8,16 @@ const PROGRESS = { id: 'a', service: 'web', user: 'anna', done: 1, total: 4, now
 function setUp() {
   const clock = new VirtualClock()
   const records: string[] = []
-  const append = (entry: object) => records.push(Object.values(entry).slice(1).join(': '))
+  const append = (entry: object) => records.push(Object.values(entry).slice(1, 4).join(': '))
   return {
     clock,
     records,
-    deploys: new ReportedDeploys({ clock, log: silentLog, eventLog: { append } }),
+    deploys: new ReportedDeploys({
+      clock,
+      log: silentLog,
+      eventLog: { append },
+      applications: { findOffer: () => undefined },
+    }),
   }
 }
 

@@ -8,7 +8,8 @@ import {
   type Timer,
 } from '../../base/tools/index.ts'
 import { applicationOf } from '../../cluster/tags/index.ts'
-import type { EventLog } from '../../base/event-log/index.ts'
+import type { EventLog, RecordedDeploy } from '../../base/event-log/index.ts'
+import type { Applications } from '../applications/index.ts'
 
 /** The summary of a deploy that its agent sends to the balancers. */
 export type DeployProgress = RequestOf<'POST /internal/deploy-progress'>
@@ -17,6 +18,7 @@ interface DeploysDeps {
   readonly clock: Clock
   readonly log: Log
   readonly eventLog: Pick<EventLog, 'append'>
+  readonly applications: Pick<Applications, 'findOffer'>
 }
 
 interface Deploy {
@@ -70,7 +72,7 @@ export class ReportedDeploys implements Disposable {
     const deploy = this.#deploys.get(next.id) ?? this.#add(next)
     if (deploy.progress.end !== undefined) return {}
     const before = JSON.stringify(this.jobs())
-    if (deploy.expiry === undefined) this.#recordDeploy(next, 'begun')
+    if (deploy.expiry === undefined) this.#recordDeploy(next, 'begun', { outcome: 'running' })
     deploy.progress = { ...next, stoppedBy: deploy.progress.stoppedBy }
     if (next.stoppedBy !== undefined) this.#markStopped(deploy, next.stoppedBy)
     deploy.expiry?.cancel()
@@ -95,7 +97,7 @@ export class ReportedDeploys implements Disposable {
    * Writes the outcome of a deploy to the event log. A missing `end` means that it stopped reporting.
    */
   recordEnd(progress: DeployProgress): void {
-    this.#recordDeploy(progress, outcomeOf(progress))
+    this.#recordDeploy(progress, outcomeOf(progress), endOf(progress))
   }
 
   [Symbol.dispose](): void {
@@ -134,9 +136,18 @@ export class ReportedDeploys implements Disposable {
     this.recordEnd(deploy.progress)
   }
 
-  #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
-    const command = shell`deploy ${service}`
-    this.#deps.eventLog.append({ kind: 'command', actor, command, outcome })
+  /** The release and its commit come from this host's own offer, so no member can invent them. */
+  #recordDeploy(
+    { user: actor = 'operator', service, number }: DeployProgress,
+    outcome: string,
+    state: Pick<RecordedDeploy, 'outcome' | 'reason'>,
+  ): void {
+    const { eventLog, applications } = this.#deps
+    const deploy =
+      number === undefined
+        ? undefined
+        : { application: service, number, ...state, offer: applications.findOffer(service, number) }
+    eventLog.append({ kind: 'command', actor, command: shell`deploy ${service}`, outcome, deploy })
   }
 }
 
@@ -158,6 +169,21 @@ function outcomeOf(progress: DeployProgress): string {
   const how =
     end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
   return `its agent ${how}; ${howFar}. The hosts agree on one release by themselves`
+}
+
+function endOf({
+  end,
+  problem,
+  stoppedBy,
+  user = 'operator',
+}: DeployProgress): Pick<RecordedDeploy, 'outcome' | 'reason'> {
+  if (end === 'done') return { outcome: 'complete' }
+  if (end === 'failed') return { outcome: 'failed', reason: problem }
+  if (end === undefined || end === 'agent-killed')
+    return { outcome: 'unknown', reason: 'the agent that ran it has not reported its end' }
+  const reason =
+    end === 'agent-stopped' ? 'the agent that ran it has stopped' : `stopped by ${stoppedBy ?? user}`
+  return { outcome: 'failed', reason }
 }
 
 function countText({ done, total }: DeployProgress): string {

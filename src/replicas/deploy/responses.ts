@@ -86,6 +86,7 @@ export type DeployBegun = Infer<typeof DeployBegun>
 export const DeployReport = z.object({
   id: text,
   service: text, // the name of the application
+  number: integer.optional(), // the number of the deploy
   user: text,
   since: isoTime,
   preDeployHost: text.optional(), // runs the last command `pre_deploy` that has begun

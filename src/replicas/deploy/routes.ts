@@ -53,6 +53,7 @@ export const DEPLOY_ROUTES = {
       .object({
         id: params.shortText, // tells two deploys of one application apart
         service: params.shortText,
+        number: params.wholeNumber().optional(), // the number of the deploy
         user: params.optionalShortText,
         done: params.wholeNumber(), // a number of hosts, like `total`
         total: params.wholeNumber(z.int().min(1, 'at least 1')),

@@ -13,7 +13,7 @@ interface DeploysDeps extends PreDeploysDeps {
   readonly log: Log
   readonly eventLog: Pick<EventLog, 'append'>
   readonly hosts: DeployHosts
-  readonly applications: Pick<Applications, 'offerOf'>
+  readonly applications: Pick<Applications, 'offerOf' | 'findOffer'>
   /** The file that keeps how far the last deploys have come. */
   readonly path: string
 }

@@ -122,7 +122,7 @@ a second line"
   done
 
   [ "$(muster run web -- cat version)" = 5 ] || fail 'muster run does NOT work'
-  servers=$(muster status | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
+  servers=$(muster status --host lb-1 | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
   for server in ${servers:?}; do is_closed "$server"; done
   SECRET=after-the-break-in
   sh -c "$deploy" sh deploy --clean

@@ -1,11 +1,12 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, text } from './common.ts'
+import { boolean, type Infer, integer, text, texts } from './common.ts'
 import { STAGES } from './constants.ts'
 
 export const ApplicationDeploy = z.object({
   number: integer.describe('It rises with each deploy, also with a rollback.'),
   release: text.describe('The first 12 digits name the release. The others stand for its hosts.'),
   commit: text.optional(),
+  subject: text.optional().describe("The first line of the commit's message."),
   user: text,
   atMs: integer,
   keepsDatabases: boolean.optional().describe('It is a rollback, which changes no database.'),
@@ -34,3 +35,45 @@ export const ApplicationReport = z
   })
   .describe('An application on one host.')
 export type ApplicationReport = Infer<typeof ApplicationReport>
+
+export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
+  .extend({
+    release: text,
+    outcome: z
+      .enum(['running', 'complete', 'failed', 'rolled back', 'unknown'])
+      .describe(
+        '`rolled back`: it was complete, and a rollback has left it. `unknown`: this balancer has missed its end.',
+      ),
+    reason: text.optional().describe('Why it is not complete.'),
+  })
+  .describe('A deploy, and how it has ended.')
+export type ReportDeploy = Infer<typeof ReportDeploy>
+
+export const ReportApplication = z
+  .object({
+    name: text,
+    domains: texts.describe('For example `https://shop.example.org`. `*` stands for any name.'),
+    pools: texts,
+    active: ReportDeploy.optional().describe('Absent until a deploy is complete.'),
+    newer: ReportDeploy.optional().describe('The last deploy, if it is not the active one.'),
+  })
+  .describe('An application that `muster deploy` has put on this balancer.')
+export type ReportApplication = Infer<typeof ReportApplication>
+
+export const ReportReplica = z.object({
+  host: text,
+  state: text.describe(
+    'The state of its service, such as `ready` or `backoff`. `out`, `drained` or `draining` if it is ready, but not in traffic. `unknown` if its host does not answer.',
+  ),
+  note: text.describe('The reason for the state. Can be empty.'),
+})
+export type ReportReplica = Infer<typeof ReportReplica>
+
+export const ReportService = z
+  .object({
+    name: text.describe("As in the application's file."),
+    variables: texts.describe('Only their names.'),
+    replicas: z.array(ReportReplica).describe('Sorted by host.'),
+  })
+  .describe('A service of the active release.')
+export type ReportService = Infer<typeof ReportService>

@@ -1,4 +1,5 @@
 import * as z from 'zod'
+import { ApplicationDeploy } from './applications.ts'
 import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from './common.ts'
 import type { HISTORY_KINDS } from './constants.ts'
 import { MemberReport } from './members.ts'
@@ -60,6 +61,16 @@ export const CommandRecord = record('command', {
   server: text.optional(),
   refusal: text.optional().describe('Why the command was refused.'),
   why: Why.optional(),
+  deploy: z
+    .object({
+      application: text,
+      number: integer,
+      outcome: text,
+      reason: text.optional(),
+      offer: ApplicationDeploy.optional(),
+    })
+    .optional()
+    .describe('Only for the start and the end of a deploy.'),
 }).describe('Somebody gave a command.')
 
 export const GuardRecord = record('guard', {

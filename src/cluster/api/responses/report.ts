@@ -3,8 +3,8 @@
  * Times are Unix times in ms by the agent's clock. Texts can come from untrusted peers.
  */
 import * as z from 'zod'
-import { Alert, Status } from './alerts.ts'
-import { ApplicationDeploy } from './applications.ts'
+import { Alert, Status, Summary } from './alerts.ts'
+import { ReportApplication, ReportDeploy, ReportService } from './applications.ts'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { ResponseTimes, MissingBalancer } from './metrics.ts'
 import { ScaleReport } from './scale.ts'
@@ -198,10 +198,7 @@ export const HealthReport = z
     routes: z.array(ReportRoute),
     refusals: z.array(ReportRefusal).optional().describe('Absent if there is none. At most 100.'),
     jobs: z.array(ReportJob),
-    releases: z
-      .array(ApplicationDeploy.extend({ application: text }))
-      .optional()
-      .describe('The complete release of each application that this balancer has.'),
+    applications: z.array(ReportApplication).optional().describe('Absent if there is none.'),
     changes: z
       .array(ReportChange)
       .describe(
@@ -277,6 +274,17 @@ export const ReportMoment = z.object({
   traffic: TrafficSample.optional().describe('With `servers`. Absent if nothing was measured then.'),
 })
 export type ReportMoment = Infer<typeof ReportMoment>
+
+export const ApplicationStatus = ReportApplication.extend({
+  summary: Summary,
+  alerts: HealthReport.shape.alerts,
+  recent: RequestCounts.optional().describe(
+    'Of its pools in the last 5 minutes. `times` are those of its slowest pool.',
+  ),
+  services: z.array(ReportService),
+  deploys: z.array(ReportDeploy).describe('The newest is first. At most 10.'),
+}).describe('One application on all its hosts.')
+export type ApplicationStatus = Infer<typeof ApplicationStatus>
 
 export const ReportEvent = z
   .discriminatedUnion('event', [

@@ -34,7 +34,7 @@ export class Changes {
   }
 
   addChange(change: Change): void {
-    // The end of a deploy replaces its start. Other outcomes are different changes.
+    // The end of a command replaces its start. Other outcomes are different changes.
     const earlier = this.#list.find(
       ({ what, why, atMs, isBegun }) =>
         what === change.what && (why === change.why || isBegun) && change.atMs - atMs < HOUR_MS,
@@ -61,6 +61,17 @@ export class Changes {
       return record.outcome === 'done'
         ? undefined
         : { what: 'notify could not send its message', why: how, who: '', isFault: true }
+    // A deploy that runs is a job, and a complete one has a record of its release.
+    if (record.kind === 'command' && record.deploy !== undefined) {
+      const { outcome, reason = '' } = record.deploy
+      if (outcome === 'running' || outcome === 'complete') return undefined
+      return {
+        what: `${what} ${outcome === 'failed' ? outcome : 'was cut off'}`,
+        why: reason,
+        who,
+        isFault: true,
+      }
+    }
     if (record.kind === 'command' && record.settings !== undefined)
       return { ...settingsText(record), who, isFault: false }
     if (record.kind === 'command') {

@@ -67,7 +67,7 @@ export interface ReporterDeps {
     readonly dashboard: Pick<HealthReport, 'name' | 'colour'>
   }
   readonly deploys: () => readonly ReportJob[]
-  readonly releases: () => HealthReport['releases']
+  readonly applications: () => HealthReport['applications']
 }
 
 /**
@@ -472,7 +472,7 @@ export class Reporter {
       routes: parts.routesFor(balancing.settings(), sources.certificates()),
       refusals: parts.refusalsFor(facts),
       jobs: [...deploys(), ...parts.jobsFor(facts)],
-      releases: this.#deps.releases(),
+      applications: this.#deps.applications(),
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }

@@ -180,9 +180,13 @@ export class Applications {
     return this.#get(name).offer({ ...deploy, atMs: this.#deps.clock.wallMs() })
   }
 
+  findOffer(name: string, number: number): Deploy | undefined {
+    return this.#all.get(name)?.saved.offers.find(deploy => deploy.number === number)
+  }
+
   /** Returns an offered deploy. @throws NotFoundError */
   offerOf(name: string, number: number): Deploy {
-    const offer = this.#all.get(name)?.saved.offers.find(deploy => deploy.number === number)
+    const offer = this.findOffer(name, number)
     if (offer === undefined) throw new NotFoundError(`deploy ${number} is not offered here`)
     return offer
   }

@@ -1,0 +1,62 @@
+/** Formats `muster status NAME`. A usual application fits on one screen. */
+import {
+  type ApplicationStatus,
+  deployOrigin,
+  deployTitle,
+  type ReportDeploy,
+  type ReportService,
+  type RequestCounts,
+} from '../../cluster/api/index.ts'
+import { formatNumber, groupBy } from '../../base/tools/index.ts'
+import { alertsText, headlineText } from './alerts-text.ts'
+import { formatTable, printable } from './table.ts'
+
+const DEPLOYS_SHOWN = 4
+
+export function applicationText(application: ApplicationStatus, nowMs: number): string {
+  const { summary, alerts, domains, active, recent, services, deploys } = application
+  const variables = [...new Set(services.flatMap(service => service.variables))]
+  const facts = [
+    ['domains', domains.join(' ')],
+    ['release', active ? `${deployTitle(active)} (${deployOrigin(active, nowMs)})` : 'none yet'],
+    ['requests', recent ? countsText(recent) : ''],
+    ['variables', variables.join(' ')],
+  ]
+  const parts = [
+    headlineText(summary),
+    alertsText(alerts, nowMs),
+    formatTable(facts.filter(([, text]) => text !== '')),
+    services.length > 0 &&
+      formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...services.flatMap(serviceRows)]),
+    deploysText(deploys.slice(0, DEPLOYS_SHOWN), nowMs),
+  ]
+  return parts.filter(Boolean).join('\n\n')
+}
+
+function countsText({ requests, failed, clientErrors, times }: RequestCounts): string {
+  const [all, bad, refused] = [requests, failed, clientErrors].map(formatNumber)
+  const speed =
+    times && `; median ${Math.ceil(times.medianMs)} ms, 95 % within ${Math.ceil(times.p95Ms)} ms`
+  return `${all} in 5 min, ${bad} failed, ${refused} got a 4xx${speed ?? ''}`
+}
+
+/** Replicas with the same state and the same note share a row. */
+function serviceRows({ name, replicas }: ReportService): string[][] {
+  if (replicas.length === 0) return [[name, 'none', '-']]
+  return [...groupBy(replicas, ({ state, note }) => `${state} ${note}`).values()].map(alike => {
+    const hosts = [...groupBy(alike, ({ host }) => host)].map(([host, { length }]) =>
+      length === 1 ? host : `${host} (${length})`,
+    )
+    const { state, note } = alike[0] ?? {}
+    return [name, `${alike.length} ${state}`, `${hosts.join(', ')}${note ? `: ${note}` : ''}`]
+  })
+}
+
+function deploysText(deploys: readonly ReportDeploy[], nowMs: number): string {
+  const rows = deploys.map(deploy => [deploy.outcome, deployOrigin(deploy, nowMs), deployTitle(deploy)])
+  const lines = formatTable([['DEPLOY', 'COMMIT', 'SUBJECT'], ...rows]).split('\n')
+  const reasons = [undefined, ...deploys.map(({ reason }) => reason)]
+  return lines
+    .map((line, index) => (reasons[index] ? `${line}\n  ${printable(reasons[index])}` : line))
+    .join('\n')
+}

@@ -1,0 +1,32 @@
+/** Describes an application in the same way for the dashboard and for `muster status`. */
+import { formatAge } from '../../base/tools/format.ts'
+import type { RecentCounts, ReportDeploy, RequestCounts } from './responses/index.ts'
+
+/**
+ * Adds up the recent requests of some pools. Percentiles cannot be added, so the times are those of the slowest pool.
+ * @returns undefined if nothing was counted, or if there is no pool
+ */
+export function countsOf(
+  recent: RecentCounts | undefined,
+  pools: readonly string[],
+): RequestCounts | undefined {
+  if (recent === undefined || pools.length === 0) return undefined
+  const all = Object.entries(recent.pools).flatMap(([name, counts]) =>
+    pools.includes(name) ? counts : [],
+  )
+  const sum = (part: 'requests' | 'failed' | 'clientErrors') =>
+    all.reduce((total, counts) => total + counts[part], 0)
+  const [times] = all.flatMap(counts => counts.times ?? []).sort((a, b) => b.p95Ms - a.p95Ms)
+  return { requests: sum('requests'), failed: sum('failed'), clientErrors: sum('clientErrors'), times }
+}
+
+/** Says what a deploy has brought: the subject of its commit, or else its release. */
+export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
+  if (/^0+$/.test(release)) return 'No services'
+  return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
+}
+
+/** Returns a text such as `3f9c2a7 by anna, 2 h ago`. */
+export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowMs: number): string {
+  return `${commit ?? release} by ${user}, ${formatAge(nowMs - atMs)} ago`
+}

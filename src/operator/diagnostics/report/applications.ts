@@ -1,0 +1,189 @@
+/** Describes the applications of this balancer: their releases, their deploys, and their replicas on all hosts. */
+import {
+  alertsIn,
+  type ApplicationReport,
+  type ApplicationStatus,
+  countsOf,
+  NotFoundError,
+  type ReportApplication,
+  type ReportDeploy,
+  type ReportMoment,
+  type ReportPool,
+  type ReportReplica,
+  type ReportService,
+  summaryOf,
+} from '../../../cluster/api/index.ts'
+import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
+import type { Scope } from '../../../base/tools/index.ts'
+import type { Peers } from '../../../cluster/peers/index.ts'
+import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
+import { domainsOf } from '../../../replicas/applications/index.ts'
+import { EMPTY_RELEASE, type Release, releaseNameOf } from '../../../replicas/applications/schema.ts'
+import type { HostFacts } from '../responses.ts'
+
+interface ApplicationListDeps {
+  readonly serf: Pick<Serf, 'members'>
+  readonly peers: Pick<Peers, 'askEach'>
+  readonly eventLog: Pick<EventLog, 'read' | 'listeners'>
+  readonly reports: () => readonly ApplicationReport[]
+  /** @throws if the file cannot be read */
+  readonly readRelease: (application: string, id: string) => Release
+  readonly ports: () => {
+    readonly httpPort: number | undefined
+    readonly httpsPort: number | undefined
+  }
+}
+
+const DEPLOYS_MAX = 10
+/** A new agent looks for deploys in this many commands of the event log. */
+const RECORDS_MAX = 1_000
+const ASK_MS = 3_000
+
+export class ApplicationList {
+  readonly #deps: ApplicationListDeps
+  /** The deploys that the event log has, by application. The newest is first. */
+  readonly #recorded = new Map<string, readonly ReportDeploy[]>()
+  /** The active release of each application. Its file never changes, and the report is made many times a second. */
+  readonly #releases = new Map<string, { readonly id: string; readonly release: Release }>()
+
+  constructor(deps: ApplicationListDeps) {
+    this.#deps = deps
+  }
+
+  async start(scope: Scope): Promise<void> {
+    const { eventLog } = this.#deps
+    for (const record of (await eventLog.read({ kinds: ['command'], limit: RECORDS_MAX })).records)
+      this.#add(record, { isOld: true })
+    scope.defer(eventLog.listeners.add(record => this.#add(record, { isOld: false })))
+  }
+
+  /** Returns undefined if there is no application. */
+  list(): ReportApplication[] | undefined {
+    const all = this.#deps.reports().flatMap(own => this.#describe(own) ?? [])
+    return all.length === 0 ? undefined : all
+  }
+
+  /** Answers `GET /v1/application`. Asks the application's hosts for their services. @throws NotFoundError */
+  async statusOf(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
+    const own = this.#deps.reports().find(other => other.name === name)
+    const application = own && this.#describe(own)
+    if (own === undefined || application === undefined)
+      throw new NotFoundError(`${report.node} has no such application`)
+    const scope = { name, pools: application.pools, application: name }
+    return {
+      ...application,
+      summary: summaryOf({ ...report, recent: traffic?.recent }, scope),
+      alerts: alertsIn(report.alerts, scope),
+      recent: countsOf(traffic?.recent, application.pools),
+      services: await this.#servicesOf(own, report.pools),
+      deploys: this.#deploysOf(own),
+    }
+  }
+
+  /** @param isOld true for a record of an earlier agent. If its deploy still runs, a new record follows */
+  #add(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
+    if (record.kind !== 'command' || record.deploy === undefined) return
+    const { application, number, offer, reason } = record.deploy
+    const known = this.#recorded.get(application) ?? []
+    // At its end, a deploy is no longer offered.
+    const begun = offer ?? known.find(deploy => deploy.number === number)
+    if (begun === undefined) return
+    const outcome = isOld && record.deploy.outcome === 'running' ? 'unknown' : record.deploy.outcome
+    this.#recorded.set(application, newestOf([...known, { ...begun, number, outcome, reason }]))
+  }
+
+  /** The host's own list of complete deploys counts more than what a job has reported. */
+  #deploysOf({ name, complete }: ApplicationReport): ReportDeploy[] {
+    const sure = complete.map(
+      ({ isLeft, ...deploy }): ReportDeploy => ({
+        ...deploy,
+        outcome: isLeft ? 'rolled back' : 'complete',
+      }),
+    )
+    return newestOf([...(this.#recorded.get(name) ?? []), ...sure])
+  }
+
+  /** Returns undefined for an application that is removed, or was never deployed. */
+  #describe(own: ApplicationReport): ReportApplication | undefined {
+    const [complete] = own.complete
+    const [last] = this.#deploysOf(own)
+    const newer = last?.number === complete?.number ? undefined : last
+    const isActive = complete !== undefined && !complete.release.startsWith(EMPTY_RELEASE)
+    if (!isActive && newer === undefined) return undefined
+    const release = this.#releaseOf(own)
+    const { httpPort = 80, httpsPort = 443 } = this.#deps.ports()
+    return {
+      name: own.name,
+      domains: (release ? domainsOf(release) : []).map(({ name, isHttps }) =>
+        isHttps
+          ? `https://${name}:${httpsPort}`.replace(/:443$/, '')
+          : `http://${name}:${httpPort}`.replace(/:80$/, ''),
+      ),
+      pools: Object.keys(release?.settings.balancer?.pools ?? {}),
+      active: isActive ? newestOf([{ ...complete, outcome: 'complete' }])[0] : undefined,
+      newer,
+    }
+  }
+
+  #releaseOf({ name, complete: [active] }: ApplicationReport): Release | undefined {
+    if (active === undefined) return undefined
+    const id = active.release
+    try {
+      if (this.#releases.get(name)?.id !== id)
+        this.#releases.set(name, { id, release: this.#deps.readRelease(name, id) })
+      return this.#releases.get(name)?.release
+    } catch {
+      return undefined // the application has an alert for it
+    }
+  }
+
+  async #servicesOf(own: ApplicationReport, pools: readonly ReportPool[]): Promise<ReportService[]> {
+    const { serf, peers } = this.#deps
+    const { origin, hosts: ips = {} } = this.#releaseOf(own) ?? {}
+    const hosts = Object.entries(ips).map(([label, ip]) => {
+      const members = serf.members().filter(member => member.ip === ip)
+      const alive = members.find(({ status }) => status === 'alive')
+      return { label, name: (alive ?? members[0])?.name ?? label, isAlive: alive !== undefined }
+    })
+    const asked = hosts.filter(({ isAlive }) => isAlive).map(({ name }) => name)
+    const { responses } = await peers.askEach(asked, 'GET /internal/facts', {}, { timeoutMs: ASK_MS })
+    return (origin?.services ?? []).map(({ name, variables = [], hosts: labels }) => ({
+      name,
+      variables,
+      replicas: hosts
+        .filter(({ label }) => labels?.includes(label) ?? true)
+        .sort((a, b) => (a.name < b.name ? -1 : 1))
+        .flatMap(host =>
+          replicasOn(host.name, responses.get(host.name), fullNameOf(own.name, name), pools),
+        ),
+    }))
+  }
+}
+
+/** Sorts deploys, and keeps the last entry for each number. */
+function newestOf(deploys: readonly ReportDeploy[]): ReportDeploy[] {
+  return [...new Map(deploys.map(deploy => [deploy.number, deploy])).values()]
+    .sort((a, b) => b.number - a.number)
+    .slice(0, DEPLOYS_MAX)
+    .map(deploy => ({ ...deploy, release: releaseNameOf(deploy.release) }))
+}
+
+/** @param facts undefined if the host has not answered */
+function replicasOn(
+  host: string,
+  facts: HostFacts | undefined,
+  service: string,
+  pools: readonly ReportPool[],
+): ReportReplica[] {
+  if (facts === undefined) return [{ host, state: 'unknown', note: 'its agent does not answer' }]
+  const own = facts.services.filter(({ name }) => name.replace(/\.\d+$/, '') === service)
+  return own.map(({ state, isFrozen, reason = '', pool, port }) => {
+    const server = pools
+      .find(({ name }) => name === pool)
+      ?.servers.find(({ id }) => id === `${pool}/${host}:${port}`)
+    if (state === 'ready' && server !== undefined && server.state !== 'ready')
+      return { host, state: server.state, note: server.note }
+    return { host, state: isFrozen ? 'frozen' : state, note: reason }
+  })
+}
