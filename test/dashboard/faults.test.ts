@@ -16,7 +16,7 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 import { Shop } from './support/shop.ts'
-import { type Fault, FAULTS } from './support/faults.ts'
+import { CALM, type Fault, FAULTS } from './support/faults.ts'
 
 const PICTURES = process.env['PICTURES']
 /** After this time, the metrics are those of the fault. */
@@ -91,78 +91,57 @@ async function checkFault(name: string, isThorough: boolean): Promise<void> {
   )
   await fault.cause(shop)
 
-  const fits = ({ summary, detail }: Shown) =>
-    fault.summary.test(summary) && (fault.detail?.test(detail) ?? true)
+  const fits = ({ summary, detail, isRed }: Shown) =>
+    fault.summary.test(summary) &&
+    (fault.detail?.test(detail) ?? true) &&
+    (fault.status === undefined || isRed === (fault.status === 'outage'))
   const shown = await eventually(allShown, all => all.some(fits))
-  const { summary, isRed } = shown.find(fits) as Shown
-  if (fault.status !== undefined) expect(isRed).toBe(fault.status === 'outage')
+  const { summary } = shown.find(fits) as Shown
   const { next } = fault
-  if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
+  if (next !== undefined) await page.locator('.summary .next', { hasText: next }).waitFor()
   if (PICTURES && !fault.isShort) await sleep(systemClock, SETTLE_MS)
   if (isThorough) await checkViews(page, name)
 
   const confirmed = (await fault.confirm?.(shop)) ?? ''
   await shop.load.stop()
   const failed = shop.failedCount()
-  // Requests that never reach HAProxy cannot be counted. The summary says that none gets through.
+  // Requests that never reach HAProxy cannot be counted.
   const isCountable = name !== 'HAProxy killed'
-  const countIn = (text: string) => Number(/(\d+) requests? failed/.exec(text)?.[1] ?? 0)
+  const countIn = (text: string) =>
+    Number(/([\d,]+) of [\d,]+ requests? failed/.exec(text)?.[1]?.replaceAll(',', ''))
   const last = await eventually(
     () => summaryOn(page),
     text => !isCountable || countIn(text) === failed,
     100,
     isThorough ? 10_000 : undefined,
   )
-  if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
   if (!isThorough) return
   console.log(`${name}: "${summary}" At the end, with ${failed} failed: "${last}" ${confirmed}`)
 }
 
-test('the slider and muster history --at say what the page showed live', { tags: 'long' }, async () => {
+test('the slider and muster history --at show the alert and the servers of that time', {
+  tags: 'long',
+}, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
-  const allShown = await follow(page)
-  const moments: number[] = []
-  const pick = async () => {
-    await sleep(systemClock, 300 + Math.random() * 3_000)
-    moments.push(Date.now())
-    await sleep(systemClock, 300)
-  }
-  await pick()
-  shop.setFault('web-2', 'crash')
-  await pick()
+  const alert = 'web-3 fails its health check'
+  const calmMs = Date.now()
   shop.setFault('web-3', 'check-fails')
-  await page.getByText('web-3 fails the health check').first().waitFor()
-  await pick()
-  await checkViews(page, 'two faults')
-  shop.setFault('web-1', 'errors')
-  await untilSummary(page, /requests failed/)
-  await pick()
-  for (const server of ['web-1', 'web-2', 'web-3'] as const) shop.setFault(server, '')
-  await shop.tier.ask(shop.lb, 'restart', 'web', '--on', 'web-2')
-  await untilSummary(page, /It is over/)
-  await pick()
-  await checkViews(page, 'over')
+  await untilSummary(page, new RegExp(alert))
+  const faultMs = Date.now()
+  shop.setFault('web-3', '')
+  await untilSummary(page, CALM)
 
-  const live = await allShown()
-  for (const atMs of moments) {
-    // A summary needs a moment to reach the browser, so two can be right at a change.
-    const indexAt = (ms: number) => live.findLastIndex(seen => seen.atMs <= ms)
-    const showed = live.slice(indexAt(atMs), indexAt(atMs + 200) + 1).map(({ summary }) => summary)
-    await page.evaluate(`location.hash = 'at=${atMs}'`)
-    await page.getByText('this page said').waitFor()
-    const inSlider = await eventually(
-      () => summaryOn(page),
-      text => showed.includes(text),
-      100,
-      10_000,
-    )
-    const inHistory = await shop.tier.ask(shop.lb, 'history', '--at', new Date(atMs).toISOString())
-    expect(inHistory.split('\n')).toContain(inSlider)
-    console.log(`${new Date(atMs).toISOString()}: "${inSlider}"`)
-    if (atMs === moments[2]) await checkViews(page, 'past')
-    await page.getByText('Back to live').click()
-  }
+  await page.evaluate(`location.hash = 'at=${faultMs}'`)
+  await untilSummary(page, new RegExp(`^${alert}`))
+  await page.locator('.past .entries', { hasText: '2 of 3 in traffic' }).waitFor()
+  expect(await shop.tier.ask(shop.lb, 'history', '--at', new Date(faultMs).toISOString())).toContain(
+    alert,
+  )
+  await checkViews(page, 'past')
+  await page.evaluate(`location.hash = 'at=${calmMs}'`)
+  await untilSummary(page, /^No warning/)
+  await page.locator('.past .entries', { hasText: '3 of 3 in traffic' }).waitFor()
 })
 
 test('a wanted drain does not hide a fault, and is not part of it', { tags: 'long' }, async () => {
@@ -170,12 +149,12 @@ test('a wanted drain does not hide a fault, and is not part of it', { tags: 'lon
   await using page = await shop.openPage(browser)
   await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')
   shop.setFault('web-3', 'check-fails')
-  await untilSummary(page, /^web-3 fails the health check\. Users are not affected\.$/)
-  await page.getByText('web-1 is drained').waitFor()
+  await untilSummary(page, /^0 of .* web-3 fails its health check\.$/)
+  await page.locator('.server', { hasText: /web-1.*drained/ }).waitFor()
   if (PICTURES) await sleep(systemClock, SETTLE_MS)
   await checkViews(page, 'drain and trouble')
   shop.setFault('web-3', '')
-  await page.getByText('Earlier, web-3 failed the health check').waitFor()
+  await page.getByText('Resolved: web-3 fails its health check').waitFor()
   await checkViews(page, 'drain and trouble over')
   expect(shop.failedCount()).toBe(0)
 })
@@ -198,13 +177,13 @@ test('an open page says that its agent is gone, and is right again soon after th
       () => shop.summary().catch(() => undefined),
       summary => summary !== undefined,
     )
-    await untilSummary(page, /^All is well/)
+    await untilSummary(page, CALM)
     console.log(`${how}: "${said}"`)
   }
   await shop.tier.signal('lb', 'STOP')
   await untilSummary(page, ends.killed[1])
   await shop.tier.signal('lb', 'CONT')
-  await untilSummary(page, /^All is well/)
+  await untilSummary(page, CALM)
   expect(shop.failedCount()).toBe(0)
 })
 
@@ -223,16 +202,16 @@ test('the buttons drain, take back and restart, and muster history names the per
   await checkViews(page, 'card')
   await press('Drain…')
   await page.keyboard.type('new disk\n')
-  await page.getByText('web-2 is drained on purpose').waitFor()
+  await page.getByText('2 of 3 in traffic').first().waitFor()
   await press('Take it back')
-  await page.getByText('3 of 3 servers take traffic').waitFor()
+  await page.getByText('3 of 3 in traffic').first().waitFor()
   const pid = await shop.pidOf('web-2')
   await press('Restart')
   await eventually(
     () => shop.pidOf('web-2'),
     now => now !== undefined && now !== pid,
   )
-  await page.getByText('3 of 3 servers take traffic').waitFor()
+  await page.getByText('3 of 3 in traffic').first().waitFor()
   const history = await shop.tier.ask(shop.lb, 'history', '--kind', 'command')
   expect(history).toContain('new disk')
   for (const command of ['drain web-2', 'drain --undo web-2', 'restart web'])
@@ -248,9 +227,9 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   await shop.load.stop()
   await using page = await shop.openPage(browser)
   shop.setFault('web-2', 'exit')
-  await untilSummary(page, /^web-2 has ended\./)
+  await untilSummary(page, /web does not run on web-2/)
   const words =
-    /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/
+    /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/s
   await page.locator('.card .lead', { hasText: words }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(words)
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)
@@ -260,5 +239,5 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
 
   shop.setFault('web-2', '')
   await page.locator('.card').getByRole('button', { name: 'Restart', exact: true }).click()
-  await page.getByText('3 of 3 in traffic').waitFor()
+  await page.getByText('3 of 3 in traffic').first().waitFor()
 })

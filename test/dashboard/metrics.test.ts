@@ -124,7 +124,7 @@ test('an alert fires unless exactly one balancer holds a shared address', {
   const seriesOf = (node: string, active: string[]) => {
     const sharedAddresses = [{ ip: '10.0.0.50', active, moves: 0, balancers: [], notes: [] }]
     const report = { ...REPORTS.first, node, sharedAddresses }
-    const text = metricsText(report, () => undefined, [])
+    const text = metricsText(report, () => undefined)
     return [...text.matchAll(/^(muster_address_.*)} (\d+)$/gm)].map(([, start, value]) => ({
       series: `${start},instance="${node}"}`,
       values: `${value}x5`,
@@ -157,7 +157,7 @@ test('an alert fires if a log sink is far behind, or lacks lines', { tags: 'long
   }
   const samplesOf = (changes: Partial<SinkReport>) => {
     const report = { ...REPORTS.first, sinks: [{ ...well, needsLook: false, note: '', ...changes }] }
-    const text = metricsText(report, () => undefined, [])
+    const text = metricsText(report, () => undefined)
     return [...text.matchAll(/^(muster_log_.*) (\d+)$/gm)]
   }
   const situation = (changes: Partial<SinkReport>, ...alerts: string[]) => ({

@@ -11,7 +11,7 @@ import {
   WIDE,
 } from '../../lab/harness/browser.ts'
 import { ScriptedAgent } from './support/scripted-agent.ts'
-import { erring, NOW_MS, REPORTS } from './support/reports.ts'
+import { erring, inTrouble, withApplications, NOW_MS, REPORTS } from './support/reports.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const VIEWS = {
@@ -21,7 +21,8 @@ const VIEWS = {
   phone: PHONE,
   'small dark phone': { viewport: { width: 320, height: 600 }, colorScheme: 'dark' },
 } as const
-const CRASHING = 'web-2 keeps crashing. Users are not affected.'
+const CRASHING = 'web keeps crashing on web-2: "Error: connect ECONNREFUSED 10.0.0.31:5432"'
+const CALM = /^0 of [\d,]+ requests failed in the last 5 minutes\.$/
 
 let browser: Browser
 beforeAll(async () => {
@@ -29,10 +30,10 @@ beforeAll(async () => {
 })
 afterAll(() => browser.close())
 
-const untilSummary = (page: Page, start: string) =>
+const untilSummary = (page: Page, part: string | RegExp) =>
   eventually(
     () => summaryOn(page),
-    text => text.startsWith(start),
+    text => (typeof part === 'string' ? text.includes(part) : part.test(text)),
     20,
   )
 const focusOn = (page: Page) =>
@@ -41,10 +42,12 @@ const focusOn = (page: Page) =>
   )
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 
-/** The findings of axe-core, and whether the page is wider than its window. */
+/** The findings of axe-core, whether the page is wider than its window, and the numbers that are cut off. */
 async function flawsOf(page: Page): Promise<string[]> {
   const isTooWide = await page.evaluate('document.documentElement.scrollWidth > innerWidth')
-  return [...(await axeFindings(page)), ...(isTooWide ? ['it scrolls sideways'] : [])]
+  const cut = await page.evaluate<string[]>(`[...document.querySelectorAll('.entries .n')]
+    .filter(cell => cell.scrollWidth > cell.clientWidth).map(cell => cell.innerText + ' is cut off')`)
+  return [...(await axeFindings(page)), ...cut, ...(isTooWide ? ['it scrolls sideways'] : [])]
 }
 
 for (const [state, report] of Object.entries(REPORTS))
@@ -60,23 +63,22 @@ for (const [state, report] of Object.entries(REPORTS))
       await page.getByText('1.1.0').waitFor()
       expect(await flawsOf(page)).toEqual([])
       await page.goBack()
-      await page.locator('.main a[href^="#pool"]').first().click()
+      await page.locator('.entries th > a').first().click()
       await page.locator('.server').first().click()
       await page.getByText('CPU').waitFor()
       expect(await flawsOf(page)).toEqual([])
       await page.evaluate(`location.hash = 'at=${NOW_MS - 10_000}'`)
-      await page.getByText('this page said').waitFor()
+      await page.locator('.then').waitFor()
       expect(await flawsOf(page)).toEqual([])
     })
 
 test('the page shows a second fault, foreign texts as short plain text, and 200 servers as dots', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.faults)
   await using page = await openPage(browser, agent.link())
-  expect(await page.locator('.alerts li > :not(.mark, .mute)').allInnerTexts()).toEqual([
-    'the certificate of shop.example ends in 3 days.',
-    'api-1 answers slowly.',
+  expect(await page.locator('.alerts b[title]').allInnerTexts()).toEqual([
+    'The certificate of shop.example ends in 3 days.',
+    'api-1 is slow.',
   ])
-  expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
   expect(await page.locator('.card').innerText()).toContain(
     'No log and no restart: the cluster has no key.',
   )
@@ -84,6 +86,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
 
   await page.getByRole('link', { name: 'Hosts' }).click()
   await page.getByRole('row', { name: 'web-1 10.0.0.2 server 1.1.0 1 of 1' }).waitFor()
+  expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
   expect(await page.locator('.sinks .job > *').allInnerTexts()).toEqual([
     'otlp on web-2',
     '2 m behind (1 MiB)',
@@ -97,7 +100,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
   const text = await page.locator('body').innerText()
   expect(text.replace(/\s/g, '')).not.toMatch(/[\p{C}]|W{1001}/u)
   expect(await page.locator('img').count()).toBe(0)
-  expect(await summaryOn(page)).toMatch(/… Users are not affected.$/)
+  expect(await page.locator('.domains a').count()).toBe(0)
 
   agent.show(REPORTS.large)
   await untilSummary(page, CRASHING)
@@ -108,29 +111,23 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
 test('of 30 pools, those in trouble are first, and one click shows which requests fail', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.manyPools)
   await using page = await openPage(browser, agent.link(), { viewport: { width: 1400, height: 850 } })
-  const rows = page.locator('.pool-rows tbody tr')
-  expect(await rows.count()).toBe(30)
-  expect((await rows.last().boundingBox())?.y).toBeLessThan(820)
+  expect(await page.locator('.entries tbody').count()).toBe(30)
 
   agent.show(REPORTS['pools in trouble'])
-  await page.locator('.open-pool', { hasText: /502\s*POST \/checkout\/pay\s*shop-web-2/ }).waitFor()
-  expect(await page.locator('.open-pool h2 a').allInnerTexts()).toEqual([
-    'shop.example.org',
+  await untilSummary(page, 'has no server')
+  const names = page.locator('.entries th > a')
+  expect((await names.allInnerTexts()).slice(0, 3)).toEqual([
     'wiki.example.org',
+    'shop.example.org',
+    'analytics.example.org',
   ])
   expect(await page.locator('.labels').innerText()).toMatch(/^vault.example.org has no route.*sso@file/)
   expect(await page.locator('main').innerText()).not.toContain('site_')
-  expect(await page.locator('.alerts').count()).toBe(0) // the refusal is told once
 
   await page.getByRole('searchbox').fill('gitea') // a Compose service
-  expect(await page.locator('.server b').allInnerTexts()).toEqual([
-    'git-web-1',
-    'git-web-2',
-    'git-web-3',
-    'git-web-4',
-  ])
+  expect(await names.allInnerTexts()).toEqual(['git.example.org'])
   await page.getByRole('searchbox').fill('')
-  await page.getByRole('link', { name: 'shop.example.org' }).click()
+  await names.getByText('shop.example.org').click()
   await page.getByRole('row', { name: /^502 GET \/checkout\/cart .* shop-web-2 504/ }).waitFor()
 
   await button(page, '7 days').click()
@@ -141,13 +138,13 @@ test('of 30 pools, those in trouble are first, and one click shows which request
   const { width = 0 } = (await chart.boundingBox()) ?? {}
   await chart.hover({ position: { x: (width * 4.5) / 7, y: 10 } })
   expect(await chart.getAttribute('aria-valuetext')).toMatch(/: not known$/)
-  expect((await chart.locator('.line').getAttribute('d'))?.match(/M/g)).toHaveLength(2)
+  expect((await chart.locator('.line').first().getAttribute('d'))?.match(/M/g)).toHaveLength(2)
 })
 
 test('the search finds a container from each view', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
-  await page.locator('.alerts', { hasText: 'vault is refused' }).waitFor()
+  await page.locator('.alerts', { hasText: 'Requests to shop.example.org fail' }).waitFor()
   await page.getByRole('searchbox').fill('wiki-web')
   await page.getByText('No host is found.').waitFor()
   await page.locator('.elsewhere').getByText('wiki.example.org').click()
@@ -166,39 +163,33 @@ test('what the metrics lack is one click away, and a card has the facts of a con
   await button(page, 'These metrics are not complete').click()
   await page.getByText('has counted nothing').waitFor()
   expect(await flawsOf(page)).toEqual([])
-  expect(await page.locator('.open-pool', { hasText: 'wiki' }).innerText()).toContain(
+  expect(await page.locator('.entries tbody', { hasText: 'wiki' }).innerText()).toContain(
     '0 of 2 in traffic',
   )
+  await page.locator('.entries th > a', { hasText: 'shop' }).click()
   await page.locator('.server', { hasText: 'shop-web-2' }).click()
   expect(await page.locator('.card').innerText()).toMatch(
     /backup · weight 50.*Compose\s+shop · web\s+Image\s+shop:2.4.1\s+Health\s+healthy.*on host-2\s+docker logs --tail 50 shop-web-2\s+docker restart shop-web-2/s,
   )
 })
 
-test('a mute takes the colour from one fault, and does not hold while requests fail', async () => {
-  await using agent = await ScriptedAgent.start(REPORTS.crashing)
+test("applications in trouble are first, and an application's page has only its own alerts", async () => {
+  await using agent = await ScriptedAgent.start(inTrouble(withApplications(7)))
   await using page = await openPage(browser, agent.link())
-  await button(page, 'Mute').click()
-  await page.reload()
-  await page.locator('.summary.muted').waitFor()
-  expect(await summaryOn(page)).toBe(CRASHING)
-  expect(agent.actions).toEqual([])
+  const names = page.locator('.entries th > a')
+  expect((await names.allInnerTexts()).slice(0, 3)).toEqual(['careers', 'shop', 'analytics'])
+  expect(await page.getByRole('link', { name: 'shop.example.org' }).getAttribute('href')).toBe(
+    'https://shop.example.org',
+  )
 
-  const { summary, pools } = REPORTS.crashing
-  agent.show({
-    ...REPORTS.crashing,
-    summary: { ...summary, title: 'web-2 and web-3 keep crashing.' },
-  })
-  await page.locator('.summary.degraded').waitFor()
-  agent.show(REPORTS.crashing)
-  await page.locator('.summary.muted').waitFor()
-  const failing = pools.map(pool => ({
-    ...pool,
-    servers: pool.servers.map(server => ({ ...server, ...erring })),
-  }))
-  agent.show({ ...REPORTS.crashing, pools: failing })
-  await page.locator('.summary.degraded').waitFor()
-  expect(await page.locator('.mute').count()).toBe(0)
+  await names.getByText('shop').click()
+  await untilSummary(page, /^shop: 0 of .* web keeps crashing/)
+  expect(await page.locator('main').innerText()).not.toContain('careers')
+  await page.locator('.deploys', { hasText: /failed.*COUPON_KEY.*active.*rolled back/ }).waitFor()
+  await page.locator('.service-log mark').waitFor()
+  await page.getByRole('link', { name: 'api', exact: true }).click()
+  await page.getByText('2 of 2 in traffic').waitFor()
+  await page.locator('.chart').first().locator('.deploy.look').waitFor({ state: 'attached' })
 })
 
 test('no band and no count looks well while every request fails', { tags: 'long' }, async () => {
@@ -208,10 +199,7 @@ test('no band and no count looks well while every request fails', { tags: 'long'
   }))
   await using agent = await ScriptedAgent.start({ ...REPORTS.hurt, pools })
   await using page = await openPage(browser, agent.link())
-  expect(await page.locator('.pool h2 .hurt').allInnerTexts()).toEqual([
-    'all requests fail',
-    'all requests fail',
-  ])
+  expect(await page.locator('.server.hurt').count()).toBe(6)
   const bands = await eventually(
     () =>
       page.evaluate<string[]>(
@@ -259,20 +247,20 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   expect(await focusOn(page)).toMatch(/^api-1/)
 })
 
-test('the past is a quote without buttons, and a link can name it', { tags: 'long' }, async () => {
+test('the past has its alerts and no buttons, and a link can name it', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
   })
-  await page.getByText('At 14:02:12 this page said').waitFor()
+  await page.getByText('At 14:02:12:').waitFor()
   expect(await summaryOn(page)).toBe(CRASHING)
   expect(await page.locator('.action').count()).toBe(0)
 
   const timeSlider = page.getByRole('slider', { name: 'as it was' })
   await timeSlider.press('PageDown')
-  await untilSummary(page, 'All is well.')
+  await untilSummary(page, 'No warning.')
   expect(page.url()).toMatch(/\/#at=\d+$/)
-  expect(await page.title()).toBe(`${CRASHING} · shop`)
+  expect(await page.title()).toBe('web keeps crashing on web-2 · shop')
   await timeSlider.press('Home')
   await untilSummary(page, 'Nothing is known of 13:0')
   expect(await flawsOf(page)).toEqual([])
@@ -293,7 +281,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'lon
   expect(await flawsOf(page)).toEqual([])
 
   agent.isFrozen = false
-  await untilSummary(page, 'All is well.') // it may have given up the silent stream
+  await untilSummary(page, CALM) // it may have given up the silent stream
   agent.send({ event: 'bye', data: { why: 'handover' } })
   agent.isFrozen = true
   agent.cut()
@@ -305,7 +293,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'lon
   )
   agent.isFrozen = false
   agent.show(REPORTS.hurt)
-  await untilSummary(page, 'Users are waiting. web has no server left.')
+  await untilSummary(page, 'web has no server')
 })
 
 test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', {
@@ -338,7 +326,7 @@ test('a viewer gets commands but no buttons, a hidden tab needs no stream, and a
   )
   await eventually(
     () => page.title(),
-    title => title.startsWith('Users are waiting.'),
+    title => title.startsWith('web has no server'),
     20,
   )
 

@@ -199,12 +199,14 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )
-  // a browser cannot load api/index.ts, so the page takes only types from there
+  // A browser cannot load an index.ts, so the page and the files that it uses import each other directly.
+  const forPage =
+    /^(cluster\/api\/(summary|raw-request|scale-text|application-text)|base\/tools\/(format|alert-type))\.ts$/
   const rest = wrong.filter(
     ({ file, to }) =>
       !(
-        moduleOf(file) === 'operator/dashboard' &&
-        /^(cluster\/api\/(summary|raw-request|scale-text)|base\/tools\/format)\.ts$/.test(to)
+        forPage.test(to) &&
+        (moduleOf(file) === 'operator/dashboard' || forPage.test(relative('src', file)))
       ),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])

@@ -4,16 +4,15 @@
  */
 import { render } from 'preact'
 import { followAddress, followPast } from './drivers/address.ts'
-import { followMutes } from './drivers/mutes.ts'
-import { followCharts } from './drivers/polling.ts'
+import { followCharts, followDetails } from './drivers/polling.ts'
 import { followAgent } from './drivers/stream.ts'
 import { followTab } from './drivers/tab.ts'
 import { Page } from './views/page.tsx'
 
 followTab()
-followMutes()
 render(<Page />, document.body)
 await followAddress()
 followPast()
 followAgent()
 followCharts()
+followDetails()

@@ -4,6 +4,7 @@
  */
 import { computed, signal } from '@preact/signals'
 import type {
+  ApplicationStatus,
   MetricHistory,
   Range,
   Login,
@@ -43,8 +44,9 @@ export const wantedMs = signal<number>()
 /** The agent's response about a chosen time. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
-/** The view below the summary. `pool` is the name of the open pool. Empty: the overview. */
+/** The view below the summary. It names the open application and pool. Empty: the front page. */
 export interface PagePlace {
+  readonly application?: string | undefined
   readonly pool?: string | undefined
   readonly view?: 'hosts' | undefined
 }
@@ -53,8 +55,8 @@ export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
 export const charts = signal<{ readonly response?: MetricHistory; readonly error?: string }>({})
-/** Maps the title of each fault that is muted in this browser to the time at which the mute ends. */
-export const mutes = signal<Readonly<Record<string, number>>>({})
+/** The details of the open application, or why there are none. */
+export const details = signal<{ readonly response?: ApplicationStatus; readonly error?: string }>({})
 export const search = signal('')
 /** The `id` of the server whose card is open. */
 export const opened = signal<string>()
@@ -82,16 +84,6 @@ export const traffic = computed((): TrafficSample | undefined => {
     servers: servers && Object.fromEntries(ready),
   }
 })
-/**
- * True in the first second of a fault. The rates of the servers may not add up to the total then,
- * because a crashed server can be missing from the sample.
- */
-export const isFaultNew = computed(() => {
-  const { status, alerts: [{ sinceMs = 0 } = {}] = [] } = report.value ?? {}
-  return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
-})
-/** The CSS class for the numbers of failed or waiting requests. */
-export const badClass = computed(() => (report.value?.status === 'outage' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)

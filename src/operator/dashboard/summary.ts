@@ -1,31 +1,51 @@
 import { computed } from '@preact/signals'
 import type { Summary } from '../../cluster/api/index.ts'
 import { summaryOf } from '../../cluster/api/summary.ts'
-import { type Contact, contact, liveReport, liveTraffic, nowMs, past, refusal } from './state.ts'
+import { openEntry } from './entries.ts'
+import {
+  type Contact,
+  contact,
+  liveReport,
+  liveTraffic,
+  nowMs,
+  past,
+  refusal,
+  report,
+  sample,
+} from './state.ts'
 import { clock } from './words.ts'
 
+/** `detail` is the page's own text, for a status that is not known. */
+type Shown = Summary & { readonly detail?: string }
+
 /**
- * The agent's current summary. If contact is lost, a message about the loss replaces it, so that an
- * outdated count does not stay on the page.
+ * The summary of the whole cluster now. If contact is lost, a message about the loss replaces it, so that an
+ * outdated calm headline does not stay on the page.
  */
 export const liveSummary = computed((): Shown => {
-  const report = liveReport.value
+  const live = liveReport.value
   if (refusal.value !== undefined) return unknown('This page needs a key.', refusal.value)
-  if (contact.value === 'live' && report)
-    return summaryOf({ ...report, recent: liveTraffic.value?.recent })
-  const [title, advice] = lossOf(contact.value, report?.node ?? 'the balancer')
-  return unknown(title, report ? `This page shows ${clock(nowMs.value)}. ${advice}` : advice)
+  const last = live && summaryOf({ ...live, recent: liveTraffic.value?.recent })
+  if (contact.value === 'live' && last) return last
+  const [headline, advice] = lossOf(contact.value, live?.node ?? 'the balancer')
+  if (last === undefined) return unknown(headline, advice)
+  return unknown(
+    `${headline} What this page shows is old.`,
+    `At ${clock(nowMs.value)} it said: “${last.headline}” ${advice}`,
+  )
 })
 
+/** The summary of the time and of the application that are shown. */
 export const summary = computed((): Shown => {
-  if (past.value === undefined || refusal.value !== undefined) return liveSummary.value
-  const { report, atMs, error = '' } = past.value
-  return report
-    ? summaryOf({ ...report, recent: undefined })
-    : unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, error)
+  const then = past.value
+  if (refusal.value !== undefined || (!then && contact.value !== 'live')) return liveSummary.value
+  if (report.value === undefined)
+    return unknown(`Nothing is known of ${clock(then?.atMs ?? 0, nowMs.peek())}.`, then?.error ?? '')
+  return summaryOf({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
 })
 
-type Shown = Summary & { readonly detail?: string }
+/** The CSS class for the numbers of failed or waiting requests. */
+export const badClass = computed(() => (summary.value.status === 'outage' ? 'hurt' : 'look'))
 
 function unknown(headline: string, detail: string): Shown {
   return { status: 'unknown', headline, detail }

@@ -23,6 +23,9 @@ export interface Fault extends ShopOptions {
   readonly isShort?: boolean
 }
 
+/** The headline without an alert and without a failed request. */
+export const CALM = /^0 of [\d,]+ requests? failed in the last 5 minutes\.$/
+
 const signal = async (shop: Shop, name: string) => shop.tier.signal(await shop.pidOf('web-2'), name)
 const fault =
   (name: string, servers: readonly ServerName[] = ['web-2']) =>
@@ -57,46 +60,44 @@ async function confirmExpiry({ tier, hosts }: Shop): Promise<string> {
 export const FAULTS: Readonly<Record<string, Fault>> = {
   'process killed': {
     cause: shop => signal(shop, 'KILL'),
-    summary: /web-2 crashed\./,
+    summary: /web (crashed|keeps crashing) on web-2/,
     detail: /SIGKILL/,
     isShort: true,
   },
   'crash loop': {
     cause: fault('crash'),
-    summary: /web-2 keeps crashing\./,
-    detail: /ECONNREFUSED 10\.0\.0\.31:5432.*web-1 and web-3 carry/,
+    summary: /web keeps crashing on web-2: .*ECONNREFUSED 10\.0\.0\.31:5432/,
     next: /muster logs web --all-hosts$/,
   },
   'out of memory': {
     cause: fault('out-of-memory'),
-    summary: /web-2 (crashed|keeps crashing)\./,
+    summary: /web (crashed|keeps crashing) on web-2/,
     detail: /out of memory/,
   },
   frozen: {
     cause: shop => signal(shop, 'STOP'),
-    summary: /web-2 is frozen\./,
-    next: /on web-2\. kill -CONT \d+$/,
+    summary: /web is frozen on web-2\./,
+    next: /on web-2: kill -CONT \d+$/,
   },
   slow: {
     cause: fault('slow'),
-    summary: /web-2 is slow\. No request fails, but some are slow\./,
+    summary: /web-2 is slow\./,
     detail: /only (half|a quarter) of/,
   },
   'wrong port': {
     cause: startWith('wrong-port'),
-    summary: /web-2 listens on the wrong port\./,
+    summary: /web listens on the wrong port on web-2/,
     detail: /3001/,
   },
-  'never ready': { cause: startWith('never-ready'), summary: /web-2 is not ready\./ },
+  'never ready': { cause: startWith('never-ready'), summary: /web is not ready on web-2/ },
   'check fails': {
     cause: fault('check-fails'),
-    summary: /web-2 fails the health check\./,
+    summary: /web-2 fails its health check\./,
     detail: /500/,
   },
   'application answers 500': {
     cause: fault('errors', SERVERS),
-    summary: /requests failed\. Pool web has errors\./,
-    detail: /^All requests fail now\./,
+    summary: /Requests for web fail\./,
     status: 'outage',
   },
   'host cut off': {
@@ -110,20 +111,19 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   'HAProxy killed': {
     cause: async shop =>
       shop.tier.signal((await shop.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
-    summary: /No request gets through\. HAProxy on lb is down\./,
+    summary: /HAProxy on lb is down\./,
     isShort: true,
     status: 'outage',
   },
   'pool empty': {
     cause: fault('crash', SERVERS),
-    summary: /Users are waiting\..* Pool web has no server\./,
-    detail: /ECONNREFUSED/,
+    summary: /web keeps crashing on .*ECONNREFUSED/,
     status: 'outage',
   },
   'queue full': {
     pool: { max_connections: 1, timeouts: { queue: '1s' } },
     cause: fault('slow', SERVERS),
-    summary: /requests failed\. Pool web is overloaded\./,
+    summary: /Pool web is overloaded\./,
     status: 'outage',
   },
   'disk full': {
@@ -146,15 +146,14 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   },
   drained: {
     cause: shop => drain(shop, 'web-2', '--reason', 'new disk'),
-    summary: /^All is well\.$/,
-    detail: /web-2 is drained on purpose/,
+    summary: CALM,
     status: 'ok',
   },
   'last server drained': {
     cause: async shop => {
       for (const server of SERVERS) await drain(shop, server, '--force', '--reason', 'a test')
     },
-    summary: /Users get no response\..* Pool web has no server\./, // requests do not wait for a planned stop
+    summary: /Pool web has no server\./,
     detail: /drained by/,
     next: /muster drain --undo web-\d$/,
     status: 'outage',
@@ -179,7 +178,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
       writeFileSync(file, JSON.stringify(config))
       await tier.ask(lb, 'apply').catch(() => undefined) // it warns
     },
-    summary: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
+    summary: /The certificate old\.pem has expired\./,
     confirm: confirmExpiry,
     status: 'outage',
   },

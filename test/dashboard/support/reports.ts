@@ -1,5 +1,7 @@
 /** Hand-written states of a site, which a real cluster shows only with much effort. */
 import type {
+  Alert,
+  ReportDeploy,
   ReportPool,
   HealthReport,
   ReportServer,
@@ -78,12 +80,32 @@ function change(agoS: number, what: string, why: string, who = '') {
   return { atMs: NOW_MS - agoS * 1000, what, why, who, isFault: what.includes('crashed') }
 }
 
+function alert(summary: string, labels: Partial<Alert['labels']>, more: Partial<Alert> = {}): Alert {
+  return {
+    id: summary,
+    code: 'crash-loop',
+    severity: 'warning',
+    labels: { subject: 'web', pools: [], applications: [], ...labels },
+    summary,
+    description: 'It has ended 13 times in 3 minutes.',
+    next: { advice: 'Read its log', command: 'muster logs app --all-hosts' },
+    sinceMs: NOW_MS - 154_000,
+    ...more,
+  }
+}
+
+const crashLoop = alert(
+  'web keeps crashing on web-2',
+  { pools: ['web'], server: 'web/web-2:3000' },
+  { errorLine: crashed.errorLine },
+)
+
 const well: HealthReport = {
   name: 'shop',
   colour: '#6d4bb0',
   node: 'lb-1',
   hears: { alive: 8, all: 8 },
-  summary: { status: 'ok', title: 'All is well.', impact: '', detail: '6 of 6 servers take traffic.' },
+  status: 'ok',
   alerts: [],
   addresses: [':80', ':443'],
   balancers: [{ name: 'lb-1' }, { name: 'lb-2' }],
@@ -98,15 +120,8 @@ const well: HealthReport = {
 
 const crashing: HealthReport = {
   ...well,
-  summary: {
-    status: 'degraded',
-    title: 'web-2 keeps crashing.',
-    impact: 'Users are not affected.',
-    detail: `${CRASH} web-1 and web-3 carry its traffic.`,
-    sinceMs: NOW_MS - 154_000,
-    server: 'web/web-2:3000',
-  },
-  next: { advice: 'Read its log.', command: 'muster logs app --all-hosts' },
+  status: 'degraded',
+  alerts: [crashLoop],
   pools: [pool('web', 3, { 2: crashed }), pool('api', 3, { 2: drained })],
   jobs: [
     {
@@ -166,7 +181,6 @@ const PROJECTS =
   'analytics api billing blog calendar careers chat crm docs files forum git grafana help images jobs login mail maps news partners photos search shop status support tickets video wiki www'
 const manyPools: HealthReport = {
   ...well,
-  summary: { ...well.summary, detail: '100 of 100 servers take traffic.' },
   pools: PROJECTS.split(' ').map((project, index) =>
     labelPool(project, index < 2 ? 8 : 2 + (index % 3) + Number(index === 3)),
   ),
@@ -178,29 +192,124 @@ const manyPools: HealthReport = {
   sharedAddresses: [{ ip: '10.0.0.50', active: ['lb-1'], moves: 0, balancers: [], notes: [] }],
 }
 
+const SUBJECTS = [
+  'Show the delivery date in the cart',
+  'Limit the size of uploads',
+  'Merge pull request #1482 from example/replace-the-old-search-index-with-one-that-knows-synonyms',
+  'Repair the feed',
+]
+
+function deploy(index: number, more: Partial<ReportDeploy> = {}): ReportDeploy {
+  return {
+    number: 100 - index,
+    release: '4f2a9c1d03be',
+    commit: (0x3f9c2a7 + index * 0x1234567).toString(16).slice(0, 7),
+    subject: SUBJECTS[index % SUBJECTS.length],
+    user: ['anna', 'ben', 'dependabot[bot]'][index % 3] as string,
+    atMs: NOW_MS - 400_000 * 3 ** (index % 8),
+    outcome: 'complete',
+    ...more,
+  }
+}
+
+/** The scripted agent gives each application these deploys after its active one. */
+export const EARLIER_DEPLOYS = [deploy(61, { outcome: 'rolled back' }), deploy(62)]
+
+/** Returns a site with applications. The shop is the first, and has two pools. */
+export function withApplications(count: number): HealthReport {
+  const others = PROJECTS.split(' ').filter(name => name !== 'shop')
+  const names = ['shop', ...others, ...others.map(name => `${name}-staging`)].slice(0, count)
+  const applications = names.map((name, index) => ({
+    name,
+    domains: [
+      `https://${name}.example.org`,
+      ...(index === 0 ? ['https://example.org', 'http://*.example.org'] : []),
+    ],
+    pools: [`${name}_web`, ...(index === 0 ? ['shop_api'] : [])],
+    active: deploy(index),
+  }))
+  const pools = applications.flatMap(application => application.pools)
+  return {
+    ...well,
+    applications,
+    pools: pools.map((name, index) => onHosts(name, index === 5 ? 14 : 3 - (index % 3))),
+    routes: names.map(name => ({ host: `${name}.example.org`, pool: `${name}_web` })),
+  }
+}
+
+function onHosts(
+  name: string,
+  count: number,
+  unusual: Record<number, Partial<ReportServer>> = {},
+): ReportPool {
+  const servers = pool('web', count, unusual).servers.map(server => ({
+    ...server,
+    id: `${name}/${server.name}:3000`,
+  }))
+  return { name, title: name, servers }
+}
+
+/** A deploy of the shop has failed, and one of its replicas keeps crashing. The requests of the last application fail. */
+export function inTrouble(report: HealthReport): HealthReport {
+  const [shop, ...others] = report.applications ?? []
+  const last = others.at(-1)?.pools ?? []
+  const reason = 'shop_web does not work on web-1: exit status 1: "Error: COUPON_KEY is not set"'
+  const newer = deploy(0, {
+    number: 101,
+    subject: 'Take coupons',
+    atMs: NOW_MS - 200_000,
+    outcome: 'failed',
+    reason,
+  })
+  const crash = {
+    ...crashLoop,
+    labels: { ...crashLoop.labels, pools: ['shop_web'], server: 'shop_web/web-2:3000' },
+  }
+  const failing = last.map(name =>
+    alert(`Requests to ${name} fail`, { pools: [name] }, { severity: 'critical' }),
+  )
+  return {
+    ...report,
+    status: failing.length > 0 ? 'outage' : 'degraded',
+    alerts: [...failing, crash],
+    applications: shop && [{ ...shop, newer }, ...others],
+    pools: report.pools.map(usual =>
+      usual.name === 'shop_web'
+        ? onHosts(usual.name, 3, { 2: crashed })
+        : last.includes(usual.name)
+          ? onHosts(usual.name, 2, { 1: erring })
+          : usual,
+    ),
+  }
+}
+
 const bad = BAD_TEXT
 export const REPORTS = {
   well,
   crashing,
   hurt: {
     ...crashing,
-    summary: {
-      status: 'outage',
-      title: 'web has no server left.',
-      impact: 'Users are waiting.',
-      detail: `${CRASH} api is not affected.`,
-      sinceMs: NOW_MS - 20_000,
-    },
+    status: 'outage',
+    alerts: [
+      alert(
+        'web has no server',
+        { pools: ['web'] },
+        { severity: 'critical', sinceMs: NOW_MS - 20_000 },
+      ),
+    ],
     pools: [pool('web', 3, { 1: crashed, 2: crashed, 3: crashed }), pool('api', 1)],
   },
   faults: {
     ...crashing,
     alerts: [
-      {
-        title: 'A certificate ends soon.',
-        sentence: 'the certificate of shop.example ends in 3 days',
-      },
-      { title: 'api-1 is slow.', sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
+      crashLoop,
+      alert('The certificate of shop.example ends in 3 days', {}),
+      alert('api-1 is slow', { pools: ['api'], server: 'api/api-1:3000' }),
+      alert(
+        'web-2 fails the health check',
+        { pools: ['web'] },
+        { cause: crashLoop.id, isInhibited: true },
+      ),
     ],
     balancers: [{ name: 'lb-1' }, { name: 'lb-2', problem: 'does not answer' }, { name: 'lb-3' }],
     sinks: ['lb-1', 'web-2'].map((host, index) => ({
@@ -239,17 +348,20 @@ export const REPORTS = {
     ...crashing,
     pools: [pool('web', 200, { 2: crashed, 77: drained }), pool('api', 1), pool('new', 0)],
   },
+  'one application': withApplications(1),
+  'applications in trouble': inTrouble(withApplications(50)),
   manyPools,
   'pools in trouble': {
     ...manyPools,
-    summary: {
-      status: 'outage',
-      title: 'shop.example.org answers with errors.',
-      impact: '1,204 requests failed.',
-      detail: '1 in 10 requests fails now.',
-      sinceMs: NOW_MS - 100_000,
-    },
-    next: { advice: 'Read its log.', command: 'docker logs shop-web-2' },
+    status: 'outage',
+    alerts: [
+      alert(
+        'wiki.example.org has no server',
+        { pools: ['site_wiki_example_org'] },
+        { severity: 'critical' },
+      ),
+      alert('Requests to shop.example.org fail', { pools: ['site_shop_example_org'] }),
+    ],
     pools: manyPools.pools.map(
       usual =>
         [
@@ -257,7 +369,6 @@ export const REPORTS = {
           labelPool('wiki', 2, { 1: stopped, 2: stopped }),
         ].find(({ name }) => name === usual.name) ?? usual,
     ),
-    alerts: [{ title: 'vault is refused.', sentence: 'vault is refused', isRefusal: true }],
     refusals: [
       {
         container: { name: 'vault', host: 'host-2', notes: [] },
@@ -304,12 +415,8 @@ export const REPORTS = {
     name: undefined,
     colour: undefined,
     hears: { alive: 1, all: 1 },
-    summary: {
-      status: 'degraded',
-      title: 'web has no server yet.',
-      impact: 'No requests come.',
-      detail: '',
-    },
+    status: 'degraded',
+    alerts: [alert('web has no server yet', { pools: ['web'] })],
     balancers: [{ name: 'lb-1' }],
     pools: [pool('web', 0)],
     routes: [{ pool: 'web' }],
@@ -320,9 +427,22 @@ export const REPORTS = {
     name: bad,
     colour: bad,
     node: bad,
-    summary: { ...crashing.summary, title: bad, detail: bad },
-    alerts: Array.from({ length: 20 }, (_, index) => ({ title: bad, sentence: index + bad })),
-    next: { advice: bad, command: bad },
+    alerts: Array.from({ length: 20 }, (_, index) =>
+      alert(
+        bad,
+        { pools: [bad] },
+        { id: String(index), description: bad, next: { advice: bad, command: bad } },
+      ),
+    ),
+    applications: [
+      {
+        name: bad,
+        domains: [bad, 'javascript:alert(1)'],
+        pools: [bad],
+        active: deploy(0, { subject: bad, user: bad, commit: bad }),
+        newer: deploy(1, { subject: bad, outcome: 'failed', reason: bad }),
+      },
+    ],
     addresses: [bad, ':1', ':2'],
     sharedAddresses: [
       {

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type {
+  ApplicationStatus,
   FailureList,
   MetricHistory,
   TrafficMetrics,
@@ -15,7 +16,8 @@ import type {
   HealthReport,
   TrafficSample,
 } from '../../../src/cluster/api/index.ts'
-import { BAD_TEXT, erring, NOW_MS, REPORTS } from './reports.ts'
+import { summaryOf } from '../../../src/cluster/api/index.ts'
+import { BAD_TEXT, EARLIER_DEPLOYS, erring, NOW_MS, REPORTS } from './reports.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)
 const HOST: HostReport = {
@@ -133,8 +135,11 @@ export class ScriptedAgent implements AsyncDisposable {
       case '/v1/report': {
         const atMs = Number(query.get('at') ?? this.#nowMs)
         if (atMs < NOW_MS - 3_000_000) return json({ error: 'unknown' }, 404)
-        return json(this.#moment(atMs < NOW_MS - 154_000 ? REPORTS.well : this.#report, atMs))
+        if (!query.has('at')) return json(this.#moment(this.#report, atMs))
+        return json({ atMs, report: atMs < NOW_MS - 154_000 ? REPORTS.well : this.#report })
       }
+      case '/v1/application':
+        return json(this.#application())
       case '/v1/traffic':
         return json({ seconds: this.#history(600, 1000), hour: this.#history(360, 10_000), totals: {} })
       case '/v1/metric-history':
@@ -163,6 +168,28 @@ export class ScriptedAgent implements AsyncDisposable {
     }
   }
 
+  /** Describes the first application. */
+  #application(): ApplicationStatus | undefined {
+    const { applications: [application] = [], pools, alerts } = this.#report
+    if (application === undefined) return undefined
+    const replicas = (pools[0]?.servers ?? []).map(({ name: host, state, sentence: note = '' }) => ({
+      host,
+      state: state === 'out' ? 'backoff' : state,
+      note,
+    }))
+    const { newer = [], active = [] } = application
+    return {
+      ...application,
+      summary: summaryOf({ ...this.#report, recent: undefined }, application),
+      alerts,
+      services: [
+        { name: 'web', variables: ['DATABASE_URL', 'SESSION_SECRET', 'NODE_ENV'], replicas },
+        { name: 'db', variables: ['POSTGRES_PASSWORD'], replicas: replicas.slice(0, 1) },
+      ],
+      deploys: [newer, active, EARLIER_DEPLOYS].flat(),
+    }
+  }
+
   #coverage(range: Range) {
     const [count, stepMs] = STEPS[range]
     return {
@@ -177,7 +204,7 @@ export class ScriptedAgent implements AsyncDisposable {
   #metrics(range: Range, pool: string | null): MetricHistory {
     const [count, stepMs] = STEPS[range]
     const coverage = this.#coverage(range)
-    const { sinceMs = 0 } = this.#report.summary
+    const { sinceMs = 0 } = this.#report.alerts[0] ?? {}
     const points = Array.from({ length: count }, (_, index) => coverage.fromMs + index * stepMs)
       .filter(atMs => atMs < GAP.fromMs || atMs >= GAP.untilMs)
       .map(atMs => {
@@ -187,14 +214,14 @@ export class ScriptedAgent implements AsyncDisposable {
         return {
           atMs,
           requests,
+          clientErrors: requests / 20,
           failed: isCalm ? 0 : failed,
-          clientErrors: 0,
           waiting: isCalm ? 0 : waiting,
           ...times,
         }
       })
     const failed = this.#failures(range, pool).failed
-    return { ...coverage, series: { stepMs, points, requests: 90_000, failed, clientErrors: 0 } }
+    return { ...coverage, series: { stepMs, points, requests: 90_000, failed, clientErrors: 4_500 } }
   }
 
   #failures(range: Range, wanted: string | null): FailureList {
@@ -230,8 +257,8 @@ function isErring({ note }: ReportServer): boolean {
   return note === erring.note
 }
 
-/** Each server that is ready gets a share. Requests wait if users are affected, and none fails. */
-function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample {
+/** Each server that is ready gets a share. Requests wait in an outage in which none fails. */
+function sampleOf({ pools, status }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
   const metrics = (servers: readonly ReportServer[]): TrafficMetrics => {
     const rateOf = (some: readonly ReportServer[]) =>
@@ -247,9 +274,20 @@ function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample
   }
   const all = pools.flatMap(({ servers }) => servers)
   const total = metrics(all)
+  // A large site gets the widest numbers.
+  const counts = ({ requests, failed, times }: TrafficMetrics) => ({
+    requests: requests * (pools.length > 20 ? 123_456 : 300),
+    failed: failed * 300,
+    clientErrors: requests * 7,
+    times,
+  })
   return {
     atMs,
-    total: { ...total, waiting: summary.status === 'outage' && total.failed === 0 ? 893 : 0 },
+    recent: {
+      total: counts(total),
+      pools: Object.fromEntries(pools.map(({ name, servers }) => [name, counts(metrics(servers))])),
+    },
+    total: { ...total, waiting: status === 'outage' && total.failed === 0 ? 893 : 0 },
     pools: Object.fromEntries(pools.map(({ name, servers }) => [name, metrics(servers)])),
     servers: Object.fromEntries(all.map(server => [server.id, metrics([server])])),
     balancers: { 'lb-1': total.requests, 'lb-2': 0 },

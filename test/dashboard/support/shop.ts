@@ -65,8 +65,8 @@ export class Shop implements AsyncDisposable {
     return (await this.agents[server].status()).services[0]?.pid as number
   }
 
-  async summary(): Promise<Summary> {
-    return (await apiRequest(this.lb.socket, 'GET /v1/report')).report.summary
+  async summary(): Promise<Summary | undefined> {
+    return (await apiRequest(this.lb.socket, 'GET /v1/summary')).summary
   }
 
   /** Opens the link that `muster dashboard` prints. */
@@ -122,7 +122,7 @@ export class Shop implements AsyncDisposable {
     await untilReady(this.lb, SERVERS)
     await eventually(
       () => this.summary(),
-      ({ detail }) => detail.includes('3 of 3') || config !== undefined,
+      summary => summary?.status === 'ok' || config !== undefined,
     )
     this.load = loadOn(tier, { timeoutMs: 40_000 })
   }

@@ -2,7 +2,7 @@
  * Reads and writes the URL's fragment (after `#`). Its parameters are:
  * - `code`: the one-time code of a login link
  * - `at`: the time to show, as Unix time in ms
- * - `pool` and `view`: the view to show, see `PagePlace`
+ * - `application`, `pool` and `view`: the view to show, see `PagePlace`
  */
 import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
@@ -41,8 +41,8 @@ export function followPast(): void {
 }
 
 /** Returns the link to a view of the page. The link keeps the time that the user has chosen. */
-export function linkTo({ pool, view }: PagePlace): string {
-  const words = Object.entries({ pool, view, at: wantedMs.value }).filter(
+export function linkTo({ application, pool, view }: PagePlace): string {
+  const words = Object.entries({ application, pool, view, at: wantedMs.value }).filter(
     ([, value]) => value !== undefined,
   )
   return `#${new URLSearchParams(words as [string, string][])}`
@@ -52,10 +52,11 @@ async function readAddress(): Promise<void> {
   const words = new URLSearchParams(location.hash.slice(1))
   const at = words.get('at') ?? ''
   wantedMs.value = /^\d{1,15}$/.test(at) ? Number(at) : undefined
+  const application = words.get('application') ?? undefined
   const pool = words.get('pool') ?? undefined
   const view = words.get('view') === 'hosts' ? 'hosts' : undefined
-  if (pool !== place.peek().pool || view !== place.peek().view) {
-    place.value = { pool, view }
+  if (linkTo({ application, pool, view }) !== linkTo(place.peek())) {
+    place.value = { application, pool, view }
     opened.value = undefined
     search.value = ''
     scrollTo(0, 0)

@@ -1,9 +1,10 @@
 /** Polls the agent for data that the event stream does not include, while the page shows that data. */
-import { effect, useSignal } from '@preact/signals'
+import { computed, effect, useSignal } from '@preact/signals'
 import { useEffect } from 'preact/hooks'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
-import { hasManyPools } from '../pools.ts'
-import { charts, login, place, range } from '../state.ts'
+import { openEntry } from '../entries.ts'
+import { openPool } from '../pools.ts'
+import { charts, details, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
 
 /**
@@ -15,6 +16,8 @@ export const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
   '24h': 30_000,
   '7d': 30_000,
 }
+/** Each poll makes the agent ask all hosts of the application. */
+const DETAILS_POLL_MS = 4_000
 const RETRY_MS = 2_000
 
 interface Polled<E extends EndpointFor<'viewer'>> {
@@ -25,16 +28,26 @@ interface Polled<E extends EndpointFor<'viewer'>> {
 /** Keeps `charts` up to date for the place and the range that are shown. */
 export function followCharts(): void {
   effect(() => {
-    const { pool, view } = place.value
-    const query = { range: range.value, pool, each: hasManyPools.value && pool === undefined }
+    const query = { range: range.value, pool: openPool.value }
     charts.value = {}
-    if (login.value === undefined || view !== undefined) return undefined
+    if (login.value === undefined || place.value.view !== undefined) return undefined
     return poll(
       'GET /v1/metric-history',
       query,
       RANGE_POLL_MS[query.range],
       fresh => (charts.value = fresh),
     )
+  })
+}
+
+/** Keeps `details` up to date for the application that is open. */
+export function followDetails(): void {
+  const open = computed(() => openEntry.value?.application?.name)
+  effect(() => {
+    const name = open.value
+    details.value = {}
+    if (name === undefined) return undefined
+    return poll('GET /v1/application', { name }, DETAILS_POLL_MS, fresh => (details.value = fresh))
   })
 }
 

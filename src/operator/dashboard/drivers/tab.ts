@@ -31,9 +31,8 @@ export function followTab(): void {
   effect(() => void (document.documentElement.dataset['theme'] = isDark.value ? 'dark' : 'light'))
 
   effect(() => {
-    const { status, alert, headline } = liveSummary.value
-    const line = alert?.summary ?? (status === 'ok' ? status : headline)
-    document.title = `${line} · ${liveReport.value?.name ?? 'Muster'}`
+    const { status, headline, alert } = liveSummary.value
+    document.title = `${alert?.summary ?? (status === 'ok' ? status : headline)} · ${liveReport.value?.name ?? 'Muster'}`
     const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${ICONS[status]}</svg>`
     const href = `data:image/svg+xml,${encodeURIComponent(icon)}`
     const link = document.querySelector('link')

@@ -5,8 +5,9 @@ import type { HostReport, ReportContainer, ReportServer } from '../../../cluster
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
 import { useResponse } from '../drivers/polling.ts'
-import { hasManyPools, isMuted, nameOf } from '../pools.ts'
-import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
+import { hasManyPools, nameOf } from '../pools.ts'
+import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
+import { liveSummary } from '../summary.ts'
 import { amount, percent, sentence, timeParts } from '../words.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
@@ -45,11 +46,11 @@ export const openServer = computed((): Subject | undefined => {
 export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
-  const [alert] = liveReport.value?.alerts ?? []
-  // The list of many pools has the fault at its top, and needs the room.
-  if (alert === undefined || hasManyPools.value || place.value.pool || place.value.view)
-    return undefined
-  return alert.severity === 'info' || isMuted(alert.summary) ? undefined : alert.labels.server
+  const { application, pool, view } = place.value
+  // The card stands beside the traffic map of the front page.
+  if (hasManyPools.value || (application ?? pool ?? view) !== undefined) return undefined
+  const { status, alert } = liveSummary.value
+  return status === 'ok' ? undefined : alert?.labels.server
 })
 // The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
 effect(() => {

@@ -3,10 +3,11 @@
  */
 import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
-import { charts, MINUTE_MS, past, place, range, report } from '../state.ts'
+import { charts, details, MINUTE_MS, past, place, range } from '../state.ts'
+import { summary } from '../summary.ts'
 import { clock, DAY_MS, moment } from '../words.ts'
 
-export type ChartLine = 'requests' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
+export type ChartLine = 'requests' | 'clientErrors' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
 
 interface Props {
   readonly title: string
@@ -37,9 +38,9 @@ const span = computed(() => {
   return { fromMs: Math.max(fromMs, Math.min(firstMs, untilMs - MINUTE_MS)), untilMs }
 })
 
-/** The data point under the pointer, and its time as text. `point` is undefined in a gap of the data. */
+/** The data point under the pointer or the slider, and its time as text. `point` is undefined in a gap of the data. */
 export const pointed = computed(() => {
-  const [atMs, series] = [pointedMs.value, charts.value.response?.series]
+  const [atMs, series] = [pointedMs.value ?? past.value?.atMs, charts.value.response?.series]
   if (atMs === undefined || series === undefined) return undefined
   const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
   return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
@@ -47,7 +48,7 @@ export const pointed = computed(() => {
 
 /**
  * Draws a chart. The y-axis begins at 0, so that noise looks small. A dotted line marks the start of the
- * fault.
+ * headline's alert. A dashed line marks each deploy of the open application.
  */
 export function Chart({ title, lines, format, tone }: Props) {
   const { points = [], stepMs = 1 } = charts.value.response?.series ?? {}
@@ -57,7 +58,8 @@ export function Chart({ title, lines, format, tone }: Props) {
   const xOf = (atMs: number) => Math.round((WIDTH * (atMs - fromMs)) / (untilMs - fromMs))
   const yOf = (value: number) => (HEIGHT * (1 - value / top)).toFixed(1)
   const mark = (atMs: number | undefined, name: string) =>
-    atMs !== undefined && atMs >= fromMs && <path class={name} d={`M${xOf(atMs)} 0V${HEIGHT}`} />
+    atMs !== undefined &&
+    atMs >= fromMs && <path class={name} d={`M${Math.min(WIDTH, xOf(atMs))} 0V${HEIGHT}`} />
   const runsOf = (line: ChartLine) =>
     runsIn(points, line, stepMs).map(run =>
       run.map(point => [
@@ -134,7 +136,10 @@ export function Chart({ title, lines, format, tone }: Props) {
           />
         ))}
         <path class={`bars ${tone}`} d={bars.join('')} />
-        {mark(report.value?.alerts[0]?.sinceMs, 'since')}
+        {details.value.response?.deploys.map(({ atMs, outcome }) =>
+          mark(atMs, outcome === 'failed' ? 'deploy look' : 'deploy'),
+        )}
+        {mark(summary.value.alert?.sinceMs, 'since')}
         {mark(pointedMs.value ?? past.value?.atMs, 'pointer')}
       </svg>
       {charts.value.response && (

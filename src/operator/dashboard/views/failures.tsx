@@ -2,12 +2,14 @@
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { RANGE_POLL_MS, useResponse } from '../drivers/polling.ts'
-import { nameOf, openPool, allPools, titleOf } from '../pools.ts'
-import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
+import { nameOf, openPool, titleOf } from '../pools.ts'
+import { charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
+import { badClass } from '../summary.ts'
 import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { useFirst } from './lists.tsx'
 
 const ROWS_SHOWN = 5
+const SERVERS_NAMED = 4
 /** A failure's status is highlighted for this long after its last occurrence. */
 const NEW_MS = 15_000
 
@@ -38,7 +40,7 @@ export function Failures({ pool }: { pool: string | undefined }) {
 function Slow({ response }: { response: FailureList }) {
   const [shown, more] = useFirst(response.slow ?? [], ROWS_SHOWN)
   if (shown.length === 0) return null
-  const hasSeveralPools = !openPool.value && allPools.value.length > 1
+  const hasSeveralPools = !openPool.value && report.value?.pools.length !== 1
   return (
     <section class="failures">
       <table>
@@ -77,7 +79,7 @@ function Slow({ response }: { response: FailureList }) {
 function Failed({ response }: { response: FailureList }) {
   const [shown, more] = useFirst(kindsOf(response), ROWS_SHOWN)
   if (response.failed + shown.length === 0) return null
-  const hasSeveralPools = !openPool.value && allPools.value.length > 1
+  const hasSeveralPools = !openPool.value && report.value?.pools.length !== 1
   return (
     <section class="failures">
       <table>
@@ -111,7 +113,7 @@ function Failed({ response }: { response: FailureList }) {
                   {kind.what}
                 </small>
               </td>
-              <td title={kind.servers.join(', ')}>{serversText(kind.servers, 4)}</td>
+              <td title={kind.servers.join(', ')}>{serversText(kind.servers)}</td>
               <td class="n">{kind.count.toLocaleString('en')}</td>
               <td class="n">
                 <small>{moment(kind.lastMs, shownMinuteMs.value - kind.lastMs > DAY_MS / 2)}</small>
@@ -128,41 +130,19 @@ function Failed({ response }: { response: FailureList }) {
   )
 }
 
-/** Shows which requests to a pool have failed in the last minute. Lists at most `count` kinds. */
-export function NewFailures({ pool, count }: { pool: string; count: number }) {
-  const query = past.value ? undefined : ({ range: '10m', pool } as const)
-  const { response } = useResponse('GET /v1/failures', query, RANGE_POLL_MS['10m'])
-  const kinds = kindsOf(response).filter(({ lastMs }) => shownMs.value - lastMs < 60_000)
-  if (kinds.length === 0) return null
-  return (
-    <ul class="new-failures" aria-label="Failed requests">
-      {kinds.slice(0, count).map((kind, index) => (
-        <li key={index} title={`${kind.what}: ${kind.servers.join(', ')}`}>
-          <Status {...kind} />
-          <code>
-            {kind.method} {kind.path}
-          </code>
-          <small>{kind.servers.length > 0 ? serversText(kind.servers, 1) : kind.what}</small>
-          <span>{kind.count.toLocaleString('en')}×</span>
-        </li>
-      ))}
-    </ul>
-  )
-}
-
 function Status({ status, lastMs }: Kind) {
   return <b class={shownMs.value - lastMs < NEW_MS ? badClass.value : ''}>{status ?? 'none'}</b>
 }
 
-function serversText(names: readonly string[], countMax: number): string {
-  const more = names.length > countMax ? ` and ${names.length - countMax} more` : ''
-  return names.length === 0 ? 'none' : `${names.slice(0, countMax).join(', ')}${more}`
+function serversText(names: readonly string[]): string {
+  const more = names.length > SERVERS_NAMED ? ` and ${names.length - SERVERS_NAMED} more` : ''
+  return names.length === 0 ? 'none' : `${names.slice(0, SERVERS_NAMED).join(', ')}${more}`
 }
 
 /** Merges failed requests that differ only in their server. The most frequent kind comes first. */
-function kindsOf(list: FailureList | undefined): Kind[] {
+function kindsOf(list: FailureList): Kind[] {
   const kinds = new Map<string, Kind>()
-  for (const { server, ...failed } of list?.requests ?? []) {
+  for (const { server, ...failed } of list.requests) {
     const { pool, status, what, method, path } = failed
     const key = JSON.stringify([pool, status, what, method, path])
     const { count = 0, lastMs = 0, servers = [] } = kinds.get(key) ?? {}

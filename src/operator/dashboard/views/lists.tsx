@@ -3,8 +3,9 @@ import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { metricsOfPool, openPool, titleOf } from '../pools.ts'
-import { badClass, isFound, past, report, shownMinuteMs, wantedMs } from '../state.ts'
-import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
+import { isFound, past, shownMinuteMs, wantedMs } from '../state.ts'
+import { badClass } from '../summary.ts'
+import { amount, clock, DAY_MS, sentence } from '../words.ts'
 import { Action } from './action.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
@@ -64,30 +65,18 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
         ))}
       </ol>
       {more}
-      <Releases />
     </section>
   )
-}
-
-function Releases() {
-  return (report.value?.releases ?? []).map(({ application, release, commit, user, atMs }) => (
-    <div class="last-release" key={application}>
-      <small>
-        <b>{application}</b> has the release {release}
-        {commit && `, commit ${commit}`}. {user} deployed it at {moment(atMs, true)}.
-      </small>
-    </div>
-  ))
 }
 
 /**
  * Lists problems with labels: first the containers that got no route, then the labels without effect.
  */
 export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
-  const pool = openPool.value?.pool
-  const containers = (pool ? [pool] : pools).flatMap(({ servers }) =>
-    servers.flatMap(({ container }) => container ?? []),
-  )
+  const pool = openPool.value
+  const containers = pools
+    .filter(({ name }) => name === (pool ?? name))
+    .flatMap(({ servers }) => servers.flatMap(({ container }) => container ?? []))
   const all = [
     ...(pool ? [] : refusals).map(({ container, routes, sentence: text }) => ({
       container,
@@ -122,7 +111,7 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
 }
 
 export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
-  const openName = openPool.value?.pool.name
+  const openName = openPool.value
   const found = routes.filter(
     ({ host, path, pool }) => (openName ?? pool) === pool && isFound(host, path, pool),
   )

@@ -19,7 +19,7 @@ interface Props {
   readonly node: string
   readonly service: string
   /** The time at which the service's current process started. */
-  readonly startedAtMs: number | undefined
+  readonly startedAtMs?: number | undefined
   readonly errorLine: string | undefined
 }
 

@@ -4,21 +4,11 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
-import { metricsOfPool, foundPools, openPool, allPools } from '../pools.ts'
-import {
-  badClass,
-  isDown,
-  isFound,
-  minute,
-  past,
-  readyIds,
-  report,
-  sample,
-  search,
-  traffic,
-} from '../state.ts'
+import { foundIn, metricsOfPool, openPool } from '../pools.ts'
+import { isDown, isFound, minute, past, readyIds, report, sample, search, traffic } from '../state.ts'
+import { badClass } from '../summary.ts'
 import { amount } from '../words.ts'
-import { metricsOf, Pool, Workers } from './pool.tsx'
+import { metricsOf, Pool } from './pool.tsx'
 
 /** The width of a traffic band at the highest recent request rate. It fits the balancer's box. */
 const BAND_PX = 50
@@ -40,11 +30,7 @@ interface Box {
 }
 
 /** Draws the way of requests: addresses, balancers, pools. */
-export function TrafficMap({
-  report: { addresses, balancers, pools, scale = [] },
-}: {
-  report: HealthReport
-}) {
+export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
   const map = useRef<HTMLElement>(null)
   const places = useSignal<Places | undefined>(undefined)
   useLayoutEffect(() => {
@@ -53,9 +39,8 @@ export function TrafficMap({
     observer.observe(element) // reports at once, too
     return () => observer.disconnect()
   })
-  const found = foundPools.value.filter(health => health === (openPool.value ?? health))
-  const workers = scale.filter(
-    ({ name, pool }) => !openPool.value && isFound(name) && !pools.some(other => other.name === pool),
+  const found = pools.filter(pool =>
+    openPool.value ? pool.name === openPool.value : isFound(pool.title) || foundIn(pool).length > 0,
   )
   return (
     <section class="map" ref={map} aria-label="Where traffic goes">
@@ -73,13 +58,10 @@ export function TrafficMap({
         <Balancers balancers={balancers} />
       </div>
       <div class="pools">
-        {found.map(health => (
-          <Pool key={health.pool.name} health={health} />
+        {found.map(pool => (
+          <Pool key={pool.name} pool={pool} />
         ))}
-        {workers.map(report => (
-          <Workers key={report.name} report={report} />
-        ))}
-        {found.length + workers.length === 0 && (
+        {found.length === 0 && (
           <p class="nothing">{search.value ? 'No server is found.' : 'There is no pool yet.'}</p>
         )}
       </div>
@@ -101,7 +83,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
   const requests = sample.value?.balancers[name]
   const waiting = isOnly ? (traffic.value?.total.waiting ?? 0) : 0
   // The rate of a balancer is that of all its pools.
-  const isOfOthers = openPool.value !== undefined && allPools.value.length > 1
+  const isOfOthers = openPool.value !== undefined && report.value?.pools.length !== 1
   const isMissing = sample.value?.missing?.some(other => other.name === name)
   const rate = isMissing
     ? 'no metrics'
@@ -125,7 +107,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
   const { start, y, balancers, rows } = places.value
-  const pool = openPool.value?.pool.name
+  const pool = openPool.value
   const {
     requests = 0,
     failed = 0,
@@ -160,10 +142,9 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
       top += width
     }
   }
-  // The past has a sample only for each tenth second. A server can have come in between.
+  // The past has no sample, so a dotted line shows who was in traffic.
   const unmeasured = rows.filter(
-    ({ ids }, index) =>
-      past.value && !isDown.value && !rates[index]?.requests && ids.some(id => readyIds.value.has(id)),
+    ({ ids }) => past.value && !isDown.value && ids.some(id => readyIds.value.has(id)),
   )
   return (
     <svg aria-hidden="true">

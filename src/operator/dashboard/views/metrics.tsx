@@ -6,12 +6,12 @@ import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
-import { rateBefore } from '../rate-before.ts'
-import { metricsOfPool, hasManyPools, openPool } from '../pools.ts'
-import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
+import { openEntry } from '../entries.ts'
+import { metricsOfPool, openPool } from '../pools.ts'
+import { charts, details, past, range, report, sample, traffic, wantedRange } from '../state.ts'
+import { badClass } from '../summary.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type ChartLine, pointed } from './chart.tsx'
-import { Mark } from './mark.tsx'
 
 const rate = (value: number): [string, string] => [amount(value), '/s']
 const count = (value: number): [string, string] => [amount(value), '']
@@ -20,12 +20,12 @@ const count = (value: number): [string, string] => [amount(value), '']
  * Shows the current traffic metrics. While the user points at a chart, shows the values at that time.
  */
 export function Metrics() {
-  const health = openPool.value
-  const now = health ? metricsOfPool(health.pool.name) : traffic.value?.total
+  const pool = openPool.value
+  const now = pool ? metricsOfPool(pool) : traffic.value?.total
   const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
   const { medianMs, p95Ms } = shown ?? {}
   const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.responseMs
-  const isTall = health !== undefined || range.value !== '10m'
+  const isTall = pool !== undefined || range.value !== '10m'
   const windowMs = pointed.value ? 0 : (now?.times?.windowMs ?? 0)
   const slowest =
     p95Ms === undefined
@@ -35,8 +35,13 @@ export function Metrics() {
     <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
       <Heading />
       <div class="metrics">
-        <Metric title="Requests" lines={['requests']} value={shown?.requests} parts={rate}>
-          {usualText()}
+        <Metric
+          title="Requests"
+          lines={['requests', 'clientErrors']}
+          value={shown?.requests}
+          parts={rate}
+        >
+          {clientErrorsText()}
         </Metric>
         <Metric title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isBad>
           {failedText()}
@@ -69,7 +74,7 @@ export function Metrics() {
  * Shows which pool and which balancers the metrics cover, which data is missing, and the range buttons.
  */
 function Heading() {
-  const health = openPool.value
+  const { application, pools = [] } = openEntry.value?.scope ?? {}
   const { balancers = [] } = report.value ?? {}
   const { response, error } = charts.value
   const missing = sample.value?.missing ?? response?.missing ?? []
@@ -79,24 +84,28 @@ function Heading() {
   ]
   const together = balancers.length > 1 && missing.length === 0
   const { notes = [] } = response ?? {}
+  const hasDeploys =
+    response && details.value.response?.deploys.some(({ atMs }) => atMs >= response.fromMs)
   const showsNotes = useSignal(false)
   return (
     <header>
-      {health && (
-        <h2 class={health.level}>
-          <a href={linkTo({})}>{hasManyPools.value ? 'All pools' : 'Overview'}</a>
-          <span aria-hidden="true">/</span>
-          {(health.level === 'hurt' || health.level === 'look') && <Mark shape="look" />}
-          <b>{health.pool.title}</b>
-        </h2>
+      {pools.length > 1 && (
+        <nav aria-label="The pools of the application">
+          {pools.map(pool => (
+            <a key={pool} href={linkTo({ application, pool })} aria-current={pool === openPool.value}>
+              {pool.replace(`${application}_`, '')}
+            </a>
+          ))}
+        </nav>
       )}
       <small>
         <span class="look">{lacks.map(sentence).join(' ')} </span>
         {together && `${balancers.length === 2 ? 'Both' : 'All'} balancers together. `}
+        {hasDeploys && 'Dashed lines are deploys. '}
         {notes.length > 0 && (
           <button
             type="button"
-            class="mute"
+            class="more"
             aria-expanded={showsNotes.value}
             onClick={() => (showsNotes.value = !showsNotes.value)}
           >
@@ -155,13 +164,9 @@ function Metric({ title, lines, value, parts, isBad, more, children }: MetricPro
   )
 }
 
-function usualText(): string {
-  const { points = [], stepMs = 0 } = charts.value.response?.series ?? {}
-  const before = rateBefore({ points, stepMs }, report.value?.alerts[0]?.sinceMs ?? 0)
-  if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the fault`
-  return inRange(
-    `mean ${amount(points.reduce((sum, { requests }) => sum + requests, 0) / points.length)}/s`,
-  )
+function clientErrorsText(): string {
+  const { clientErrors = 0 } = charts.value.response?.series ?? {}
+  return inRange(clientErrors > 0 ? `${clientErrors.toLocaleString('en')} got a 4xx` : 'no 4xx')
 }
 
 function failedText(): string {

@@ -3,7 +3,8 @@ import type { HealthReport } from '../../../cluster/api/index.ts'
 import { linkTo } from '../drivers/address.ts'
 import { switchTheme } from '../drivers/tab.ts'
 import { summary } from '../summary.ts'
-import { foundIn, hasManyPools, nameOf, openPool, allPools } from '../pools.ts'
+import { type Entry, foundEntries, openEntry } from '../entries.ts'
+import { foundIn, hasManyPools, nameOf, openPool } from '../pools.ts'
 import {
   contact,
   isDark,
@@ -22,7 +23,9 @@ import { Metrics } from './metrics.tsx'
 import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
-import { FoundElsewhere, PoolList } from './pool-list.tsx'
+import { EntryList, FoundElsewhere } from './entry-list.tsx'
+import { Deploys, Services } from './application.tsx'
+import { Workers } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
 
@@ -43,25 +46,25 @@ export function Page() {
 }
 
 function Body({ report }: { report: HealthReport }) {
-  const { view, pool } = place.value
-  const [main, side] =
-    view === 'hosts'
-      ? hostParts(report)
-      : hasManyPools.value && !pool
-        ? listParts(report)
-        : mapParts(report)
-  if (pool !== undefined && openPool.value === undefined)
+  const { application, pool, view } = place.value
+  const entry = openEntry.value
+  if (entry === undefined && (application ?? pool) !== undefined)
     return (
       <p class="nothing body">
         <span>
-          This balancer {past.value ? 'had' : 'has'} no such pool. <a href={linkTo({})}>All pools</a>
+          This balancer has no such {application ? 'application' : 'pool'}.{' '}
+          <a href={linkTo({})}>All applications</a>
         </span>
       </p>
     )
+  const [main, side] = view ? hostParts(report) : entry ? entryParts(report, entry) : frontParts(report)
+  const hasCharts = view === undefined && entry?.scope.pools.length !== 0
   return (
     <>
-      <FoundElsewhere />
-      {view === undefined && <Metrics />}
+      {(entry ?? view) && <FoundElsewhere />}
+      {entry && <EntryList entries={[entry]} />}
+      {hasCharts && <Metrics />}
+      {!entry && !view && <EntryList entries={foundEntries.value} />}
       <div class={`body ${openServer.value ? 'with-card' : ''} ${view ?? ''}`}>
         <div class="main">{main}</div>
         {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
@@ -71,17 +74,21 @@ function Body({ report }: { report: HealthReport }) {
   )
 }
 
-/** Returns the parts of the page with the traffic map. That page shows one pool, or a few pools. */
-function mapParts(report: HealthReport) {
-  const pool = openPool.value?.pool
+/** Returns the parts below the list of applications. A few pools leave room for the traffic map. */
+function frontParts(report: HealthReport) {
   return [
     <>
-      <Failures pool={pool?.name} />
-      <TrafficMap report={report} />
       <Labels report={report} />
-      {report.routes.some(route => route.host ?? route.path ?? route.certificateEndMs) && (
-        <Routes routes={report.routes} />
+      <Failures pool={undefined} />
+      {hasManyPools.value ? (
+        <section>
+          <h2>Balancers</h2>
+          <Balancers balancers={report.balancers} />
+        </section>
+      ) : (
+        <TrafficMap report={report} />
       )}
+      <Workers report={report} />
     </>,
     <>
       <Jobs jobs={report.jobs} />
@@ -90,16 +97,18 @@ function mapParts(report: HealthReport) {
   ]
 }
 
-function listParts(report: HealthReport) {
+function entryParts(report: HealthReport, { application }: Entry) {
   return [
-    <PoolList key="pools" report={report} />,
     <>
-      <section>
-        <h2>Balancers</h2>
-        <Balancers balancers={report.balancers} />
-      </section>
-      <Jobs jobs={report.jobs} />
-      <Changes changes={report.changes} />
+      {openPool.value && <Failures pool={openPool.value} />}
+      {openPool.value && <TrafficMap report={report} />}
+      <Workers report={report} />
+      <Labels report={report} />
+      {application ? <Services /> : <Routes routes={report.routes} />}
+    </>,
+    <>
+      {report.jobs.length > 0 && <Jobs jobs={report.jobs} />}
+      {application ? <Deploys /> : <Changes changes={report.changes} />}
     </>,
   ]
 }
@@ -145,7 +154,7 @@ function Top() {
       <b>{name}</b>
       <nav>
         <a href={linkTo({})} aria-current={place.value.view === undefined}>
-          {allPools.value.length > 1 ? 'Pools' : 'Pool'}
+          Applications
         </a>
         <a href={linkTo({ view: 'hosts' })} aria-current={place.value.view === 'hosts'}>
           Hosts
@@ -164,7 +173,7 @@ function Top() {
   )
 }
 
-/** Filters all lists. Enter opens the first pool or server that is found. Also owns the keys `/` and Esc. */
+/** Filters all lists. Enter opens the first application or server that is found. Also owns the keys `/` and Esc. */
 function Search() {
   const input = useRef<HTMLInputElement>(null)
   useEffect(() => {
@@ -184,9 +193,9 @@ function Search() {
     if (event.key !== 'Enter') return
     const found = report.value?.pools.flatMap(foundIn) ?? []
     const exact = found.find(server => nameOf(server) === search.value.trim())
-    const pool = allPools.value.find(health => isFound(health.pool.title))?.pool
+    const entry = foundEntries.value.find(({ scope, domains }) => isFound(scope.name, ...domains))
     const server = exact ?? found[0]
-    if (pool && !exact) location.hash = linkTo({ pool: pool.name })
+    if (entry && !exact) location.hash = linkTo(entry.place)
     else if (server) openCard(server.id)
   }
   return (
@@ -194,8 +203,8 @@ function Search() {
       ref={input}
       class="tool find"
       type="search"
-      placeholder={hasManyPools.value ? 'Find a pool' : 'Find a server'}
-      aria-label="Find a server, a pool, a container or a Compose service"
+      placeholder="Find"
+      aria-label="Find a server, an application, a pool, a container or a Compose service"
       title="Key: /"
       value={search.value}
       onInput={event => (search.value = event.currentTarget.value)}

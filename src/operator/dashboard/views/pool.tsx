@@ -1,8 +1,17 @@
-import type { TrafficMetrics, ReportServer, ScaleReport } from '../../../cluster/api/index.ts'
+import type {
+  HealthReport,
+  TrafficMetrics,
+  ReportPool,
+  ReportServer,
+  ScaleReport,
+} from '../../../cluster/api/index.ts'
 import { placesOf } from '../../../cluster/api/scale-text.ts'
+import { applicationOf } from '../../../cluster/tags/tags.ts'
 import { linkTo } from '../drivers/address.ts'
-import { foundIn, hasManyPools, nameOf, openPool, type PoolHealth } from '../pools.ts'
-import { badClass, isFaultNew, report, traffic } from '../state.ts'
+import { openEntry } from '../entries.ts'
+import { foundIn, hasManyPools, inTrafficText, nameOf, openPool } from '../pools.ts'
+import { isFound, past, report, traffic } from '../state.ts'
+import { badClass } from '../summary.ts'
 import { amount, timeParts } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -13,19 +22,19 @@ import { Mark, shapeOf } from './mark.tsx'
  */
 const ROWS_MAX = { overview: 6, pool: 16 }
 
-export function Pool({ health }: { health: PoolHealth }) {
-  const { pool, level, state } = health
+export function Pool({ pool }: { pool: ReportPool }) {
   const scale = report.value?.scale?.filter(report => report.pool === pool.name) ?? []
   const found = foundIn(pool)
   const rowsMax = openPool.value ? ROWS_MAX.pool : ROWS_MAX.overview
   const rows = found.length > rowsMax ? unusualOf(found).slice(0, rowsMax) : found
   const dots = found.filter(server => !rows.includes(server))
-  const isNew = pool.servers.length + scale.length === 0 && !hasManyPools.value && level !== 'hurt'
+  const isNew =
+    pool.servers.length + scale.length === 0 && !openEntry.value?.application && !hasManyPools.value
   return (
     <div class="pool">
       <h2>
         {openPool.value ? <span>Servers</span> : <a href={linkTo({ pool: pool.name })}>{pool.title}</a>}
-        <small class={health.isServing ? '' : `none ${level}`}>{state}</small>
+        <small>{inTrafficText(pool.servers)}</small>
       </h2>
       {scale.map(report => (
         <Replicas key={report.name} report={report} title={pool.name} />
@@ -44,24 +53,38 @@ export function Pool({ health }: { health: PoolHealth }) {
 }
 
 /** Returns the unusual servers: first those that need attention, then others that take no traffic. */
-export function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
+function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
   return [
     ...servers.filter(({ needsLook }) => needsLook),
     ...servers.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
   ]
 }
 
-/** Draws a service with `scale` that is in no pool of this balancer. */
-export function Workers({ report }: { report: ScaleReport }) {
-  return (
-    <div class="pool">
-      <h2>
-        <span>{report.name}</span>
-        <small>{`${report.serving} of ${report.desired} running`}</small>
-      </h2>
-      <Replicas report={report} title={report.name} />
-    </div>
-  )
+/** Draws the services with `scale` that are in no pool of this balancer. An application's page has its own. */
+export function Workers({
+  report: { scale = [], pools, applications = [] },
+}: {
+  report: HealthReport
+}) {
+  const ownerOf = (service: string) => applications.find(({ name }) => name === applicationOf(service))
+  const entry = openEntry.value
+  if (entry !== undefined && entry.application === undefined) return null
+  return scale
+    .filter(
+      ({ name, pool }) =>
+        isFound(name) &&
+        ownerOf(name) === entry?.application &&
+        !pools.some(other => other.name === pool),
+    )
+    .map(worker => (
+      <div key={worker.name} class="pool worker">
+        <h2>
+          <span>{worker.name}</span>
+          <small>{`${worker.serving} of ${worker.desired} running`}</small>
+        </h2>
+        <Replicas report={worker} title={worker.name} />
+      </div>
+    ))
 }
 
 /**
@@ -86,7 +109,7 @@ export function metricsOf(ids: readonly string[]): Omit<TrafficMetrics, 'waiting
   return { requests: sum(metrics => metrics.requests), failed: sum(metrics => metrics.failed) }
 }
 
-export function Row({ server }: { server: ReportServer }) {
+function Row({ server }: { server: ReportServer }) {
   const { id, note, state, needsLook, isSlow, container, isBackup, weight } = server
   const isFailing = (metricsOf([id])?.failed ?? 0) > 0
   const facts = [container?.host, isBackup && 'backup', weight !== undefined && `weight ${weight}`]
@@ -147,10 +170,9 @@ function Numbers({
   isSlow?: boolean | undefined
   isExpected?: boolean
 }) {
-  if (isFaultNew.value) return null
   const metrics = metricsOf(ids)
   if (metrics === undefined)
-    return isExpected ? (
+    return isExpected && !past.value ? (
       <span class="numbers">
         <small>not measured</small>
       </span>

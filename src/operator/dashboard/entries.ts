@@ -1,0 +1,80 @@
+/** The rows of the front page. Only the alerts say which of them are in trouble. */
+import { computed } from '@preact/signals'
+import type {
+  Alert,
+  HealthReport,
+  ReportApplication,
+  ReportPool,
+  Status,
+} from '../../cluster/api/index.ts'
+import { alertsIn, statusOf, type SummaryScope } from '../../cluster/api/summary.ts'
+import { foundIn } from './pools.ts'
+import { isFound, type PagePlace, place, report } from './state.ts'
+
+/** An application, or a pool that belongs to none. */
+export interface Entry {
+  readonly scope: SummaryScope
+  readonly place: PagePlace
+  readonly application?: ReportApplication | undefined
+  /** For example `https://shop.example.org`. */
+  readonly domains: readonly string[]
+  readonly pools: readonly ReportPool[]
+  /** The worst is first. */
+  readonly alerts: readonly Alert[]
+  readonly status: Status
+}
+
+const WORST_FIRST: readonly Status[] = ['outage', 'degraded', 'unknown', 'ok']
+
+/** Trouble comes first, then the applications, then the pools. The rest is by name, so no row moves while all is well. */
+export const entries = computed((): readonly Entry[] =>
+  (report.value ? entriesOf(report.value) : []).sort(
+    (a, b) =>
+      WORST_FIRST.indexOf(a.status) - WORST_FIRST.indexOf(b.status) ||
+      Number(!a.application) - Number(!b.application) ||
+      a.scope.name.localeCompare(b.scope.name, 'en', { numeric: true }),
+  ),
+)
+
+export const openEntry = computed(() => {
+  const { application, pool } = place.value
+  return entries.value.find(({ scope }) =>
+    application === undefined
+      ? scope.pools.some(name => name === pool)
+      : scope.application === application,
+  )
+})
+
+/** The entries that fit the search. */
+export const foundEntries = computed(() =>
+  entries.value.filter(
+    ({ scope, domains, pools }) =>
+      isFound(scope.name, ...domains) || pools.some(pool => foundIn(pool).length > 0),
+  ),
+)
+
+function entriesOf({ applications = [], pools, routes, alerts: all }: HealthReport): Entry[] {
+  const owned = new Set(applications.flatMap(application => application.pools))
+  const ofApplications = applications.map(application => ({
+    scope: { name: application.name, pools: application.pools, application: application.name },
+    place: { application: application.name },
+    application,
+    domains: application.domains,
+  }))
+  const ofPools = pools
+    .filter(({ name }) => !owned.has(name))
+    .map(({ name, title }) => ({
+      scope: { name: title, pools: [name] },
+      place: { pool: name },
+      domains: routes.flatMap(({ pool, host, path = '', certificateEndMs }) =>
+        pool === name && host
+          ? `http${certificateEndMs === undefined ? '' : 's'}://${host}${path}`
+          : [],
+      ),
+    }))
+  return [...ofApplications, ...ofPools].map(entry => {
+    const alerts = alertsIn(all, entry.scope)
+    const own = pools.filter(({ name }) => entry.scope.pools.includes(name))
+    return { ...entry, pools: own, alerts, status: statusOf(alerts) }
+  })
+}

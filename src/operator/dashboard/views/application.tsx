@@ -1,0 +1,123 @@
+/** The parts that only an application's page has: its services, its log and its deploys. */
+import { useSignal } from '@preact/signals'
+import type { ApplicationStatus, ReportDeploy, ReportReplica } from '../../../cluster/api/index.ts'
+import { deployOrigin, deployTitle } from '../../../cluster/api/application-text.ts'
+import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { details, past, shownMs } from '../state.ts'
+import { sentence } from '../words.ts'
+import { useFirst } from './lists.tsx'
+import { Log } from './log.tsx'
+import { Mark, type SHAPES } from './mark.tsx'
+
+type Shape = keyof typeof SHAPES
+
+const DEPLOYS_SHOWN = 5
+const OUTCOME_SHAPES: Readonly<Record<ReportDeploy['outcome'], Shape>> = {
+  running: 'draining',
+  complete: 'ready',
+  failed: 'out',
+  'rolled back': 'out',
+  unknown: 'change',
+}
+
+export function Services() {
+  const { response, error } = details.value
+  if (past.value) return <p class="hint">Only the live page has the services and their log.</p>
+  if (error !== undefined) return <p class="hint">The services are not known: {sentence(error)}</p>
+  if (response === undefined || response.services.length === 0) return null
+  return (
+    <>
+      <section class="services">
+        <h2>Services</h2>
+        {response.services.map(({ name, replicas, variables }) => (
+          <div key={name}>
+            <b>{name}</b>
+            <div>
+              <ul>
+                {replicas.map((replica, index) => (
+                  <Replica key={index} {...replica} />
+                ))}
+                {replicas.length === 0 && <li>no replica</li>}
+              </ul>
+              {variables.length > 0 && (
+                <small>
+                  Variables: <code>{variables.join(' ')}</code>
+                </small>
+              )}
+            </div>
+          </div>
+        ))}
+      </section>
+      <ServiceLog {...response} />
+    </>
+  )
+}
+
+function Replica({ host, state, note }: ReportReplica) {
+  const remark = [state !== 'ready' && state, note].filter(Boolean).join(': ')
+  return (
+    <li class={remark && 'noted'}>
+      <Mark
+        shape={state === 'ready' ? 'ready' : /^(drain|start|stopping)/.test(state) ? 'draining' : 'out'}
+      />
+      <p>
+        {host} <small>{remark}</small>
+      </p>
+    </li>
+  )
+}
+
+/** Shows the log of one service on one host. It begins with a replica that is not ready, if there is one. */
+function ServiceLog({ name: application, services, summary }: ApplicationStatus) {
+  const all = services.flatMap(({ name, replicas }) =>
+    replicas
+      .filter(({ state }) => state !== 'unknown')
+      .map(replica => ({ ...replica, name, label: `${name} on ${replica.host}` })),
+  )
+  const chosen = useSignal((all.find(({ state }) => state !== 'ready') ?? all[0])?.label)
+  const shown = all.find(({ label }) => label === chosen.value) ?? all[0]
+  if (shown === undefined) return null
+  return (
+    <section class="service-log">
+      <select
+        class="tool"
+        aria-label="The service and the host of the log"
+        value={shown.label}
+        onChange={event => (chosen.value = event.currentTarget.value)}
+      >
+        {[...new Set(all.map(({ label }) => label))].map(label => (
+          <option key={label}>{label}</option>
+        ))}
+      </select>
+      <Log
+        key={shown.label}
+        node={shown.host}
+        service={fullNameOf(application, shown.name)}
+        errorLine={summary.alert?.errorLine}
+      />
+    </section>
+  )
+}
+
+export function Deploys() {
+  const { deploys = [], active } = details.value.response ?? {}
+  const [shown, more] = useFirst(past.value ? [] : deploys, DEPLOYS_SHOWN)
+  if (shown.length === 0) return null
+  return (
+    <section class="deploys">
+      <h2>Deploys</h2>
+      <ol>
+        {shown.map(deploy => (
+          <li key={deploy.number} class={deploy.outcome === 'failed' ? 'look' : ''}>
+            <Mark shape={OUTCOME_SHAPES[deploy.outcome]} />
+            <p>{deployTitle(deploy)}</p>
+            <b>{deploy.number === active?.number ? 'active' : deploy.outcome}</b>
+            <small>{deployOrigin(deploy, shownMs.value)}</small>
+            {deploy.reason && <small class="reason">{sentence(deploy.reason)}</small>}
+          </li>
+        ))}
+      </ol>
+      {more}
+    </section>
+  )
+}

@@ -1,0 +1,207 @@
+/** The table with one row for each application, and for each pool without one. */
+import type { ReportDeploy, ReportServer } from '../../../cluster/api/index.ts'
+import { countsOf, deployOrigin, deployTitle } from '../../../cluster/api/application-text.ts'
+import { alertHeadline, summaryWith } from '../../../cluster/api/summary.ts'
+import { linkTo } from '../drivers/address.ts'
+import { type Entry, foundEntries, openEntry } from '../entries.ts'
+import { inTrafficText } from '../pools.ts'
+import { past, sample, search, shownMs } from '../state.ts'
+import { timeParts } from '../words.ts'
+import { Mark, shapeOf } from './mark.tsx'
+import { Time } from './pool.tsx'
+
+const DOTS_MAX = 10
+const DOMAINS_SHOWN = 2
+const ELSEWHERE_SHOWN = 4
+/** Matches the domains that a browser can open. A name with `*` is not one. */
+const URL_PATTERN = /^https?:\/\/[\w.-]+(:\d+)?(\/[\w./-]*)?$/
+const STATUS_CLASSES = { outage: 'hurt', degraded: 'look', unknown: '', ok: '' }
+
+export function EntryList({ entries }: { entries: readonly Entry[] }) {
+  if (entries.length === 0)
+    return (
+      <p class="entries nothing">
+        {search.value ? 'No application, pool or server is found.' : 'There is no application yet.'}
+      </p>
+    )
+  return (
+    <section class="entries" aria-label="Applications">
+      <table>
+        <thead>
+          <tr>
+            <th>Application</th>
+            <th>Release</th>
+            <th>Replicas</th>
+            <th class="n">Requests, 5 min</th>
+            <th class="n" title="Requests that got a 5xx, a broken response, or none">
+              Failed
+            </th>
+            <th class="n">4xx</th>
+            <th class="n" title="The median. With several pools, that of the slowest one">
+              Response time
+            </th>
+          </tr>
+        </thead>
+        {entries.map(entry => (
+          <Row key={linkTo(entry.place)} entry={entry} />
+        ))}
+      </table>
+    </section>
+  )
+}
+
+/** Shows links to other applications that match the search. */
+export function FoundElsewhere() {
+  const others = foundEntries.value.filter(entry => entry !== openEntry.value)
+  if (search.value.trim() === '' || others.length === 0) return null
+  return (
+    <p class="elsewhere">
+      <small>Found in</small>
+      {others.slice(0, ELSEWHERE_SHOWN).map(({ scope, place }) => (
+        <a key={linkTo(place)} href={linkTo(place)}>
+          {scope.name}
+        </a>
+      ))}
+      {others.length > ELSEWHERE_SHOWN && <small>and {others.length - ELSEWHERE_SHOWN} more</small>}
+    </p>
+  )
+}
+
+function Row({ entry }: { entry: Entry }) {
+  const { scope, place, application, domains, pools, alerts, status } = entry
+  const tone = STATUS_CLASSES[status]
+  const isOpen = entry === openEntry.value
+  const { requests, failed, clientErrors, times } = countsOf(sample.value?.recent, scope.pools) ?? {}
+  // The report of a past time has the releases of today.
+  const { active, newer } = (past.value ? undefined : application) ?? {}
+  const worst = tone && !isOpen ? summaryWith(alerts, undefined).alert : undefined
+  return (
+    <tbody class={tone && `is-${tone}`}>
+      <tr>
+        <th scope="row">
+          <a class={tone} href={linkTo(place)} title={scope.name}>
+            {tone && <Mark shape={status === 'outage' ? 'out' : 'look'} />}
+            {scope.name}
+          </a>
+          <Domains domains={domains} countMax={isOpen ? domains.length : DOMAINS_SHOWN} />
+        </th>
+        <td class="release">
+          {active ? <Release deploy={active} /> : !past.value && <Source entry={entry} />}
+        </td>
+        <td>
+          {pools.length > 0 ? (
+            <Replicas servers={pools.flatMap(pool => pool.servers)} />
+          ) : (
+            <small>no pool</small>
+          )}
+        </td>
+        <Count value={requests} label="in 5 min" />
+        <Count value={failed} label="failed" tone={tone} />
+        <Count value={clientErrors} label="got 4xx" />
+        <td class="n">
+          {times ? <Time ms={times.medianMs} /> : <small>–</small>}
+          {times && <small class="slowest">95 %: {timeParts(times.p95Ms).join('')}</small>}
+        </td>
+      </tr>
+      {worst && (
+        <tr class="remark">
+          <td colSpan={7} class={tone}>
+            <p>{alertHeadline(worst)}</p>
+          </td>
+        </tr>
+      )}
+      {newer && !isOpen && (
+        <tr class="remark">
+          <td colSpan={7}>
+            <p>
+              <b>Deploy {newer.outcome === 'unknown' ? 'with an unknown end' : newer.outcome}:</b>{' '}
+              {deployTitle(newer)} <small class="whole">{deployOrigin(newer, shownMs.value)}</small>
+            </p>
+          </td>
+        </tr>
+      )}
+    </tbody>
+  )
+}
+
+function Domains({ domains, countMax }: { domains: readonly string[]; countMax: number }) {
+  return (
+    <small class="domains">
+      {domains.slice(0, countMax).map(url => {
+        const name = url.replace(/^https?:\/\//, '')
+        return URL_PATTERN.test(url) ? (
+          <a key={url} href={url} target="_blank" rel="noreferrer">
+            {name}
+          </a>
+        ) : (
+          <span key={url}>{name.replace(/^\*(:\d+)?$/, 'all names')}</span>
+        )
+      })}
+      {domains.length > countMax && <span>and {domains.length - countMax} more</span>}
+    </small>
+  )
+}
+
+function Release({ deploy }: { deploy: ReportDeploy }) {
+  return (
+    <>
+      <p title={deployTitle(deploy)}>{deployTitle(deploy)}</p>
+      <small>{deployOrigin(deploy, shownMs.value)}</small>
+    </>
+  )
+}
+
+/** Says what runs without a release. */
+function Source({ entry: { application, pools } }: { entry: Entry }) {
+  const images = [
+    ...new Set(
+      pools.flatMap(({ servers }) => servers.flatMap(({ container }) => container?.image ?? [])),
+    ),
+  ]
+  return (
+    <>
+      <p>{images.join(', ')}</p>
+      <small>
+        {application
+          ? 'no release yet'
+          : images.length > 0
+            ? 'containers with labels'
+            : 'a pool without releases'}
+      </small>
+    </>
+  )
+}
+
+function Replicas({ servers }: { servers: readonly ReportServer[] }) {
+  const unusualFirst = servers.toSorted(
+    (a, b) => Number(shapeOf(a) === 'ready') - Number(shapeOf(b) === 'ready'),
+  )
+  return (
+    <>
+      <span class="marks">
+        {unusualFirst.slice(0, DOTS_MAX).map(server => (
+          <span key={server.id} class={server.needsLook ? 'look' : ''}>
+            <Mark shape={shapeOf(server)} />
+          </span>
+        ))}
+      </span>
+      <small>{inTrafficText(servers)}</small>
+    </>
+  )
+}
+
+function Count({
+  value,
+  label,
+  tone = '',
+}: {
+  value: number | undefined
+  label: string
+  tone?: string
+}) {
+  return (
+    <td class="n" data-label={label}>
+      {value ? <span class={tone}>{value.toLocaleString('en')}</span> : <small>{value ?? '–'}</small>}
+    </td>
+  )
+}
