@@ -1,21 +1,29 @@
-// The application of the pictures. Its responses take about $TAKES_MS. The file $FAULT can hold a path: requests for it
-// then fail, as without a database. With the word `crash` there, the application ends at its start.
+// The application of the pictures. Its responses take about $TAKES_MS. A version with coupons does not start.
+// It loses its database while the folder $FAULTS has a file whose name is an address of its host.
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { networkInterfaces } from 'node:os'
 
-const { FAULT = '', HOST, PORT = 3000, TAKES_MS = 20 } = process.env
-const ERROR = 'Error: connect ECONNREFUSED 10.0.0.31:5432'
-const fault = () => (existsSync(FAULT) ? readFileSync(FAULT, 'utf8') : undefined)
+const { FAULTS, PORT, TAKES_MS } = process.env
+const addresses = Object.values(networkInterfaces()).flat()
 
-if (fault() === 'crash') {
-  console.error(ERROR)
+function crashIf(isBroken, error) {
+  if (!isBroken) return
+  console.error(error)
   process.exit(1)
 }
+const checkDatabase = () =>
+  crashIf(
+    FAULTS && addresses.some(({ address }) => existsSync(`${FAULTS}/${address}`)),
+    'Error: connect ECONNREFUSED 10.0.0.31:5432',
+  )
+
+crashIf(readFileSync('version', 'utf8').includes('coupons'), 'Error: COUPON_KEY is not set')
+checkDatabase()
+setInterval(checkDatabase, 1_000)
 createServer(({ url }, response) => {
-  const path = fault()
-  const fails = path !== undefined && url !== '/' && url.startsWith(path)
-  if (fails) console.error(ERROR)
   const takesMs = url === '/' ? 0 : Number(TAKES_MS) * (0.5 - 0.7 * Math.log(1 - Math.random()))
-  setTimeout(() => response.writeHead(fails ? 502 : 200).end('ok\n'), takesMs)
-}).listen(Number(PORT), HOST, () => console.log(`listening on ${PORT}`))
+  const status = url !== '/' && Math.random() < 0.02 ? 404 : 200
+  setTimeout(() => response.writeHead(status).end('ok\n'), takesMs)
+}).listen(Number(PORT), () => console.log(`listening on ${PORT}`))
 process.on('SIGTERM', () => process.exit(0))

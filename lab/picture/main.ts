@@ -1,8 +1,8 @@
 /**
- * Makes pictures of the dashboard beside real agents and HAProxy: with one pool and with 30, well and in trouble,
+ * Makes pictures of the dashboard beside real agents and HAProxy: the front page and an application, well and in trouble,
  * wide and on a phone, light and dark. Renews those in docs/guides/. Needs root.
  *
- * `npm run picture -- [--into DIRECTORY] [--scene single|many] [--step]`. `--step` waits for Enter before the fault, and
+ * `npm run picture -- [--into DIRECTORY] [--step]`. `--step` waits for Enter before the fault, and
  * before the end.
  */
 import { execFileSync } from 'node:child_process'
@@ -16,15 +16,12 @@ import { Scope } from '../../src/base/tools/index.ts'
 import { openPage, type Page, startBrowser } from '../harness/browser.ts'
 import { programPath } from '../harness/programs.ts'
 import { eventually } from '../harness/wait.ts'
-import { manyPools } from './many-pools.ts'
-import { onePool } from './one-pool.ts'
-import type { Scene } from './scene.ts'
+import { type Scene, startScene } from './scene.ts'
 
-const SCENES = { single: onePool, many: manyPools }
-const SCREENS = { wide: { width: 1400, height: 850 }, phone: { width: 390, height: 844 } }
+const SCREENS = { wide: { width: 1400, height: 900 }, phone: { width: 390, height: 844 } }
 const IN_DOCS = {
-  'single-trouble-wide-light': 'dashboard.png',
-  'many-trouble-wide-light': 'dashboard-pools.png',
+  'trouble-wide-light': 'dashboard.png',
+  'trouble-shop-wide-light': 'dashboard-application.png',
 }
 /** The charts show this much traffic before the fault, and a third of it after it. */
 const CALM_MS = 90_000
@@ -34,7 +31,6 @@ const SETTLE_MS = 2_500
 const { values: options } = parseArgs({
   options: {
     into: { type: 'string', default: 'test-logs/pictures' },
-    scene: { type: 'string' },
     step: { type: 'boolean' },
   },
 })
@@ -42,33 +38,28 @@ const shrinker = programPath('pngquant')
 mkdirSync(options.into, { recursive: true })
 await using browser = await startBrowser() // first, or its start would show in the response times
 
-for (const [name, start] of Object.entries(SCENES)) {
-  if ((options.scene ?? name) !== name) continue
-  await using scope = new Scope()
-  const scene = await start(scope)
-  await pause(CALM_MS)
-  await takePictures(scene, `${name}-well`, {})
-  await waitForEnter(scene)
-  await scene.hurt()
-  await pause(CALM_MS / 3)
-  await takePictures(scene, `${name}-trouble`, scene.steps)
-  await waitForEnter(scene)
-}
+await using scope = new Scope()
+const scene = await startScene(scope)
+await pause(CALM_MS)
+await takePictures(scene, 'well')
+await waitForEnter(scene)
+await scene.hurt()
+await pause(CALM_MS / 3)
+await takePictures(scene, 'trouble')
+await waitForEnter(scene)
 
-async function takePictures(scene: Scene, name: string, steps: Scene['steps']): Promise<void> {
+async function takePictures(scene: Scene, name: string): Promise<void> {
   for (const [screen, viewport] of Object.entries(SCREENS)) {
     await using page = await openPage(browser, await linkTo(scene), { viewport })
     await save(page, `${name}-${screen}`)
-    for (const [step, go] of Object.entries(steps)) {
-      await go(page)
-      await save(page, `${name}-${step}-${screen}`)
-    }
+    await page.getByRole('link', { name: 'shop', exact: true }).click()
+    await save(page, `${name}-shop-${screen}`)
   }
 }
 
 async function save(page: Page, name: string): Promise<void> {
   await page.mouse.move(0, 0)
-  await page.locator('.axis, .host-rows td').first().waitFor({ state: 'attached' })
+  await page.locator('.axis').first().waitFor({ state: 'attached' })
   await pause(SETTLE_MS)
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme })

@@ -1,57 +1,72 @@
-/** The parts that all scenes of the pictures share. */
-import { Agent, request } from 'node:http'
+/** Seven applications on three hosts, put there by `muster deploy`. Two faults follow. */
+import { chmodSync, copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Page } from '../harness/browser.ts'
+import type { Scope } from '../../src/base/tools/index.ts'
+import { DeployTier } from '../harness/deploy-tier.ts'
 import type { TierAgent } from '../harness/tier.ts'
-
-export const APP = join(import.meta.dirname, 'app.mjs')
+import { visit } from './visitors.ts'
 
 /** Real agents and HAProxy under a small load. All is well, until `hurt` is called. */
 export interface Scene {
   readonly balancer: TierAgent
+  /** A deploy of the shop fails. Then the shop keeps crashing on one host. */
   hurt(): Promise<void>
-  /** More pictures of the fault, by name. Each step goes on from the page that the last one has left. */
-  readonly steps: Readonly<Record<string, (page: Page) => Promise<void>>>
 }
 
-export interface Visits {
-  readonly url: string
-  readonly host: string
-  readonly perSecond: number
-}
-
-const TICK_MS = 50
-const OPEN_MAX = 200
-const REQUESTS = [
-  'GET /home',
-  'GET /products',
-  'GET /products/4711',
-  'GET /search?q=tea',
-  'GET /static/app.js',
-  'GET /checkout/cart',
-  'POST /checkout/pay',
+const HOSTS = [1, 2, 3]
+const APPLICATIONS = [
+  { name: 'shop', perSecond: 30, user: 'anna', subject: 'Show the delivery date in the cart' },
+  { name: 'api', perSecond: 12, user: 'ben', subject: 'Limit the size of uploads' },
+  { name: 'www', perSecond: 6, user: 'chen', subject: 'Add the prices for next year' },
+  { name: 'blog', perSecond: 2, user: 'anna', subject: 'Repair the feed of comments' },
+  { name: 'docs', perSecond: 1, user: 'dana', subject: 'Explain the new webhooks' },
+  { name: 'wiki', perSecond: 0.5, user: 'ben', subject: 'Update the editor' },
+  { name: 'admin', perSecond: 0.3, user: 'chen', subject: 'Export orders as CSV' },
 ]
 
-/** Sends the requests of visitors, who come at random. It ends when it is disposed. */
-export function visit(all: readonly Visits[]): Disposable {
-  const agent = new Agent({ keepAlive: true })
-  let open = 0
-  const timer = setInterval(() => {
-    for (const { url, host, perSecond } of all) {
-      const count = Math.floor((perSecond * TICK_MS) / 1000 + Math.random())
-      for (let sent = 0; sent < count && open < OPEN_MAX; sent++, open++) {
-        const [method, path] = String(REQUESTS[Math.floor(Math.random() * REQUESTS.length)]).split(' ')
-        request(url, { agent, method, path, headers: { host } }, response => response.resume())
-          .on('error', () => undefined)
-          .on('close', () => open--)
-          .end()
-      }
+export async function startScene(scope: Scope): Promise<Scene> {
+  const fleet = scope.use(
+    await DeployTier.open(HOSTS, {
+      dashboard: { listen: '0.0.0.0:7375', name: 'Example', colour: '#6d4bb0' },
+      balancer: { stats: false, frontends: { http: { bind: ':80' } }, pools: {} },
+    }),
+  )
+  const faults = join(fleet.tier.directory, 'faults')
+  mkdirSync(faults)
+  chmodSync(faults, 0o755)
+  const deploy = async (name: string, user: string, subject: string) => {
+    const web = {
+      command: 'node app.mjs',
+      domains: `http://${name}.example.org`,
+      hosts: HOSTS.slice(name === 'shop' ? 0 : 1).map(host => fleet.destination(host)),
+      env: {
+        TAKES_MS: String(8 + ((name.charCodeAt(1) * 7) % 50)),
+        FAULTS: name === 'shop' ? faults : '',
+      },
     }
-  }, TICK_MS)
+    const mailer = {
+      command: 'sleep 1d',
+      hosts: [fleet.destination(3)],
+      env: { SMTP_URL: 'smtp://mail' },
+    }
+    fleet.configure(name, HOSTS, name === 'shop' ? { web, mailer } : { web })
+    copyFileSync(join(import.meta.dirname, 'app.mjs'), join(fleet.folderOf(name), 'app.mjs'))
+    fleet.commit(name, subject)
+    const ended = await fleet.muster(name, ['deploy', '--watch-for', '0'], { GITHUB_ACTOR: user })
+    // The exit status is always 1, because DNS does not know the domains.
+    if (!ended.output.includes(`${name} runs release`)) throw new Error(ended.output)
+  }
+  await deploy('shop', 'dana', 'Sort the products by their price')
+  for (const { name, user, subject } of APPLICATIONS.toReversed()) await deploy(name, user, subject)
+  const url = `http://${fleet.tier.ip(1)}/`
+  scope.use(
+    visit(APPLICATIONS.map(({ name, perSecond }) => ({ url, host: `${name}.example.org`, perSecond }))),
+  )
   return {
-    [Symbol.dispose]() {
-      clearInterval(timer)
-      agent.destroy()
+    balancer: fleet.agent(1),
+    async hurt() {
+      await deploy('shop', 'ben', 'Take coupons at the checkout')
+      writeFileSync(join(faults, fleet.tier.ip(2)), '')
     },
   }
 }
