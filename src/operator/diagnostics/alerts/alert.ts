@@ -64,7 +64,8 @@ export function serverIdOf(pool: string, { name, server, service, member, labele
 }
 
 /** Leaves out the fields that only this module needs. */
-export function toPublic({ forMs: _, topic: __, ...alert }: ActiveAlert): Alert {
+export function toPublic(active: ActiveAlert): Alert {
+  const { forMs: _forMs, topic: _topic, ...alert } = active
   return alert
 }
 

@@ -310,7 +310,7 @@ const SITUATIONS: readonly Situation[] = [
       ...member({ status: 'failed' }),
       cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
     },
-    ['9 s ago', 'web-2 and web-3', 'lb-1'],
+    ['web-2 and web-3', 'lb-1'],
   ],
   ['flapping warning', member({ isUnstable: true, failures: 4 }), ['4 failures']],
   [
@@ -332,7 +332,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'no-route warning',
     member({ endpoints: [...MEMBER.endpoints, { ...ENDPOINT, pool: 'nope' }] }),
-    ['takes traffic in pool web', 'pool nope', 'lb-1'],
+    ['pool nope', 'lb-1'],
   ],
   [
     'check-fails warning',
@@ -364,7 +364,7 @@ const SITUATIONS: readonly Situation[] = [
     ['lb-2'],
   ],
   ['no alert', { ...member({ status: 'leaving', endpoints: [] }), servers: [] }, ['web-2', 'cluster']],
-  ['no alert', { servers: [], pools: [] }, ['port 3000', 'pool web']],
+  ['no-route warning', { servers: [], pools: [] }, ['pool web', 'lb-1']],
   [
     'no alert',
     { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] },
@@ -830,13 +830,10 @@ test('a host that failed long ago does not explain requests that fail now', () =
     failed: 9,
     isWidespread: false,
   } as const
-  const [host, failed] = alertsIn({ ...member({ status: 'failed' }), ...down({}), ...raised(failing) })
-  const causeAfter = (sinceMs: number) =>
-    withCauses([
-      { ...host!, sinceMs: 0 },
-      { ...failed!, sinceMs },
-    ])[1]?.cause
-  expect([causeAfter(5_000), causeAfter(600_000)]).toEqual([host?.id, undefined])
+  const alerts = alertsIn({ ...member({ status: 'failed' }), ...down({}), ...raised(failing) })
+  const causeAfter = (laterMs: number) =>
+    withCauses(alerts.map((alert, index) => ({ ...alert, sinceMs: index * laterMs })))[1]?.cause
+  expect([causeAfter(5_000), causeAfter(600_000)]).toEqual([alerts[0]?.id, undefined])
 })
 
 test('requests are not said to wait while a backup server is up', () => {

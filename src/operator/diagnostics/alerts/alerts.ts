@@ -60,10 +60,11 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
   const services = facts.services.filter(service => service.node === node)
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
   const raised = raisedAlerts(facts)
-  const isNamed = ({ topic, labels: { subject } }: ActiveAlert) =>
+  // Most alerts of this node do not concern its servers. But without its name, it announces none.
+  const isNamed = ({ code, topic, labels: { subject } }: ActiveAlert) =>
     topic === 'pool'
       ? pools.some(({ name }) => name === subject)
-      : subject !== node && names.includes(subject)
+      : (subject !== node || code === 'name-clash') && names.includes(subject)
   const isBlinding = ({ code }: ActiveAlert) => BLINDING.includes(code)
   const alerts = unique(
     [

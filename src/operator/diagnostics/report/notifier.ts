@@ -205,7 +205,7 @@ export class Notifier {
       summary,
       detail: details.filter(Boolean).join('\n'), // people copy a command, so nothing follows it on its line
       firing: begun.slice(0, SENT_MAX),
-      resolved: ended.map(({ group: _, ...alert }) => alert),
+      resolved: ended.map(alert => ({ ...alert, group: undefined })),
     })
     if (this.#stopped.signal.aborted) return
     if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts: told })
