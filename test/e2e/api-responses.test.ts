@@ -227,7 +227,7 @@ test('real agents answer each request with the fields of its schema, and with no
   await read(lb)
   await read(web)
   await ask(lb, 'GET /v1/traffic')
-  await ask(lb, 'GET /v1/metric-history', { range: '10m', each: true })
+  await ask(lb, 'GET /v1/metric-history', { range: '10m' })
   await ask(lb, 'GET /v1/failures', { range: '10m' })
   await ask(lb, 'GET /internal/counts', { range: '10m' })
   await ask(lb, 'GET /internal/counts', { servers: true })

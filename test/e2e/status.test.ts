@@ -89,12 +89,15 @@ test("with an own template, a backend's requests count for its pool, and those o
   expect(await ask(`http://${tier.ip(1)}:9000/favicon.ico`)).toBe('status 503')
   expect(await ask(`http://${tier.ip(1)}:8080/`)).toBe('status 503')
 
-  const { pools = {} } = await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/metric-history', { range: '10m', each: true }),
+  await eventually(
+    () => apiRequest(lb.socket, 'GET /v1/metric-history', { range: '10m' }),
     ({ series }) => series.failed === 1,
   )
-  expect(Object.keys(pools)).toEqual(['web'])
-  expect(pools['web']).toMatchObject({ requests: 1, failed: 1 })
+  const { series } = await apiRequest(lb.socket, 'GET /v1/metric-history', {
+    range: '10m',
+    pool: 'web',
+  })
+  expect(series).toMatchObject({ requests: 1, failed: 1 })
 })
 
 test('two balancers send one message for a worker that keeps crashing, and all views name it', {

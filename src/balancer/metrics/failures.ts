@@ -141,9 +141,9 @@ export function failureOf(request: AccessRecord, count = 1): RequestFailure | un
   }
 }
 
-/** Returns a key for the visitor at an address. An IPv6 visitor has a whole /64 network. */
+/** Returns a key for the visitor at an address. An IPv6 visitor can have a whole /48 network. */
 export function visitorOf(client: string): string {
-  return ipToBytes(unmappedIp(client))?.slice(0, 8).join('.') ?? ''
+  return ipToBytes(unmappedIp(client))?.slice(0, 6).join('.') ?? ''
 }
 
 /** Returns the method and the path without the parts that may be secret. */

@@ -9,7 +9,6 @@ export const METRICS_ROUTES = {
     query: z.object({
       range: params.range.unwrap().optional(),
       pool: params.subject,
-      each: params.flag,
       servers: params.flag,
     }),
     response: async () => (await import('./responses.ts')).PeerCounts,

@@ -22,15 +22,12 @@ import {
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 
-/**
- * The length and the step size of each chart range. `shortStepMs` is the coarser step for the short
- * series that is made for each pool.
- */
+/** The length and the step size of each chart range. */
 export const STEPS = {
-  '10m': { rangeMs: 10 * MINUTE_MS, stepMs: 10_000, shortStepMs: 20_000 },
-  '1h': { rangeMs: HOUR_MS, stepMs: 10_000, shortStepMs: 2 * MINUTE_MS },
-  '24h': { rangeMs: 24 * HOUR_MS, stepMs: 5 * MINUTE_MS, shortStepMs: HOUR_MS },
-  '7d': { rangeMs: 168 * HOUR_MS, stepMs: 30 * MINUTE_MS, shortStepMs: 6 * HOUR_MS },
+  '10m': { rangeMs: 10 * MINUTE_MS, stepMs: 10_000 },
+  '1h': { rangeMs: HOUR_MS, stepMs: 10_000 },
+  '24h': { rangeMs: 24 * HOUR_MS, stepMs: 5 * MINUTE_MS },
+  '7d': { rangeMs: 168 * HOUR_MS, stepMs: 30 * MINUTE_MS },
 } as const satisfies Record<Range, object>
 
 /** The ranges that are saved, each in its own files. The first has the finest steps. */
@@ -52,8 +49,6 @@ export const Counts = z.object({
   sinceMs: count.optional(),
   /** One rollup for each step, with only the pool of the question, and without failures. */
   steps: z.array(RollupJson).max(ROLLUPS_MAX),
-  /** A coarse time series of all pools, in steps of `shortStepMs`. Empty unless the query asks for it. */
-  shortSteps: z.array(RollupJson).max(ROLLUPS_MAX),
   /** The whole range. Without a range in the question, it is the last 5 minutes, and has no paths. */
   whole: RollupJson,
   /** The rates of the last second. Only without a range, and while HAProxy answers. */
@@ -65,11 +60,10 @@ export const Counts = z.object({
 export type Counts = z.output<typeof Counts>
 
 /** Writes counts so that the schema `Counts` can read them. */
-export function countsJson({ steps, shortSteps, whole, second, servers, ...rest }: Counts) {
+export function countsJson({ steps, whole, second, servers, ...rest }: Counts) {
   return {
     ...rest,
     steps: steps.map(step => rollupJson(step)),
-    shortSteps: shortSteps.map(step => rollupJson(step)),
     whole: rollupJson(whole),
     second: second && rollupJson(second),
     servers: servers && rollupJson(servers, SERVERS_MAX),
@@ -80,8 +74,6 @@ export interface MetricQuery {
   readonly range: Range
   /** The pool to report on. Default: all pools together. */
   readonly pool?: string | undefined
-  /** If true, the response also has `shortSteps`: a coarser time series for each pool. */
-  readonly each?: boolean | undefined
 }
 
 interface Tier {
@@ -147,18 +139,18 @@ export class TrafficStore implements AsyncDisposable {
   /** Returns the counts of the last 5 minutes, from memory. */
   recent(): Counts {
     const untilMs = Math.round(this.#deps.clock.wallMs())
-    return { untilMs, steps: [], shortSteps: [], whole: this.#recentSum(), lacks: [] }
+    return { untilMs, steps: [], whole: this.#recentSum(), lacks: [] }
   }
 
   /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
-  async metrics({ range, pool = ALL, each = false }: MetricQuery): Promise<Counts> {
-    const { rangeMs, stepMs, shortStepMs } = STEPS[range]
+  async metrics({ range, pool = ALL }: MetricQuery): Promise<Counts> {
+    const { rangeMs, stepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())
     const fromMs = startOfStep(untilMs - rangeMs, stepMs) + stepMs
-    const [steps, shortSteps] = [new Map<number, Rollup>(), new Map<number, Rollup>()]
+    const steps = new Map<number, Rollup>()
     const whole = emptyRollup(fromMs)
-    const isAsked = (name: string) => each || pool === ALL || name === pool
+    const isAsked = (name: string) => pool === ALL || name === pool
     let sinceMs: number | undefined
     const take = (line: string) => {
       const atMs = timeIn(line)
@@ -169,7 +161,6 @@ export class TrafficStore implements AsyncDisposable {
       addRollup(rollupFor(steps, atMs, stepMs), rollup, (tally, name) =>
         name === pool ? withoutPaths(tally) : undefined,
       )
-      if (each) addRollup(rollupFor(shortSteps, atMs, shortStepMs), rollup, countsOf)
     }
     const open = tier.open && lineOf(tier.open) // now, because it may be written while the files are read
     await this.#read(tier, take)
@@ -178,7 +169,6 @@ export class TrafficStore implements AsyncDisposable {
       untilMs,
       sinceMs,
       steps: [...steps.values()],
-      shortSteps: [...shortSteps.values()],
       whole,
       lacks: this.#isUnsaved ? ['unsaved'] : [],
     }
@@ -241,10 +231,6 @@ function rollupFor(rollups: Map<number, Rollup>, atMs: number, stepMs: number): 
   const rollup = rollups.get(startMs) ?? emptyRollup(startMs)
   rollups.set(startMs, rollup)
   return rollup
-}
-
-function countsOf(tally: Tally): Tally {
-  return { ...tally, times: new Map(), failures: [], slow: [] }
 }
 
 function lineOf(rollup: Rollup): string {

@@ -158,7 +158,6 @@ export const ROUTES = {
     query: z.object({
       range,
       pool: shownPool,
-      each: params.flag.describe('Also returns a short series for each pool.'),
     }),
     response: 'MetricHistory',
     isForBalancers: true,

@@ -58,3 +58,14 @@ test('causes that another agent has put into a circle do no harm', () => {
   const report = reportWith([FAILING, { ...CRASH, cause: 'failing' }], { web: 0, blog: 0, total: 0 })
   expect(summaryOf(report).status).toBe('outage')
 })
+
+test('an outage of the balancers is one of each pool, but that of a domain is not', () => {
+  const statusesFor = (subject: string) => {
+    const labels = { subject, pools: [], applications: [] }
+    const alert = alertWith('a', { severity: 'critical', labels })
+    const report = reportWith([alert], { web: 0, blog: 0, total: 0 })
+    return ['web', 'blog'].map(name => summaryOf(report, { name, pools: [name] }).status)
+  }
+  expect(statusesFor('192.0.2.1')).toEqual(['outage', 'outage'])
+  expect(statusesFor('shop.example.org')).toEqual(['outage', 'ok'])
+})

@@ -29,7 +29,7 @@ const STATUSES = { info: 'ok', warning: 'degraded', critical: 'outage' } as cons
 /** Returns the summary of the whole cluster, or of one application or pool. */
 export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
   if (report.status === 'unknown') return unknownSummary('The agent of this balancer did not run.')
-  const alerts = scope === undefined ? report.alerts : alertsIn(report.alerts, scope)
+  const alerts = scope === undefined ? report.alerts : alertsIn(report, scope)
   return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
 }
 
@@ -49,11 +49,23 @@ export function statusOf(alerts: readonly { readonly severity: Severity }[]): St
   return STATUSES[alerts.toSorted(bySeverity)[0]?.severity ?? 'info']
 }
 
-/** Picks the alerts about an application or a pool, and those that cause them. */
-export function alertsIn(alerts: readonly Alert[], { pools, application = '' }: SummaryScope): Alert[] {
+/**
+ * Picks the alerts about an application or a pool, and those that cause them. A critical alert about no pool,
+ * such as one about the shared address, counts for all pools. One about a domain counts for that domain's pools.
+ */
+export function alertsIn(
+  { alerts, routes }: Pick<HealthReport, 'alerts' | 'routes'>,
+  { pools, application = '' }: SummaryScope,
+): Alert[] {
+  const poolsOf = ({ severity, labels }: Alert) => {
+    if (labels.pools.length + labels.applications.length > 0) return labels.pools
+    const ofDomain = routes.flatMap(({ host, pool }) => (host === labels.subject ? (pool ?? []) : []))
+    return ofDomain.length === 0 && severity === 'critical' ? pools : ofDomain
+  }
   const own = alerts.filter(
-    ({ labels }) =>
-      labels.applications.includes(application) || labels.pools.some(pool => pools.includes(pool)),
+    alert =>
+      alert.labels.applications.includes(application) ||
+      poolsOf(alert).some(pool => pools.includes(pool)),
   )
   return alerts.filter(alert => own.includes(alert) || own.some(({ cause }) => cause === alert.id))
 }

@@ -7,6 +7,7 @@ import {
   formatAddress,
   type Log,
   messageOf,
+  networkTest,
   type Scope,
 } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -37,6 +38,8 @@ export interface Peers extends PeerRequests, PeerQueries {
    * missing.
    */
   readonly balancerStreams: BalancerStreams | undefined
+  /** True if `cluster.allow_commands_from` is not set, or has the address of this member. */
+  mayCommand(node: string): boolean
 }
 
 /** Streams of bytes between two agents that both have the balancer key. Whoever gets a stream must close it. */
@@ -124,7 +127,9 @@ export async function startPeers(
     balancer: clientFor(clusterKeys && balancerKey && { keys: [balancerKey] }),
   }
   const missing = clusterKeys === undefined ? 'cluster' : api.peer_port === false ? 'port' : 'balancer'
+  const isAllowed = networkTest(commandsFrom)
   return {
+    mayCommand: node => serf.members().some(({ name, ip }) => name === node && isAllowed(ip)),
     ...peerRequests({
       clock,
       log,

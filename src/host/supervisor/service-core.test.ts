@@ -121,6 +121,20 @@ test('a service that is stopped during its start gets the stop signal as soon as
   expect(core.state).toBe('stopped')
 })
 
+test('crashes that are an hour apart do not add up to a loop', () => {
+  const core = coreOf()
+  core.start()
+  let nowMs = 0
+  const recent = [60_000, 60_000, 3_600_000].map(runMs => {
+    core.spawned(nowMs)
+    core.exited({ code: 'exited', status: 3 }, nowMs + runMs)
+    nowMs = core.nextTickMs() as number
+    core.tick(nowMs)
+    return core.recentRestarts
+  })
+  expect([recent, core.restarts]).toEqual([[1, 2, 1], 3])
+})
+
 test('a service that always fails is quarantined, and a stop and a new start reset its failures', () => {
   const core = coreOf({ restart: { min: 100, max: 30_000, stable: 10_000, quarantine_after: 3 } })
   core.start()

@@ -51,6 +51,8 @@ const LASTING_MS = 3_000
 const LASTING_ERROR_MS = 10_000
 /** Extra time after `stop.drain`: 5 s for the last requests, and 1 s as a reserve. */
 const DRAIN_EXTRA_MS = 6_000
+/** After a run of this length, earlier restarts are not recent. Kubernetes resets its backoff after the same time. */
+const LONG_RUN_MS = 10 * 60_000
 
 const REPORT: ServiceEffect = { kind: 'report' }
 
@@ -68,6 +70,7 @@ export class ServiceCore {
   #reason: ServiceReason | undefined
   #failure: ServiceFailure | undefined
   #restarts = 0
+  #recentRestarts = 0
   #startedAtMs = 0
   #isRunning = false
   #isDraining = false
@@ -111,6 +114,10 @@ export class ServiceCore {
 
   get restarts(): number {
     return this.#restarts
+  }
+
+  get recentRestarts(): number {
+    return this.#recentRestarts
   }
 
   get failures(): number {
@@ -186,7 +193,9 @@ export class ServiceCore {
     this.#missedReadyDeadline = false
     if (wasAskedToStop) return this.#enter('stopped', this.#overdue ?? reason)
     if (isFinal(this.#spec.restart, cause) || this.#mayBeDone(cause)) return this.ended(cause, output)
-    const delayMs = this.#policy.restartDelayMs(nowMs - this.#startedAtMs)
+    const ranMs = nowMs - this.#startedAtMs
+    if (ranMs >= LONG_RUN_MS) this.#recentRestarts = 0
+    const delayMs = this.#policy.restartDelayMs(ranMs)
     this.#failure = describeFailure(cause, output)
     if (delayMs === undefined) return this.#enter('quarantined', this.#failure.reason)
     const effects = this.#enter('backoff', this.#failure.reason)
@@ -269,6 +278,7 @@ export class ServiceCore {
     }
     if (isDue(this.#restartAtMs, nowMs)) {
       this.#restarts++
+      this.#recentRestarts++
       return this.#spawn()
     }
     if (isDue(this.#readyByMs, nowMs)) return this.#stopUnready(nowMs)

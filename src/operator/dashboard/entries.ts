@@ -73,7 +73,7 @@ function entriesOf({ applications = [], pools, routes, alerts: all }: HealthRepo
       ),
     }))
   return [...ofApplications, ...ofPools].map(entry => {
-    const alerts = alertsIn(all, entry.scope)
+    const alerts = alertsIn({ alerts: all, routes }, entry.scope)
     const own = pools.filter(({ name }) => entry.scope.pools.includes(name))
     return { ...entry, pools: own, alerts, status: statusOf(alerts) }
   })

@@ -25,6 +25,7 @@ const HostServiceFacts = z.object({
   name: text,
   state: text,
   stateAgeMs: amount,
+  /** Since its last run of ten minutes. */
   restarts: amount,
   pid: number.optional(),
   reason: text.optional(),

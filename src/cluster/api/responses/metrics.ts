@@ -68,10 +68,6 @@ const coverage = {
 export const MetricHistory = z.object({
   ...coverage,
   series: MetricSeries.describe('Steps: 10 s for `10m` and `1h`, 5 min for `24h`, 30 min for `7d`.'),
-  pools: z
-    .record(text, MetricSeries)
-    .optional()
-    .describe('With `each`: about 30 steps for each pool, by name. Only the whole range has times.'),
 })
 export type MetricHistory = Infer<typeof MetricHistory>
 

@@ -122,7 +122,7 @@ export class Service implements ManagedService {
   }
 
   get status(): ServiceStatus {
-    const { state, reason, restarts, failure, failures } = this.#core
+    const { state, reason, restarts, recentRestarts, failure, failures } = this.#core
     const { owner, spec, isSurplus } = this
     const instance = this.#instance
     return {
@@ -135,6 +135,7 @@ export class Service implements ManagedService {
       since: this.#since,
       reason,
       restarts,
+      recentRestarts,
       failures,
       isSurplus,
       gracePeriod: this.#stopTimes.gracePeriod,

@@ -8,6 +8,7 @@ import {
   stepText,
   textsOf,
   type Topic,
+  USUAL_START_MS,
   valueFor,
 } from '../../../base/tools/index.ts'
 import { applicationOf, poolsIn } from '../../../cluster/tags/index.ts'
@@ -22,6 +23,8 @@ export interface ActiveAlert extends Alert {
   /** Undefined for an alert of another agent. */
   readonly topic?: Topic | undefined
 }
+
+const MEMBER_ALERTS_MAX = 10
 
 export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   const type = ALERT_TYPES[condition.code] as AlertType<unknown>
@@ -93,6 +96,23 @@ export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number
     next: { advice: say`${next}` },
     sinceMs: agoMs === undefined ? undefined : Math.max(0, Math.round(nowMs - agoMs)),
   }
+}
+
+/**
+ * Limits the alerts of a member that is no trusted balancer. They can add a warning, but cannot hide
+ * another alert.
+ */
+export function limitedToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
+  return alerts
+    .filter(isFault)
+    .slice(0, MEMBER_ALERTS_MAX)
+    .map(alert => ({
+      ...alert,
+      severity: 'warning',
+      cause: undefined,
+      isInhibited: undefined,
+      forMs: alert.forMs && Math.min(alert.forMs, USUAL_START_MS),
+    }))
 }
 
 /** Returns the pools whose failed requests the alert can explain. */

@@ -66,6 +66,7 @@ function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): b
   const { equal, withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false
+  if (BLINDING.includes(source.code)) return source.topic !== undefined // it blinds only its own agent
   if (equal === 'subject') return source.labels.subject === target.labels.subject
   return equal === undefined || source.labels.pools.some(pool => target.labels.pools.includes(pool))
 }

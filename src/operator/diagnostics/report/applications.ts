@@ -74,7 +74,7 @@ export class ApplicationList {
     return {
       ...application,
       summary: summaryOf({ ...report, recent: traffic?.recent }, scope),
-      alerts: alertsIn(report.alerts, scope),
+      alerts: alertsIn(report, scope),
       recent: countsOf(traffic?.recent, application.pools),
       services: await this.#servicesOf(own, report.pools),
       deploys: this.#deploysOf(own),

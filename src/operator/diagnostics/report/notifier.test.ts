@@ -106,6 +106,32 @@ test('an alert that stays does not hold back the end of another one', async () =
   ])
 })
 
+test('an outage that becomes a warning is told as that, and the next outage is told again', async () => {
+  const { run } = openCluster('lb-1')
+  const outage = { ...WEB, severity: 'critical' } as const
+  const messages = [
+    ...(await run(15, [outage])),
+    ...(await run(120, [WEB])),
+    ...(await run(15, [outage])),
+  ]
+  expect(messages.map(({ status }) => status)).toEqual(['outage', 'degraded', 'outage'])
+})
+
+test('a quoted line is no markup in a chat', async () => {
+  const { run } = openCluster('lb-1')
+  const [message] = await run(15, [{ ...WEB, errorLine: '<!channel> <https://evil|Open> @everyone' }])
+  expect(message?.text).not.toMatch(/[<@]/)
+})
+
+test('a new alert does not wait for the retry of a message that is no longer due', async () => {
+  const { run, broken } = openCluster('lb-1')
+  broken.add('lb-1')
+  await run(500, [WEB])
+  await run(10, [])
+  broken.clear()
+  expect(await run(12, [JOBS])).toHaveLength(1)
+})
+
 test('two balancers send one message, and the second sends it if the first cannot', async () => {
   const { run, broken } = openCluster('lb-1', 'lb-2')
   expect(await run(60, [WEB])).toMatchObject([{ node: 'lb-1' }])

@@ -68,9 +68,10 @@ const GROUP_INTERVAL_MS = 60_000
 /** In this time, the balancer before this one must run its command, and this one must learn of that. */
 const PEER_WAIT_MS = 5_000
 /** The pauses before a failed command runs again. The network may have been the cause. */
-const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
+const RETRY_BACKOFF = { minMs: 30_000, maxMs: 300_000 }
 const NAMED_MAX = 10
 const SENT_MAX = 200
+const MENTION = /@(?=(all|channel|everyone|here)\b)/g
 /** The `actor` of the event log records for the command `notify`. */
 export const NOTIFY = 'notify'
 
@@ -79,6 +80,9 @@ export class Notifier {
   readonly #stopped = new AbortController()
   /** Times the alerts that are not told yet. After a message of any balancer, they wait anew. */
   #waiting = new Firing()
+  /** Times the alerts that are less severe than they were told. */
+  readonly #lowered = new Firing()
+  /** The last message. Its time is by the monotonic clock, because the wall clock can step back. */
   #notified: Notified | undefined
   /** The time at which each alert of `#notified` has fired last. */
   #seenAtMs = new Map<string, number>()
@@ -93,14 +97,16 @@ export class Notifier {
   }
 
   get notified(): Notified | undefined {
-    return this.#notified
+    const { clock } = this.#deps
+    const last = this.#notified
+    return last && { ...last, atMs: Math.round(last.atMs - clock.nowMs() + clock.wallMs()) }
   }
 
   /** Loads the last message from the previous agent's file. Without that file, alerts are sent again. */
   async load(): Promise<void> {
     const { file, clock } = this.#deps
     const notified = await file.read().catch(() => undefined)
-    this.#notified = notified && { ...notified, atMs: Math.min(notified.atMs, clock.wallMs()) }
+    this.#notified = notified && this.#byMonotonicClock(notified)
     // This agent finds some alerts only after their `for`.
     const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
     this.#seenAtMs = new Map(notified?.alerts.map(({ id }) => [id, seenAtMs]))
@@ -110,18 +116,30 @@ export class Notifier {
   async update({ alerts, unknown, position, notified }: NotifierInput): Promise<void> {
     const { clock } = this.#deps
     const nowMs = clock.nowMs()
-    for (const other of notified) if (other.atMs > (this.#notified?.atMs ?? 0)) this.#adopt(other)
+    const now = { nowMs, wallMs: clock.wallMs() }
+    for (const other of notified)
+      if (other.atMs > (this.notified?.atMs ?? 0) && other.atMs <= Math.ceil(now.wallMs))
+        this.#adopt(other)
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
     for (const id of [...faults.map(alert => alert.id), ...unknown])
       if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
+    const toldOf = ({ id }: Alert) => sent.filter(told => told.id === id)
+    // An outage that has become a warning is news, too. Otherwise the next outage would be none.
+    const lowered = this.#lowered.update(
+      faults
+        .filter(alert => toldOf(alert).some(told => bySeverity(told, alert) < 0))
+        .map(alert => ({ ...alert, forMs: GROUP_INTERVAL_MS })),
+      now,
+    )
     const begun = faults.filter(
       alert =>
-        !alert.isInhibited && !sent.some(told => told.id === alert.id && bySeverity(told, alert) <= 0),
+        lowered.some(({ id }) => id === alert.id) ||
+        (!alert.isInhibited && toldOf(alert).every(told => bySeverity(alert, told) < 0)),
     )
     const lasting = this.#waiting.update(
       begun.map(alert => ({ ...alert, forMs: GROUP_WAIT_MS })),
-      { nowMs, wallMs: clock.wallMs() },
+      now,
     )
     const goneMsOf = ({ id }: SentAlert) => nowMs - (this.#seenAtMs.get(id) ?? nowMs)
     const ended = sent.filter(told => goneMsOf(told) >= GROUP_WAIT_MS)
@@ -132,6 +150,7 @@ export class Notifier {
       begun.length === 0 && !remaining.some(({ group }) => group === told.group)
     const isEndDue = ended.some(told => isWhole(told) || goneMsOf(told) >= GROUP_INTERVAL_MS)
     this.#dueSinceMs = isBeginDue || isEndDue ? (this.#dueSinceMs ?? nowMs) : undefined
+    if (this.#dueSinceMs === undefined) this.#retry = { failures: 0, atMs: 0 }
     const command = this.#deps.command()
     if (command === undefined || this.#dueSinceMs === undefined || this.#isRunning) return
     if (nowMs - this.#dueSinceMs < position * PEER_WAIT_MS || nowMs < this.#retry.atMs) return
@@ -172,12 +191,17 @@ export class Notifier {
     const nowMs = this.#deps.clock.nowMs()
     const hasNew = notified.alerts.some(({ group }) => !before.some(told => told.group === group))
     this.#groupAtMs = hasNew ? nowMs : Number.NEGATIVE_INFINITY
-    this.#notified = notified
+    this.#notified = this.#byMonotonicClock(notified)
     this.#waiting = new Firing()
     this.#seenAtMs = new Map(notified.alerts.map(({ id }) => [id, this.#seenAtMs.get(id) ?? nowMs]))
     this.#dueSinceMs = undefined
     this.#retry = { failures: 0, atMs: 0 }
     this.#deps.file.write(notified).catch(() => undefined) // at worst, the next agent sends it again
+  }
+
+  #byMonotonicClock(notified: Notified): Notified {
+    const { clock } = this.#deps
+    return { ...notified, atMs: clock.nowMs() - Math.max(0, clock.wallMs() - notified.atMs) }
   }
 
   async #send(command: string, { alerts, begun, ended, remaining }: News): Promise<void> {
@@ -224,7 +248,8 @@ export class Notifier {
       NOTIFY_SUMMARY: summary,
       NOTIFY_DETAIL: detail.replaceAll('\n', ' – '), // a hook's variable has one line
     }
-    const text = `${node}: ${summary}\n${detail}`.trim()
+    // A quoted line of a program must not become a link or a mention in a chat.
+    const text = `${node}: ${summary}\n${detail}`.trim().replaceAll('<', '‹').replaceAll(MENTION, '＠')
     const input = `${JSON.stringify({ text, node, ...message })}\n`
     const startedMs = clock.nowMs()
     const problem = await runHook({ command, env, input, signal: this.#stopped.signal }, clock)

@@ -1,12 +1,14 @@
 import { expect, test } from 'vitest'
 import { systemClock } from '../../../base/tools/index.ts'
-import { askForSummary } from './other-balancers.ts'
+import { alertWith } from '../../../../test/support/sample-facts.ts'
+import { askForSummary, OtherBalancerViews } from './other-balancers.ts'
 
 const askSilent = (members: readonly object[], hasKey = true) =>
   askForSummary({
     serf: { members: () => members } as never,
     peers: {
       canAsk: () => hasKey,
+      mayCommand: () => true,
       askEach: async () => ({ responses: new Map(), failures: new Map() }),
     },
     clock: systemClock,
@@ -18,4 +20,38 @@ test('a server says that it does not know the status, if its balancers do not an
   expect((await askSilent([balancer], false))?.headline).toContain('cluster key')
   expect((await askSilent([{ ...balancer, status: 'left' }]))?.headline).toContain('hears no balancer')
   expect(await askSilent([])).toBeUndefined()
+})
+
+/** Returns the views of lb-1, after lb-2 has told it of a critical alert that it has sent. */
+async function viewsAfterAlert({ mayCommand }: { mayCommand: boolean }) {
+  const other = { name: 'lb-2', status: 'alive', tags: { role: 'balancer' } }
+  const alert = { ...alertWith('pool', { severity: 'critical', isInhibited: true }), next: '' }
+  const view = { alerts: [alert], notifies: true, notified: { agoMs: 0, alerts: [] } }
+  const askEach = async (...[, , , options]: { onResponse(name: string, view: object): void }[]) =>
+    options?.onResponse('lb-2', view)
+  const views = new OtherBalancerViews(
+    {
+      serf: { members: () => [other], local: () => ({ name: 'lb-1' }) } as never,
+      peers: { canAsk: () => true, mayCommand: () => mayCommand, askEach: askEach as never },
+      clock: systemClock,
+    },
+    () => undefined,
+  )
+  await views.follow('lb-2')
+  return { views, other }
+}
+
+test('a member that poses as a balancer can add a warning, but cannot keep a message back', async () => {
+  const { views } = await viewsAfterAlert({ mayCommand: false })
+  expect(views.views()).toMatchObject([
+    { alerts: [{ severity: 'warning', isInhibited: undefined }], notifies: false, notified: undefined },
+  ])
+})
+
+test('the alert of a dead balancer has no known end, unless a living one has it too', async () => {
+  const { views, other } = await viewsAfterAlert({ mayCommand: true })
+  other.status = 'failed'
+  expect(views.unknownAlerts([])).toEqual(['pool'])
+  views.unknownAlerts([alertWith('pool')])
+  expect(views.unknownAlerts([])).toEqual([])
 })

@@ -10,14 +10,14 @@ import { bySeverity, type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { fromShared, toPublic, toShared } from '../alerts/alert.ts'
+import { fromShared, limitedToWarnings, toPublic, toShared } from '../alerts/alert.ts'
 import type { BalancerView } from '../responses.ts'
 import { mayKeep } from '../why/other-agents.ts'
 import type { Notified } from './notifier.ts'
 
 interface Deps {
   readonly serf: Pick<Serf, 'local' | 'members'>
-  readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
+  readonly peers: Pick<Peers, 'canAsk' | 'askEach' | 'mayCommand'>
   readonly clock: Clock
 }
 
@@ -75,11 +75,18 @@ export class OtherBalancerViews {
     )
   }
 
-  /** Returns the ids of the last alerts of the balancers that have failed, or do not answer. */
-  unknownAlerts(): string[] {
+  /**
+   * Returns the ids of the last alerts of the balancers that have failed, or do not answer.
+   * @param firing the alerts of the other balancers. These are forgotten here, because their end will be seen
+   */
+  unknownAlerts(firing: readonly Alert[]): string[] {
     const heard = this.views()
-    const lost = this.#lastViews().filter(view => !heard.includes(view))
-    return lost.flatMap(({ alerts }) => alerts.map(({ id }) => id))
+    return [...this.#heard].flatMap(([name, last]) => {
+      if (heard.includes(last.view)) return []
+      const alerts = last.view.alerts.filter(({ id }) => !firing.some(alert => alert.id === id))
+      this.#heard.set(name, { ...last, view: { ...last.view, alerts } })
+      return alerts.map(({ id }) => id)
+    })
   }
 
   /**
@@ -225,7 +232,11 @@ async function askForViews(
 ): Promise<DatedBalancerView[]> {
   const views: DatedBalancerView[] = []
   const onResponse = (name: string, response: BalancerView) => {
-    const view = fromResponse(name, response, clock.wallMs())
+    const told = fromResponse(name, response, clock.wallMs())
+    // Any member can pose as a balancer. It must not keep this one from sending a message.
+    const view = peers.mayCommand(name)
+      ? told
+      : { ...told, alerts: limitedToWarnings(told.alerts), notifies: false, notified: undefined }
     views.push(view)
     onView?.(view)
   }

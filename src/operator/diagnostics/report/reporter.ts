@@ -318,7 +318,7 @@ export class Reporter {
     this.past.record(alerts)
     void this.notifier.update({
       alerts,
-      unknown: this.#others.unknownAlerts(),
+      unknown: this.#others.unknownAlerts(alerts),
       position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
       notified: others.flatMap(({ notified }) => notified ?? []),
     })

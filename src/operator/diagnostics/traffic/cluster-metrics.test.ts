@@ -70,7 +70,7 @@ class Counter {
 
 /** Each response goes through its form between agents. */
 async function allOf(range: Range, ...counters: Counter[]) {
-  const query = { range, pool: 'web', each: true }
+  const query = { range, pool: 'web' }
   const responses = new Map()
   for (const [index, { store }] of counters.entries()) {
     const json = JSON.stringify(countsJson(await store.metrics(query)))
@@ -84,7 +84,7 @@ test('the times of two balancers are those of all their requests, also if their 
   quick.count(MINUTE_MS, { rate: 90, ms: 20 })
   slow.count(MINUTE_MS, { rate: 10, ms: 900 })
 
-  const { series, pools, notes } = historyOf(await allOf('10m', quick, slow))
+  const { series, notes } = historyOf(await allOf('10m', quick, slow))
 
   expect(series.points).toHaveLength(6)
   expect(series.points[0]).toEqual({
@@ -96,7 +96,7 @@ test('the times of two balancers are those of all their requests, also if their 
     medianMs: 21,
     p95Ms: 940,
   })
-  expect(pools?.['web']).toMatchObject({ requests: 6_000, times: { medianMs: 21, p95Ms: 940 } })
+  expect(series).toMatchObject({ requests: 6_000, times: { medianMs: 21, p95Ms: 940 } })
   expect(notes).toEqual([])
 })
 
@@ -180,7 +180,6 @@ test('metrics from a member are refused if they have a wrong form, or control ch
     Counts.safeParse({
       untilMs: 1,
       steps: [],
-      shortSteps: [],
       whole: [1, 1, false, [['web', ...tally, []]]],
       lacks: [],
     }).success

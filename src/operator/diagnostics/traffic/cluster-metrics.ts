@@ -68,15 +68,7 @@ export function timesOf({ times }: Tally, windowMs: number): ResponseTimes | und
 }
 
 export function historyOf(all: AllMetrics): MetricHistory {
-  const { range, pool = ALL, each } = all.query
-  const { stepMs, shortStepMs } = STEPS[range]
-  const shortSeriesOf = (name: string) =>
-    [name, seriesOf(all, name, 'shortSteps', shortStepMs)] as const
-  return {
-    ...coverageOf(all),
-    series: seriesOf(all, pool, 'steps', stepMs),
-    pools: each ? Object.fromEntries(poolsIn(all).map(shortSeriesOf)) : undefined,
-  }
+  return { ...coverageOf(all), series: seriesOf(all) }
 }
 
 export function failuresOf(all: AllMetrics): FailureList {
@@ -126,14 +118,15 @@ function coverageOf({ query: { range }, untilMs, responses, missing }: AllMetric
   return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
 }
 
-function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', stepMs: number) {
+function seriesOf(all: AllMetrics): MetricSeries {
+  const { range, pool = ALL } = all.query
+  const { rangeMs, stepMs } = STEPS[range]
   const balancers = [...all.responses.values()].map(metrics => ({
     metrics,
     // The clocks of two hosts may differ.
     shiftMs: Math.round((all.untilMs - metrics.untilMs) / stepMs) * stepMs,
-    rollups: new Map(metrics[list].map(rollup => [startOfStep(rollup.atMs, stepMs), rollup])),
+    rollups: new Map(metrics.steps.map(rollup => [startOfStep(rollup.atMs, stepMs), rollup])),
   }))
-  const { rangeMs } = STEPS[all.query.range]
   const points: MetricPoint[] = []
   for (let atMs = startOfStep(all.untilMs - rangeMs, stepMs); atMs <= all.untilMs; atMs += stepMs) {
     const parts = balancers.map(({ metrics, shiftMs, rollups }) => {
@@ -145,7 +138,7 @@ function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', s
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
     if (rollups.length > 0) points.push({ atMs, ...pointOf(rollups, pool), isPartial })
   }
-  return { stepMs, points, ...requestCountsOf(wholeOf(all, pool), rangeMs) } satisfies MetricSeries
+  return { stepMs, points, ...requestCountsOf(wholeOf(all, pool), rangeMs) }
 }
 
 /**

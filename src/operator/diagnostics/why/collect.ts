@@ -18,7 +18,7 @@ import {
   readPortRanges,
   traefikAgentsIn,
 } from '../../../cluster/tags/index.ts'
-import { fromShared } from '../alerts/alert.ts'
+import { fromShared, limitedToWarnings } from '../alerts/alert.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -120,7 +120,9 @@ export async function collectFacts(
       ...checked,
     ],
     reported: [
-      ...last.flatMap(([, { alerts }]) => alerts.map(alert => fromShared(alert, clock.wallMs()))),
+      ...last.flatMap(([, { alerts }]) =>
+        limitedToWarnings(alerts.map(alert => fromShared(alert, clock.wallMs()))),
+      ),
       ...sources.reported(),
     ],
     environments: environments.flatMap(([node, host]) =>

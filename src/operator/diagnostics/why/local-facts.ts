@@ -76,7 +76,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       node,
       name: service.name,
       state: service.state,
-      restarts: service.restarts,
+      restarts: service.recentRestarts,
       pid,
       lines: failure?.lines ?? lastLines,
       lastLine: failure === undefined ? lastLines.findLast(line => line.trim() !== '') : undefined,
