@@ -34,7 +34,7 @@ test('every host has the same status, and notify tells the start and the end of 
   const other = tier.muster('lb-2', 3, { cluster: { join: [tier.gossip(1)] }, balancer })
   await using load = loadOn(tier, { url: `http://${tier.ip(3)}:8080/`, ratePerSecond: 10 })
 
-  const summary = String.raw`[\d,]+ of [\d,]+ requests failed in the last 5 minutes\. Pool api has no server\.`
+  const summary = String.raw`(api: )?[\d,]+ of [\d,]+ requests failed in the last 5 minutes\. Pool api has no server\.`
   await eventually(
     () => linesOf(told),
     lines => lines.some(line => new RegExp(`> outage: ${summary}$`).test(line)),
