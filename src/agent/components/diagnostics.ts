@@ -102,6 +102,8 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     askForAddresses: async () =>
       (await askForAddresses(serf, node.peers).catch(() => undefined))?.addresses ?? [],
     overview: parts.overview,
+    undeployed: () =>
+      parts.applications.reports().flatMap(({ name, complete }) => (complete.length === 0 ? name : [])),
     hasJoinList: config.cluster.join.length > 0,
     services: () => supervisor.services(),
     raised: () => components.alerts(),

@@ -15,7 +15,6 @@ import {
   rollupSchema,
   SERVERS_MAX,
   startOfStep,
-  type Tally,
   withoutPaths,
 } from './rollup.ts'
 

@@ -81,9 +81,9 @@ export function Balancers({ balancers }: { balancers: readonly ReportBalancer[] 
 
 function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: boolean }) {
   const requests = sample.value?.balancers[name]
-  const waiting = isOnly ? (traffic.value?.total.waiting ?? 0) : 0
-  // The rate of a balancer is that of all its pools.
+  // The numbers of a balancer are those of all its pools.
   const isOfOthers = openPool.value !== undefined && report.value?.pools.length !== 1
+  const waiting = isOnly && !isOfOthers ? (traffic.value?.total.waiting ?? 0) : 0
   const isMissing = sample.value?.missing?.some(other => other.name === name)
   const rate = isMissing
     ? 'no metrics'

@@ -9,7 +9,7 @@ import { linkTo } from '../drivers/address.ts'
 import { openEntry } from '../entries.ts'
 import { metricsOfPool, openPool } from '../pools.ts'
 import { charts, details, past, range, report, sample, traffic, wantedRange } from '../state.ts'
-import { badClass } from '../summary.ts'
+import { badClass, summary } from '../summary.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type ChartLine, pointed } from './chart.tsx'
 
@@ -101,7 +101,8 @@ function Heading() {
       <small>
         <span class="look">{lacks.map(sentence).join(' ')} </span>
         {together && `${balancers.length === 2 ? 'Both' : 'All'} balancers together. `}
-        {hasDeploys && 'Dashed lines are deploys. '}
+        {hasDeploys &&
+          `Dashed lines are deploys${summary.value.alert ? ', and the dotted one is the alert' : ''}. `}
         {notes.length > 0 && (
           <button
             type="button"

@@ -14,6 +14,7 @@ import { Command, Text } from './text.tsx'
 const ALERTS_SHOWN = 3
 /** The length limit for each half of the headline: the count, and the alert. */
 const HALF_CHARACTERS_MAX = 200
+const SHAPES = { info: 'change', warning: 'look', critical: 'out' } as const
 
 export function Summary() {
   const { status, headline, count, alert, detail = alert?.description } = summary.value
@@ -76,7 +77,7 @@ function OtherAlert({ alert }: { alert: Alert }) {
   )
   return (
     <li>
-      <Mark shape={alert.severity === 'info' ? 'change' : 'look'} />
+      <Mark shape={SHAPES[alert.severity]} />
       {server === undefined ? (
         words
       ) : (

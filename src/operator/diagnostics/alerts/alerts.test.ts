@@ -836,6 +836,13 @@ test('a host that failed long ago does not explain requests that fail now', () =
   expect([causeAfter(5_000), causeAfter(600_000)]).toEqual([alerts[0]?.id, undefined])
 })
 
+test('the pool of an application is not empty while its first deploy migrates', () => {
+  const empty = { servers: [], members: [], pools: [{ ...POOL, name: 'shop_web', ready: 0 }] }
+  const codesWith = (undeployed: string[]) =>
+    codesOf(alertsIn({ ...empty, searchTerm: 'shop_web', undeployed }))
+  expect([codesWith([]), codesWith(['shop'])]).toEqual([['pool-empty critical'], []])
+})
+
 test('requests are not said to wait while a backup server is up', () => {
   const pools = [{ ...POOL, ready: 0, backup: 'sorry' }]
   const sentence = alertText(firstAlert({ searchTerm: 'web', servers: [DOWN], pools }))

@@ -138,6 +138,8 @@ export interface Facts extends AgentFacts {
   readonly routes?: readonly { readonly route: string; readonly pool: string }[]
   /** The default pools that answer 404, because they have never been used. */
   readonly unusedPools?: readonly string[]
+  /** The applications of this host that have no complete deploy yet. */
+  readonly undeployed?: readonly string[]
   /** Maps each pool that labels have made to its display name. `titleOf` reads this map. */
   readonly titles?: ReadonlyMap<string, string>
   /** Undefined if this node is not a balancer. */

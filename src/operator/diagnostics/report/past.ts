@@ -46,7 +46,7 @@ export class Past {
       if (isNews) this.#write(known === undefined ? 'firing' : 'changed', alert)
     }
     for (const [id, open] of this.#open) {
-      if (firing.has(id)) continue
+      if (firing.has(id) || isOnFailedHost(open.alert, alerts)) continue
       open.endsAtMs ??= nowMs + PAUSE_MS_MAX
       if (nowMs < open.endsAtMs) continue
       this.#open.delete(id)
@@ -119,4 +119,10 @@ function toReportServer({ pool, server, address, state, reason }: PoolServer): R
   const shown = state === 'ready' ? 'ready' : state === 'drain' ? 'draining' : 'out'
   const note = state === 'ready' ? '' : reason
   return { id, name: server, address, state: shown, needsLook: state === 'down', note }
+}
+
+/** The alert of a failed host replaces those of its servers. That does not resolve them. */
+function isOnFailedHost({ labels: { server } }: Alert, firing: readonly Alert[]): boolean {
+  const host = server?.match(/\/([^/:]+)/)?.[1]
+  return firing.some(({ code, labels }) => code === 'host-failed' && labels.subject === host)
 }

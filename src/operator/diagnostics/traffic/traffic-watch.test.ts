@@ -35,6 +35,13 @@ test('on a quiet site, failures count for a minute, or until enough requests hav
   expect(alertsAfter([3, 3], ...quiet(10), [20])).toEqual([])
 })
 
+test('a page that keeps failing stays an alert while few visitors ask for it', () => {
+  const failing = Array.from({ length: 20 }, (): [number, ...number[]] => [3, 1])
+  const lull = Array.from({ length: 15 }, () => [3] as const)
+  expect(alertsAfter(...failing, ...lull)).toMatchObject([{ failed: 20 }])
+  expect(alertsAfter(...failing.slice(0, 5), ...lull)).toEqual([])
+})
+
 test("a sentence has nothing from a visitor's path that a shell would run", () => {
   const request = { atMs: 1_000, method: 'GET', path: '/$(evil)', durationMs: 2_000, pool: 'web' }
   const earlyEnds = [{ ...request, ending: 'CH', status: 400, server: 'web-1' } as AccessRecord]

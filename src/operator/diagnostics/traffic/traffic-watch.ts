@@ -11,6 +11,8 @@ import { RequestCauses } from './request-causes.ts'
 
 /** `requests-fail` looks at the last 10 s. With fewer than 20 requests, it looks back for up to a minute. */
 const WINDOW_MS = { min: 10_000, max: 60_000 }
+/** While failures go on for more than 10 s, it looks back for this many requests. Otherwise a quiet site's alert would flap. */
+const LASTING_REQUESTS_MIN = 200
 /** `requests-fail` needs so many failed requests, which are such a share. A scanner can cause one or two. */
 const FAILED = { countMin: 3, shareMin: 0.01 }
 /**
@@ -61,15 +63,9 @@ export class TrafficWatch {
   }
 
   #failuresIn(pool: string, nowMs: number): RequestAlert[] {
-    const samples: PoolSample[] = []
-    let [begun, fromMs] = [0, 0]
-    for (const { atMs, wallMs, spanMs, pools } of this.#samples) {
-      if (nowMs - atMs >= WINDOW_MS.min && begun >= RECENT_REQUESTS_MIN) break
-      const sample = pools.get(pool)
-      if (sample !== undefined) samples.push(sample)
-      begun += sample?.requests ?? 0
-      fromMs = wallMs - spanMs
-    }
+    const long = this.#window(pool, nowMs, LASTING_REQUESTS_MIN)
+    const { samples, begun, fromMs } =
+      long.failingMs > WINDOW_MS.min ? long : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
     const failed = sumOf(samples, 'failed')
     const requests = Math.max(begun, failed) // a request can begin before the window, and fail in it
     if (failed < Math.max(FAILED.countMin, FAILED.shareMin * requests)) return []
@@ -81,6 +77,22 @@ export class TrafficWatch {
     return [
       { code: 'requests-fail', pool, requests, failed, cause, isWidespread: isWidespread(samples) },
     ]
+  }
+
+  /** Returns the newest samples of a pool. `failingMs` is the time from their first failure to their last one. */
+  #window(pool: string, nowMs: number, requestsMin: number) {
+    const samples: PoolSample[] = []
+    const failedAtMs: number[] = []
+    let [begun, fromMs] = [0, 0]
+    for (const { atMs, wallMs, spanMs, pools } of this.#samples) {
+      if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
+      const sample = pools.get(pool)
+      if (sample !== undefined) samples.push(sample)
+      if (sample?.failed) failedAtMs.push(atMs)
+      begun += sample?.requests ?? 0
+      fromMs = wallMs - spanMs
+    }
+    return { samples, begun, fromMs, failingMs: (failedAtMs[0] ?? 0) - (failedAtMs.at(-1) ?? 0) }
   }
 
   #visitorAlerts(nowMs: number): RequestAlert[] {

@@ -110,6 +110,7 @@ export async function collectFacts(
     records,
     ...findSites(sources, searchTerm),
     unusedPools: balancer?.unusedPools() ?? [],
+    undeployed: sources.undeployed(),
     titles: balancer?.titles() ?? new Map(),
     balancer: balancerFacts,
     cluster: clusterFacts(sources),

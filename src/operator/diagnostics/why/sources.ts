@@ -54,6 +54,8 @@ export interface Sources {
   readonly services: () => readonly ServiceStatus[]
   /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
   readonly containers: () => readonly LabeledServerStatus[]
+  /** The applications of this host that have no complete deploy yet. */
+  readonly undeployed: () => readonly string[]
   /** The alerts that the parts of this agent raise. */
   readonly raised: () => RaisedAlert[]
   /** The faults of the other balancers. Empty if this node is not a balancer. */

@@ -77,6 +77,7 @@ function sources(...others: SerfMember[]): Sources {
     raised: () => [],
     reported: () => [],
     ownSinks: () => [],
+    undeployed: () => [],
     sinceOf: () => undefined,
     serf: serf as never,
     eventLog: { read: async () => ({ records: [] }) as never, problem: undefined },

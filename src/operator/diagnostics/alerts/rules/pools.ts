@@ -7,7 +7,7 @@ import {
   say,
   USUAL_START_MS,
 } from '../../../../base/tools/index.ts'
-import { applicationOf, completeNumberIn } from '../../../../cluster/tags/index.ts'
+import { applicationOf } from '../../../../cluster/tags/index.ts'
 import { type Named, poolText, titleOf } from '../cases.ts'
 import type { PoolFacts } from '../facts.ts'
 import { maySleep } from '../replicas.ts'
@@ -38,7 +38,7 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
       const cause = !about.hasMembers && servers === 0 ? ': no member announces it' : ''
       return say`${poolText(about.facts, about.name)} has no server in traffic${onOtherBalancer(about)}${requests}${cause}`
     },
-    next: about => withWhy('Start a server', about),
+    next: about => withWhy(about.hasFault ? 'Repair its servers' : 'Start a server', about),
   },
   'too-few-servers': {
     topic: 'pool',
@@ -61,8 +61,7 @@ export function poolRule(about: PoolCase): PoolAlert | undefined {
 }
 
 function isInFirstDeploy({ facts, name }: Named): boolean {
-  const tags = facts.members.find(member => member.name === facts.node)?.tags ?? {}
-  return completeNumberIn(tags, applicationOf(name)) === 0
+  return facts.undeployed?.includes(applicationOf(name)) ?? false
 }
 
 /** Returns for example `pool web has 1 of 2 servers in traffic`. */

@@ -82,7 +82,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     forMs: 5_000,
     summary: ({ facts, pool }) => say`Requests for ${titleOf(facts, pool)} fail`,
     description: ({ facts, pool, failed, requests, cause }) =>
-      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
+      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the balancer ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
     next: ({ cause, facts, pool }) =>
       cause ? valueFor(CAUSES[cause.code].next, { ...cause, facts }) : lookAtRequests({ facts, pool }),
   },
