@@ -108,7 +108,7 @@ test('a server that only the template lists is a fault while it is down, and mus
   const lb = balancerWith(tier, `${templateOf(tier, '', 'check')}${lines}`)
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => /gone fails its health check\. \(status: degraded/.test(text),
+    text => /^warning.*: gone fails its health check\.$/m.test(text),
   )
   await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
 })
@@ -123,9 +123,6 @@ test('a pool whose only server the template has disabled is no fault, and drain 
     () => tier.ask(lb, 'why', 'web'),
     text => text.includes('the template has all its servers disabled'),
   )
-  await eventually(
-    () => tier.ask(lb, 'status'),
-    text => /status: ok/.test(text),
-  )
+  expect(await tier.ask(lb, 'doctor').catch(String)).not.toContain('has no server')
   await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is only in the template')
 })

@@ -17,6 +17,6 @@ test('a single balancer says that it will lose certificates that are only in mem
     balancing: undefined,
   })
   expect(alerts.map(alert => toSentence(alert))).toContainEqual(
-    expect.stringMatching(/lost at each boot\. Move state_dir.*only five a week/),
+    expect.stringMatching(/lost at each boot\..*only five a week.*Move state_dir/),
   )
 })
