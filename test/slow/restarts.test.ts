@@ -148,7 +148,7 @@ test.concurrent('one server alone loses nothing with port: auto, by apply and by
   await expectNothingLost(site)
 })
 
-test.concurrent('if the only server has a fixed port and its new version does not start, the command says that users are affected', async () => {
+test.concurrent('if the only server has a fixed port and its new version does not start, the command says that the pool is empty', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 1)
   const [web] = site.webs as [TierAgent]
@@ -156,7 +156,7 @@ test.concurrent('if the only server has a fixed port and its new version does no
   site.release('echo "Error: no such table: users"; exit 1')
   const failure = String(await tier.ask(web, 'restart', 'web').catch(String))
   expect(failure).toContain('no such table: users')
-  expect(failure).toContain('users are affected: pool web has no server in traffic')
+  expect(failure).toContain('pool web has no server in traffic')
   site.release(RUN)
   expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
 })

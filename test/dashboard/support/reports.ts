@@ -83,7 +83,7 @@ function change(agoS: number, what: string, why: string, who = '') {
 function alert(summary: string, labels: Partial<Alert['labels']>, more: Partial<Alert> = {}): Alert {
   return {
     id: summary,
-    code: 'crash-loop',
+    code: 'crashed',
     severity: 'warning',
     labels: { subject: 'web', pools: [], applications: [], ...labels },
     summary,
