@@ -117,6 +117,13 @@ test('an outage that becomes a warning is told as that, and the next outage is t
   expect(messages.map(({ status }) => status)).toEqual(['outage', 'degraded', 'outage'])
 })
 
+test('a symptom that outlasts its cause is told only if it stays', async () => {
+  const { run } = openCluster('lb-1')
+  await run(120, [WEB, { ...JOBS, isInhibited: true }])
+  expect(await run(50, [JOBS])).toMatchObject([{ text: expect.stringContaining('Resolved: web') }])
+  expect(await run(30, [JOBS])).toMatchObject([{ status: 'degraded' }])
+})
+
 test('a quoted line is no markup in a chat', async () => {
   const { run } = openCluster('lb-1')
   const [message] = await run(15, [{ ...WEB, errorLine: '<!channel> <https://evil|Open> @everyone' }])

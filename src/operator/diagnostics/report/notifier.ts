@@ -82,6 +82,8 @@ export class Notifier {
   #waiting = new Firing()
   /** Times the alerts that are less severe than they were told. */
   readonly #lowered = new Firing()
+  /** The alerts that were inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
+  readonly #inhibited = new Map<string, Pick<Alert, 'severity'> & { readonly atMs: number }>()
   /** The last message. Its time is by the monotonic clock, because the wall clock can step back. */
   #notified: Notified | undefined
   /** The time at which each alert of `#notified` has fired last. */
@@ -124,19 +126,7 @@ export class Notifier {
     const faults = alerts.filter(isFault)
     for (const id of [...faults.map(alert => alert.id), ...unknown])
       if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
-    const toldOf = ({ id }: Alert) => sent.filter(told => told.id === id)
-    // An outage that has become a warning is news, too. Otherwise the next outage would be none.
-    const lowered = this.#lowered.update(
-      faults
-        .filter(alert => toldOf(alert).some(told => bySeverity(told, alert) < 0))
-        .map(alert => ({ ...alert, forMs: GROUP_INTERVAL_MS })),
-      now,
-    )
-    const begun = faults.filter(
-      alert =>
-        lowered.some(({ id }) => id === alert.id) ||
-        (!alert.isInhibited && toldOf(alert).every(told => bySeverity(alert, told) < 0)),
-    )
+    const begun = this.#untold(faults, now)
     const lasting = this.#waiting.update(
       begun.map(alert => ({ ...alert, forMs: GROUP_WAIT_MS })),
       now,
@@ -177,6 +167,29 @@ export class Notifier {
 
   stop(): void {
     this.#stopped.abort()
+  }
+
+  /** Picks the faults that are news. */
+  #untold(faults: readonly Alert[], now: { readonly nowMs: number; readonly wallMs: number }): Alert[] {
+    const toldOf = ({ id }: Alert) => (this.#notified?.alerts ?? []).filter(told => told.id === id)
+    // An outage that has become a warning is news, too. Otherwise the next outage would be none.
+    const lowered = this.#lowered.update(
+      faults
+        .filter(alert => toldOf(alert).some(told => bySeverity(told, alert) < 0))
+        .map(alert => ({ ...alert, forMs: GROUP_INTERVAL_MS })),
+      now,
+    )
+    for (const [id, { atMs }] of this.#inhibited)
+      if (now.nowMs - atMs > GROUP_INTERVAL_MS) this.#inhibited.delete(id)
+    for (const { id, severity, isInhibited } of faults)
+      if (isInhibited) this.#inhibited.set(id, { severity, atMs: now.nowMs })
+    return faults.filter(
+      alert =>
+        lowered.some(({ id }) => id === alert.id) ||
+        [...toldOf(alert), this.#inhibited.get(alert.id)].every(
+          known => known === undefined || bySeverity(alert, known) < 0,
+        ),
+    )
   }
 
   /**

@@ -18,7 +18,6 @@ import {
   bySeverity,
   groupBy,
   isFault,
-  JobQueue,
   Listeners,
   messageOf,
   readProcess,
@@ -128,7 +127,8 @@ export class Reporter {
   readonly #moves = new Map<string, number>()
   #addressesJson = '[]'
   /** Passes never overlap, so that an older one cannot overwrite a newer one. */
-  readonly #passQueue = new JobQueue()
+  #lastPass = Promise.resolve()
+  #waitingPass: Promise<void> | undefined
   #passLoop: Promise<void> | undefined
   #isPassRequested = false
   /** The last event for open streams. It is set as soon as the agent begins to stop. */
@@ -210,7 +210,7 @@ export class Reporter {
 
   /** Answers `GET /v1/summary`. It updates the report first, so it is as fresh as `GET /v1/status`. */
   async summary(): Promise<SummaryResponse> {
-    await this.#passQueue.run(() => this.#pass())
+    await this.#nextPass()
     const { alerts } = this.report()
     return { summary: await this.#summaryOf(alerts), alerts }
   }
@@ -286,7 +286,7 @@ export class Reporter {
       await sleep(clock, Math.max(PASS_PAUSE_MS.min, count * PASS_PAUSE_MS.perServerOrMember))
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
-      await this.#passQueue.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
+      await this.#nextPass().catch(failure => this.#logFailure(failure))
       this.#askOthers()
     } while (this.#isPassRequested)
     this.#passLoop = undefined
@@ -381,6 +381,16 @@ export class Reporter {
     void this.#deps.sources.others
       .askDue(this.#downMembers, ageMsMax)
       .then(hasNews => hasNews && this.wake())
+  }
+
+  /** Resolves after a pass that begins after this call. All who wait share that pass. */
+  #nextPass(): Promise<void> {
+    this.#waitingPass ??= this.#lastPass.then(() => {
+      this.#waitingPass = undefined
+      return this.#pass()
+    })
+    this.#lastPass = this.#waitingPass.catch(() => undefined)
+    return this.#waitingPass
   }
 
   async #pass(): Promise<void> {

@@ -36,10 +36,11 @@ test('on a quiet site, failures count for a minute, or until enough requests hav
 })
 
 test('a page that keeps failing stays an alert while few visitors ask for it', () => {
-  const failing = Array.from({ length: 20 }, (): [number, ...number[]] => [3, 1])
-  const lull = Array.from({ length: 15 }, () => [3] as const)
-  expect(alertsAfter(...failing, ...lull)).toMatchObject([{ failed: 20 }])
-  expect(alertsAfter(...failing.slice(0, 5), ...lull)).toEqual([])
+  const failing = Array.from({ length: 20 }, (_, second) => [3, second % 2] as const)
+  const lull = Array.from({ length: 10 }, () => [3] as const)
+  expect(alertsAfter(...failing, ...lull)).toMatchObject([{ failed: 10 }])
+  expect(alertsAfter(...failing.slice(0, 8), ...lull)).toEqual([])
+  expect(alertsAfter(...failing, ...lull, ...lull)).toEqual([])
 })
 
 test("a sentence has nothing from a visitor's path that a shell would run", () => {

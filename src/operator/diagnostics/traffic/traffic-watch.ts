@@ -13,6 +13,8 @@ import { RequestCauses } from './request-causes.ts'
 const WINDOW_MS = { min: 10_000, max: 60_000 }
 /** While failures go on for more than 10 s, it looks back for this many requests. Otherwise a quiet site's alert would flap. */
 const LASTING_REQUESTS_MIN = 200
+/** Failures have stopped if so many of them were due since the last one. By chance, that happens once in 400 times. */
+const MISSED_FAILURES_MAX = 6
 /** `requests-fail` needs so many failed requests, which are such a share. A scanner can cause one or two. */
 const FAILED = { countMin: 3, shareMin: 0.01 }
 /**
@@ -64,8 +66,9 @@ export class TrafficWatch {
 
   #failuresIn(pool: string, nowMs: number): RequestAlert[] {
     const long = this.#window(pool, nowMs, LASTING_REQUESTS_MIN)
-    const { samples, begun, fromMs } =
-      long.failingMs > WINDOW_MS.min ? long : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
+    const { samples, begun, fromMs } = long.goesOn
+      ? long
+      : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
     const failed = sumOf(samples, 'failed')
     const requests = Math.max(begun, failed) // a request can begin before the window, and fail in it
     if (failed < Math.max(FAILED.countMin, FAILED.shareMin * requests)) return []
@@ -79,20 +82,27 @@ export class TrafficWatch {
     ]
   }
 
-  /** Returns the newest samples of a pool. `failingMs` is the time from their first failure to their last one. */
+  /** Returns the newest samples of a pool. `goesOn`: their failures go on, and have done so for more than 10 s. */
   #window(pool: string, nowMs: number, requestsMin: number) {
     const samples: PoolSample[] = []
-    const failedAtMs: number[] = []
+    const failing: { readonly atMs: number; readonly requestsSince: number }[] = []
     let [begun, fromMs] = [0, 0]
     for (const { atMs, wallMs, spanMs, pools } of this.#samples) {
       if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
       const sample = pools.get(pool)
       if (sample !== undefined) samples.push(sample)
-      if (sample?.failed) failedAtMs.push(atMs)
+      if (sample?.failed) failing.push({ atMs, requestsSince: begun })
       begun += sample?.requests ?? 0
       fromMs = wallMs - spanMs
     }
-    return { samples, begun, fromMs, failingMs: (failedAtMs[0] ?? 0) - (failedAtMs.at(-1) ?? 0) }
+    const [last, first] = [failing[0], failing.at(-1)]
+    const goesOn =
+      last !== undefined &&
+      first !== undefined &&
+      last.atMs - first.atMs > WINDOW_MS.min &&
+      last.requestsSince * sumOf(samples, 'failed') <=
+        MISSED_FAILURES_MAX * (first.requestsSince - last.requestsSince)
+    return { samples, begun, fromMs, goesOn }
   }
 
   #visitorAlerts(nowMs: number): RequestAlert[] {

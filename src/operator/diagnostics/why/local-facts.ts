@@ -173,7 +173,12 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
     }))
 }
 
-async function readStatistics({ balancer, log }: Sources): Promise<readonly ServerStatistics[]> {
+async function readStatistics({
+  balancer,
+  log,
+  raised,
+}: Sources): Promise<readonly ServerStatistics[]> {
+  if (raised().some(({ code }) => code === 'haproxy-down')) return [] // the question would only time out
   try {
     return (await balancer?.serverStatistics()) ?? []
   } catch (failure) {
