@@ -60,7 +60,7 @@ async function confirmExpiry({ tier, hosts }: Shop): Promise<string> {
 export const FAULTS: Readonly<Record<string, Fault>> = {
   'process killed': {
     cause: shop => signal(shop, 'KILL'),
-    summary: /web (crashed|keeps crashing) on web-2/,
+    summary: /web (has crashed|keeps crashing) on web-2/,
     detail: /SIGKILL/,
     isShort: true,
   },
@@ -71,7 +71,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   },
   'out of memory': {
     cause: fault('out-of-memory'),
-    summary: /web (crashed|keeps crashing) on web-2/,
+    summary: /web (has crashed|keeps crashing) on web-2/,
     detail: /out of memory/,
   },
   frozen: {

@@ -124,6 +124,13 @@ test('a symptom that outlasts its cause is told only if it stays', async () => {
   expect(await run(30, [JOBS])).toMatchObject([{ status: 'degraded' }])
 })
 
+test('a symptom that has ended is told at once when it comes back alone', async () => {
+  const { run } = openCluster('lb-1')
+  await run(120, [WEB, { ...JOBS, isInhibited: true }])
+  await run(15, [])
+  expect(await run(12, [JOBS])).toMatchObject([{ status: 'degraded' }])
+})
+
 test('a quoted line is no markup in a chat', async () => {
   const { run } = openCluster('lb-1')
   const [message] = await run(15, [{ ...WEB, errorLine: '<!channel> <https://evil|Open> @everyone' }])

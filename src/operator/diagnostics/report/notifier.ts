@@ -82,7 +82,7 @@ export class Notifier {
   #waiting = new Firing()
   /** Times the alerts that are less severe than they were told. */
   readonly #lowered = new Firing()
-  /** The alerts that were inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
+  /** The firing alerts that were inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
   readonly #inhibited = new Map<string, Pick<Alert, 'severity'> & { readonly atMs: number }>()
   /** The last message. Its time is by the monotonic clock, because the wall clock can step back. */
   #notified: Notified | undefined
@@ -180,7 +180,8 @@ export class Notifier {
       now,
     )
     for (const [id, { atMs }] of this.#inhibited)
-      if (now.nowMs - atMs > GROUP_INTERVAL_MS) this.#inhibited.delete(id)
+      if (now.nowMs - atMs > GROUP_INTERVAL_MS || !faults.some(alert => alert.id === id))
+        this.#inhibited.delete(id)
     for (const { id, severity, isInhibited } of faults)
       if (isInhibited) this.#inhibited.set(id, { severity, atMs: now.nowMs })
     return faults.filter(
