@@ -69,3 +69,8 @@ test('an outage of the balancers is one of each pool, but that of a domain is no
   expect(statusesFor('192.0.2.1')).toEqual(['outage', 'outage'])
   expect(statusesFor('shop.example.org')).toEqual(['outage', 'ok'])
 })
+
+test('while HAProxy is down, the headline does not say that no request has failed', () => {
+  const down = alertWith('down', { code: 'haproxy-down', summary: 'HAProxy is down' })
+  expect(summaryOf(reportWith([down], { web: 0, blog: 0, total: 0 })).headline).toBe('HAProxy is down.')
+})

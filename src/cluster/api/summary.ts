@@ -34,8 +34,9 @@ export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
 }
 
 /** Returns the summary for alerts whose count is known already. */
-export function summaryWith(alerts: readonly Alert[], count: SummaryCount | undefined): Summary {
+export function summaryWith(alerts: readonly Alert[], counted: SummaryCount | undefined): Summary {
   const alert = causeOf(worstOf(alerts), alerts)
+  const count = alert?.code === 'haproxy-down' ? undefined : counted // nobody counts what fails now
   const sentences = [count && countText(count), alert && alertHeadline(alert)].filter(Boolean)
   return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warning.', count, alert }
 }
