@@ -555,7 +555,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
     await says(loser, undefined, /^twin has lost its name: another host \(\S+\) is also called twin/),
   ).toBe(1)
   expect(
-    await says(alone, undefined, /^two hosts are called twin: \S+ and (\S+); \1 gets no traffic/),
+    await says(alone, undefined, /^two hosts are called twin: \S+ and (\S+); \1 gets no traffic/m),
   ).toBe(1)
 })
 
