@@ -30,7 +30,7 @@ export interface AlertType<Fields> {
   readonly subject?: (fields: Fields) => string | undefined
   /** A few words with the subject's name, such as `web-2 does not answer`. They never quote a log. */
   readonly summary: ByFields<string, Fields>
-  /** What was seen. It has no advice, and no claim about users. */
+  /** Says what was seen. It has no advice, and no claim about users. */
   readonly description: ByFields<string, Fields>
   readonly next: ByFields<NextStep, Fields>
 }

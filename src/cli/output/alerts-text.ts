@@ -2,7 +2,7 @@ import { type Alert, alertHeadline, type Summary } from '../../cluster/api/index
 import { bySeverity, formatAge, groupBy, isFault, alertText, stepText } from '../../base/tools/index.ts'
 import { printable } from './table.ts'
 
-/** Of the alerts with one code, so many are shown. */
+/** At most this many alerts with the same code are shown. */
 const ALIKE_MAX = 3
 
 export function headlineText({ headline, status }: Summary): string {

@@ -23,7 +23,7 @@ export interface ServiceStatus {
   readonly reason: ServiceReason | undefined
   /** Number of restarts by the restart policy. */
   readonly restarts: number
-  /** Those of them that followed the last run of ten minutes. */
+  /** Number of restarts since the service last ran for ten minutes. */
   readonly recentRestarts: number
   /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
   readonly failures?: number
