@@ -11,28 +11,32 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-async function openSite(address: string[] = []) {
+/** The address at which visitors reach a host. The cluster uses another one, as with a tunnel. */
+const publicIp = (host: number) => `198.51.100.${host}`
+
+async function openSite({ address = [] as string[], serversOn = [1, 2] } = {}) {
   const machines = await Machines.open([1, 2], 'lan')
+  for (const host of [1, 2])
+    await machines.network.exec(host, 'ip', 'address', 'add', `${publicIp(host)}/24`, 'dev', 'data')
   const tier = await Tier.open(machines)
   const path = (name: string) => join(tier.directory, name)
   const hook = `cd ${tier.directory}; ! cat broken && if [ $MUSTER_ACTION = activate ]; then echo $MUSTER_PUBLIC_IPV4 $MUSTER_DOMAINS $TOKEN >>calls; fi`
+  const web = {
+    command: [process.execPath, PLAIN_WEBAPP],
+    port: 'auto',
+    pool: 'web',
+    env: { SERVER_LEDGER: '/dev/null' },
+  }
   const agents = [1, 2].map(host =>
     tier.muster(`lb-${host}`, host, {
-      services: {
-        web: {
-          command: [process.execPath, PLAIN_WEBAPP],
-          port: 'auto',
-          pool: 'web',
-          env: { SERVER_LEDGER: '/dev/null' },
-        },
-      },
+      services: serversOn.includes(host) ? { web } : {},
       cluster: { join: [tier.gossip(3 - host)], balancer_key: KEY },
       balancer: {
         stats: false,
         frontends: { http: { bind: `:${tier.ports.site}` } },
         pools: { web: { domains: ['http://shop.example.org'] } },
         address,
-        failover: { hook, env: { TOKEN: 'hunter2' }, drain: '1s' },
+        failover: { hook, env: { TOKEN: 'hunter2' }, drain: '1s', public_ips: [publicIp(host)] },
       },
     }),
   )
@@ -40,7 +44,7 @@ async function openSite(address: string[] = []) {
   /** The hosts that have got the visitors, in order. */
   const moves = () =>
     linesOf(path('calls'))
-      .map(line => (line.startsWith(`${tier.ip(1)} `) ? 1 : 2))
+      .map(line => (line.startsWith(`${publicIp(1)} `) ? 1 : 2))
       .filter((host, index, all) => host !== all[index - 1])
   const untilActive = (host: number) => eventually(moves, all => all.at(-1) === host)
   const untilBackup = (host: number) =>
@@ -50,6 +54,10 @@ async function openSite(address: string[] = []) {
         addresses[0]?.balancers.map(({ role }) => role).join() ===
         (host === 2 ? 'active,backup' : 'backup,active'),
     )
+  const changeTunnel = async (how: 'cut' | 'heal') => {
+    const route = ['ip', 'route', how === 'cut' ? 'add' : 'delete', 'blackhole']
+    for (const host of [1, 2]) await machines.network.exec(host, ...route, tier.ip(3 - host))
+  }
   const [first = 1] = await eventually(moves, all => all.length > 0)
   await untilBackup(3 - first)
   const dispose = { [Symbol.asyncDispose]: () => tier[Symbol.asyncDispose]() }
@@ -61,6 +69,7 @@ async function openSite(address: string[] = []) {
     moves,
     untilActive,
     untilBackup,
+    changeTunnel,
     first,
     second: 3 - first,
     ...dispose,
@@ -73,7 +82,7 @@ test('the hook moves DNS after a power loss, but not while only the agent is gon
   await using site = await openSite()
   const { tier, first, second } = site
   expect(readFileSync(site.path('calls'), 'utf8')).toContain(
-    `${tier.ip(first)} shop.example.org hunter2\n`,
+    `${publicIp(first)} shop.example.org hunter2\n`,
   )
 
   await tier.signal(`lb-${first}`, 'USR2', first) // a handover, as in an upgrade
@@ -97,7 +106,7 @@ test('the hook moves DNS after a power loss, but not while only the agent is gon
 test('a cut between the balancers moves a floating address once, and a stop moves it before HAProxy ends', {
   tags: 'long',
 }, async () => {
-  await using site = await openSite(['203.0.113.50'])
+  await using site = await openSite({ address: ['203.0.113.50'] })
   const { machines, tier, first, second } = site
   const interfacesOn = async (host: number) =>
     (await machines.processes(host).exec('ip', '-brief', 'address', 'show', 'to', '203.0.113.50'))
@@ -120,4 +129,35 @@ test('a cut between the balancers moves a floating address once, and a stop move
   await site.agent(second).process.exited
   expect(site.moves()).toEqual([first, second, first])
   expect(await interfacesOn(second)).toEqual([''])
+})
+
+test('a broken tunnel moves the visitors if the active balancer has no server of its own', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite({ serversOn: [2] })
+  if (site.first === 2) await site.tier.ask(site.agent(2), 'move-address', '--no-wait')
+  await site.untilBackup(2)
+  await site.untilActive(1)
+
+  await site.changeTunnel('cut')
+  await site.untilActive(2)
+  await site.changeTunnel('heal')
+  await site.untilBackup(1)
+})
+
+test('a broken tunnel moves nobody if the active balancer has its own server', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite()
+  await eventually(
+    () => site.agent(site.second).status(),
+    ({ balancer }) => balancer?.pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
+  )
+  await site.changeTunnel('cut')
+  await eventually(
+    () => site.agent(site.second).status(),
+    ({ members }) => members.alive === 1,
+  )
+  await pause(15_000) // a takeover would have called the hook by now
+  expect(site.moves()).toEqual([site.first])
 })

@@ -74,10 +74,7 @@ export async function shareAddresses(
       cluster: {
         balancers: () => balancerStatesOf(serf),
         isJoining,
-        hasMajority() {
-          const all = serf.members().filter(({ status }) => status !== 'left')
-          return all.filter(({ status }) => status === 'alive').length > all.length / 2
-        },
+        hasMajority: () => aliveShareOf(serf) > 0.5,
         ask: (other, since, signal) =>
           peers.ask(
             other,
@@ -93,6 +90,7 @@ export async function shareAddresses(
         const { httpPort, httpsPort } = portsOf(balancing)
         return httpPort ?? httpsPort
       },
+      dependentIpOf: name => dependentIpOf(name, serf, balancing),
       health: () => healthOf(node, balancing, isJoining()),
       learningFrom: () => stickTables?.learningFrom() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
@@ -138,6 +136,26 @@ function balancerStatesOf(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> 
   )
 }
 
+/** Returns the share of the members that are alive, from 0 to 1. Those that have left do not count. */
+function aliveShareOf(serf: Serf): number {
+  const all = serf.members().filter(({ status }) => status !== 'left')
+  return all.filter(({ status }) => status === 'alive').length / all.length
+}
+
+function dependentIpOf(name: string, serf: Serf, { balancer }: Balancing): string | undefined {
+  const failed = serf.members().find(member => member.name === name && member.status === 'failed')
+  // If most members are silent, the others may still reach that balancer.
+  if (failed === undefined || aliveShareOf(serf) < 0.5) return undefined
+  const lacksPool = balancer
+    .status()
+    .pools.some(({ servers }) => servers.some(isLive) && !servers.some(({ ip }) => ip === failed.ip))
+  return lacksPool ? failed.ip : undefined
+}
+
+function isLive({ state }: { readonly state: string }): boolean {
+  return state === 'ready'
+}
+
 function healthOf(
   { node, serf, supervisor }: NodeContext,
   balancing: Balancing,
@@ -148,7 +166,6 @@ function healthOf(
     .services()
     .some(({ owner, state }) => owner === 'balancer' && state === 'ready')
   const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
-  const isLive = ({ state }: { readonly state: string }) => state === 'ready'
   return {
     haproxy: isRunning ? (haproxy.state === 'unreachable' ? 'unresponsive' : 'running') : 'down',
     isDrained: balancing.drains

@@ -18,6 +18,8 @@ export interface HookedAddressDeps {
   /** Asks for another pass. */
   readonly wake: () => void
   readonly hasMajority: () => boolean
+  /** Returns the cluster address of a failed balancer that needs a server on this side. Otherwise undefined. */
+  readonly dependentIpOf: (node: string) => string | undefined
   readonly settings: () => AddressSettings
   /** Returns the host names of all pools. */
   readonly domains: () => readonly string[]
@@ -130,14 +132,19 @@ export class HookedAddress {
     if (this.ip !== DNS) await network.releaseAddress(this.ip)
   }
 
-  /** Asks a silent balancer as a visitor would. Only its agent or the tunnel may be down. @returns false once it has not answered */
-  #mayServe({ node, source, heardAtMs }: Other, nowMs: number): boolean {
-    const { port: portOf, wake } = this.#deps
+  /**
+   * Asks a silent balancer as a visitor would, because only its agent or the tunnel may be down. One that needs the
+   * tunnel to reach a pool is asked through the tunnel, if this balancer can serve as many pools.
+   * @returns false once it has not answered
+   */
+  #mayServe({ node, source, heardAtMs, livePools }: Other, nowMs: number): boolean {
+    const { port: portOf, wake, balancer, dependentIpOf } = this.#deps
     const [last, port] = [this.#probe, portOf()]
-    if (source === undefined || port === undefined) return false
+    const ip = (balancer.livePools >= livePools ? dependentIpOf(node) : undefined) ?? source
+    if (ip === undefined || port === undefined) return false
     const isCurrent = last?.node === node && last.atMs > heardAtMs
     if (!isCurrent || nowMs - last.atMs >= PROBE_PAUSE_MS)
-      this.#probing ??= network.answersVisitors({ ip: source, port }, PROBE_MS).then(serves => {
+      this.#probing ??= network.answersVisitors({ ip, port }, PROBE_MS).then(serves => {
         this.#probe = { node, atMs: nowMs, serves }
         this.#probing = undefined
         wake()

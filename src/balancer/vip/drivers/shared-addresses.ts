@@ -59,7 +59,7 @@ export interface SharingDeps
   extends Omit<Deps, 'random'>,
     KeepalivedDeps,
     Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'>,
-    Pick<HookedAddressDeps, 'node' | 'settings' | 'domains' | 'port'> {
+    Pick<HookedAddressDeps, 'node' | 'settings' | 'domains' | 'port' | 'dependentIpOf'> {
   /** A directory in `run_dir`. */
   readonly directory: string
   readonly cluster: BalancerCluster
