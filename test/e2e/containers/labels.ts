@@ -211,7 +211,9 @@ function twoBalancers(tier: Tier, more: object = {}) {
 }
 
 const whyOf = async ({ socket }: TierAgent, what: string) =>
-  whyLines(await apiRequest(socket, 'GET /v1/why', { what }))[0]?.text ?? ''
+  whyLines(await apiRequest(socket, 'GET /v1/why', { what }))
+    .map(({ text }) => text)
+    .join('\n')
 
 test('each balancer says why a container gets no requests, and gives its name to no other site', {
   tags: ['long'],
@@ -245,7 +247,7 @@ test('each balancer says why a container gets no requests, and gives its name to
   run('wiki', router('wiki', 'Host(`wiki.test`) && !PathPrefix(`/index`)'))
 
   const everywhere = [
-    /^container maps on lb .* 3450 is the published port.* Write 80$/,
+    /^container maps on lb .* 3450 is the published port.* Write 80\./,
     /^container sick on lb .* health check fails: "database is gone"/,
     /^container poll on lb .* health check cannot run: .*pg_isready: not found/,
     /^container vault on lb gets no requests for vault.test: .*sso@file is not supported/,
@@ -269,7 +271,7 @@ test('each balancer says why a container gets no requests, and gives its name to
   for (const agent of [lb, far]) {
     expect(await whyOf(agent, 'maps')).toMatch(/^container maps on lb gets no requests for maps.test/)
     expect(await whyOf(agent, 'sick.test')).toMatch(
-      /^pool sick.test has no server .* "database is gone"/,
+      /^pool sick.test has no server .* "database is gone"/s,
     )
     expect(await whyOf(agent, 'https://Vault.test/login')).toMatch(/^container vault on lb/)
     expect(await whyOf(agent, 'wait')).toMatch(/^slow /)
@@ -290,9 +292,7 @@ test('each balancer says why a container gets no requests, and gives its name to
       },
     },
   ])
-  expect(serversOf('sick.test')).toMatchObject([
-    { state: 'out', note: 'is unhealthy', container: { health: 'unhealthy' } },
-  ])
+  expect(serversOf('sick.test')).toMatchObject([{ state: 'out', container: { health: 'unhealthy' } }])
   expect(refusals.map(({ container, code }) => `${container.name} ${code}`).sort()).toEqual([
     'mail container-unpublished',
     'maps container-port-outer',
@@ -353,7 +353,7 @@ test('a balancer says when weights cannot count, and when it cannot ask a host f
   execFileSync('iptables', ['-I', ...rule])
   try {
     run('late', '-p 80 -l muster.host=late.test')
-    await untilAlerts(far, /^this balancer cannot ask lb for its containers/)
+    await untilAlerts(far, /^this agent cannot ask lb, so it may miss .* labels/)
     await expect(whyOf(far, 'late.test')).rejects.toThrow(/could be a new container: .* cannot ask lb/)
   } finally {
     execFileSync('iptables', ['-D', ...rule])

@@ -169,12 +169,15 @@ function notFoundMessage(
   )
   if (servers.length > 0)
     return `${quote(searchTerm)} runs on other hosts; ask for ${servers.slice(0, HINTS_MAX).join(' or ')}`
-  const untold = raised().find(
-    alert =>
-      alert.code === 'containers-untold' ||
-      alert.code === 'containers-unseen' ||
-      alert.code === 'labels-unused',
-  )
+  const untold = raised()
+    .filter(
+      alert =>
+        alert.code === 'cannot-ask' ||
+        alert.code === 'containers-untold' ||
+        alert.code === 'containers-unseen' ||
+        alert.code === 'labels-unused',
+    )
+    .find(alert => alert.code !== 'cannot-ask' || alert.purpose === 'record')
   if (untold !== undefined)
     return `${quote(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`
   const pools = balancer?.status().pools ?? []
