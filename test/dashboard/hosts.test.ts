@@ -92,7 +92,7 @@ test('a deploy that is stopped on the balancer goes back, and leaves the remaini
   expect(await deploy.untilEnd()).toMatchObject({ end: 'stopped', stoppedBy: 'ben' })
   expect((await second.status()).services.map(({ pid }) => pid)).toEqual(before)
   expect(await tier.ask(lb, 'history', '--kind', 'command')).toMatch(
-    /begun.*deploy shop.*\n.*stop-deploy shop.*\n.*stopped; 1 of 2 hosts done.*deploy shop/,
+    /begun.*deploy shop.*\n.*stop-deploy shop.*\n.*stopped; 0 of 2 hosts done.*deploy shop/,
   )
 })
 

@@ -136,6 +136,7 @@ test("behind a provider's balancer with the PROXY protocol, two balancers get th
 }, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
+  await authority.point(NAME, [1])
   const listen = (port: number) =>
     `listen port${port}\n timeout connect 5s\n timeout client 30s\n timeout server 30s\n bind ${tier.ip(1)}:${port}\n` +
     [2, 3].map(host => ` server lb-${host} ${tier.ip(host)}:${port} send-proxy-v2 check\n`).join('')
@@ -252,7 +253,7 @@ test('a balancer whose clock is a year ahead is named, and no certificate is cal
       500,
       30_000,
     )
-    expect(status).not.toMatch(/has expired|status: outage/)
+    expect(status).not.toMatch(/has expired|critical.*certificate/)
   }
   expect(authority.orders).toBe(1)
 })

@@ -4,6 +4,7 @@ import { copyFileSync, mkdirSync } from 'node:fs'
 import { createServer, type RequestListener, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { makeCertificate } from '../../lab/harness/certificates.ts'
 import { EMPTY_IMAGE } from '../../lab/harness/host-engines.ts'
@@ -364,10 +365,11 @@ async function behindRelay(before: (incoming: Parameters<RequestListener>[0]) =>
     const status = await before(incoming)
     if (typeof status === 'number') return void response.writeHead(status).end()
     const { method, url: path, headers } = incoming
+    const body = await buffer(incoming) // in one write, because the engine may close as soon as it has all
     const outgoing = request({ socketPath, method, path, headers }, answer =>
       answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers)),
     )
-    incoming.pipe(outgoing).on('error', () => response.destroy())
+    outgoing.on('error', () => response.destroy()).end(body)
   }
   return { swarm: { address: [await serve((...args) => void relay(...args))] } }
 }

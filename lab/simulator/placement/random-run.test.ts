@@ -16,7 +16,8 @@ test('after overlapping faults there are exactly N replicas, and no planned even
 test('without the asks before a drain, the same check finds a replica too few', {
   tags: 'long',
 }, () => {
-  expect(problemsOf([2], true)).toContainEqual(expect.stringContaining('a drain on'))
+  // Each of these seeds shows it. A change of the timing can repair one by chance.
+  expect(problemsOf([3, 8, 38, 41, 64], true)).toContainEqual(expect.stringContaining('a drain on'))
 })
 
 test('a seed gives the same run each time', () => {

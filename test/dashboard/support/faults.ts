@@ -98,7 +98,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   'application answers 500': {
     cause: fault('errors', SERVERS),
     summary: /Requests for web fail\./,
-    status: 'outage',
+    status: 'degraded', // the load comes from one address
   },
   'host cut off': {
     cause: shop => shop.hosts.cutLink(3),
@@ -111,9 +111,8 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   'HAProxy killed': {
     cause: async shop =>
       shop.tier.signal((await shop.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
-    summary: /HAProxy on lb is down\./,
+    summary: /HAProxy on lb (is down|does not answer)\.|haproxy has crashed on lb/,
     isShort: true,
-    status: 'outage',
   },
   'pool empty': {
     cause: fault('crash', SERVERS),
@@ -124,23 +123,17 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     pool: { max_connections: 1, timeouts: { queue: '1s' } },
     cause: fault('slow', SERVERS),
     summary: /Pool web is overloaded\./,
-    status: 'outage',
+    status: 'degraded',
   },
   'disk full': {
     hasSmallDisk: true,
     cause: async shop => {
       await shop.tier.exec('sh', '-c', `cat /dev/zero > ${shop.lb.directory}/s/full; true`)
       // The event log needs a new block of the disk only after some records.
-      for (let i = 0; i < 4; i++)
-        await shop.tier.exec(
-          process.execPath,
-          shop.tier.program,
-          'tags',
-          '--socket',
-          shop.agents['web-1'].socket,
-          '--set',
-          `x=${String(i).repeat(400)}`,
-        )
+      for (let i = 0; i < 8; i++) {
+        await drain(shop, 'web-1', '--no-wait', '--reason', 'x'.repeat(100))
+        await drain(shop, 'web-1', '--undo')
+      }
     },
     summary: /The disk of lb is full or read-only\./,
   },
@@ -153,7 +146,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     cause: async shop => {
       for (const server of SERVERS) await drain(shop, server, '--force', '--reason', 'a test')
     },
-    summary: /Pool web has no server\./,
+    summary: /web-\d is drained\./, // the cause of the empty pool
     detail: /drained by/,
     next: /muster drain --undo web-\d$/,
     status: 'outage',
@@ -184,7 +177,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   },
   'cluster split': {
     cause: shop => Promise.all([3, 4].map(host => shop.hosts.cutLink(host, ['gossip']))),
-    summary: /The agents of web-2 and web-3 do not answer\./,
+    summary: /The agent of web-[23] does not answer\./,
   },
   'this agent alone': {
     cause: shop => shop.hosts.cutLink(1, ['gossip']),

@@ -393,12 +393,12 @@ export const REPORTS = {
   },
   scale: {
     ...well,
-    pools: [pool('web', 5), pool('api', 0)],
+    pools: [pool('web', 5), pool('wiki', 0)],
     scale: [
       scaled('web', 'web', '5 replicas (3 to 12). 140 requests/s need 4.6.', [3, 2, 0]),
       scaled(
-        'api',
-        'api',
+        'wiki',
+        'wiki',
         '0 replicas (0 to 4). No request has come lately; the next one starts a replica.',
         [0, 0],
       ),
