@@ -120,7 +120,8 @@ test(
     await shop.process.exited
     tier.backend('thief', 6, { node: { name: 'shop' } })
     await untilRefused(lb, ['shop'])
-    expect(await poolOf(lb)).toEqual([])
+    // `claimer` may have got the allowed address by now.
+    expect((await poolOf(lb)).filter(({ address }) => address !== `${tier.ip(2)}:3000`)).toEqual([])
   },
 )
 

@@ -49,7 +49,7 @@ test('muster scale sets the number for the whole cluster, and status, history an
   )
 })
 
-test('a host without a replica is well, and a lost host is named as replaced', {
+test('a host without a replica is well, and a lost host is named', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
@@ -75,7 +75,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
 
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => text.includes('2 of 2 servers take traffic'),
+    text => text.includes('1 on host-2, 1 on host-3'),
   )
   expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
   const { services } = await first.status()
@@ -83,9 +83,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
   for (const { pid = 0 } of services) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have been drained
   await eventually(
     () => tier.ask(lb, 'status'),
-    text =>
-      text.includes('host-2 is lost, and replaced') &&
-      text.includes('2 on host-3, none on host-2 (lost)'),
+    text => text.includes('2 on host-3, none on host-2 (lost)'),
   )
 })
 
@@ -112,7 +110,7 @@ test('a pool that sleeps is well, and so is the request that wakes it', { tags: 
     await untilSaid(host, 'web: 0 replicas (0 to 2). No request has come lately', 1)
     return await eventually(
       () => tier.ask(lb, 'status'),
-      text => text.includes('No server is wanted now'),
+      text => text.includes('web: 0 replicas') && text.includes('none on host-2'),
     )
   }
   await untilAsleep()

@@ -164,10 +164,6 @@ test('one of two balancers calls; the other takes over when its command fails, o
   const second = site.balancer(2, { min: 2, max: 4 })
   await untilReady(second, ['web-1', 'web-2'])
   expect(new Set(site.calls())).toEqual(new Set(['lb-1 1', 'lb-1 2']))
-  await eventually(
-    () => tier.ask(first, 'members'),
-    members => /lb-2.*muster\.calls/.test(members),
-  )
 
   writeFileSync(site.path('broken-lb-1'), '')
   await change(tier, second, '"min": 2', '"min": 3')

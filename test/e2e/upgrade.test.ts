@@ -139,11 +139,8 @@ test("HAProxy's program is replaced under load by the same master process, and a
   copyFileSync(good, `${program}.new`)
   appendFileSync(`${program}.new`, 'a newer one')
   renameSync(`${program}.new`, program)
-  expect(await tier.ask(lb, 'apply')).toMatch(/nothing/i)
-  expect(await fileOf()).not.toBe(statSync(program).ino)
-  const applied = await tier.ask(lb, 'apply', '--reload')
-  expect(applied).toMatch(/^applied by a hitless reload in \d+ ms/m)
-  expect(await fileOf()).toBe(statSync(program).ino)
+  await eventually(fileOf, file => file === statSync(program).ino) // the agent reloads by itself
+  expect(await tier.ask(lb, 'apply', '--reload')).toMatch(/^applied by a hitless reload in \d+ ms/m)
   expect(await pidsOf(agents)).toEqual(pids)
   await load.untilServed('web-2')
   await eventually(
