@@ -133,8 +133,8 @@ export class HookedAddress {
   }
 
   /**
-   * Asks a silent balancer as a visitor would, because only its agent or the tunnel may be down. One that needs the
-   * tunnel to reach a pool is asked through the tunnel, if this balancer can serve as many pools.
+   * Asks a silent balancer as a visitor would, because only its agent or the tunnel may be down.
+   * If that balancer needs a server on this side, and this one serves as many pools, the probe uses the tunnel.
    * @returns false once it has not answered
    */
   #mayServe({ node, source, heardAtMs, livePools }: Other, nowMs: number): boolean {
