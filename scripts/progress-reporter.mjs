@@ -23,6 +23,9 @@ export default class ProgressReporter extends MinimalReporter {
   onTestCaseResult(test) {
     super.onTestCaseResult(test)
     this.#tests++
+    // Vitest reports failures only at the end, which a run that is stopped never reaches.
+    const { state, errors } = test.result()
+    if (state === 'failed') this.#print(`FAILED: ${test.fullName}\n${errors[0]?.stack ?? ''}`)
     if (performance.now() - this.#printedAtMs > SILENCE_MS_MAX)
       this.#print(`${this.#tests} tests so far`)
   }
