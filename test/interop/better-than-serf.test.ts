@@ -302,6 +302,8 @@ test.concurrent('a node that was down during a key change is named in one line b
     outputs => outputs.every(output => says.test(output)),
   )
   expect(cluster.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
+  // On loopback, its join came from 127.0.0.1, which is no member. The seed's own reconnect may take minutes.
+  await expect(serf(seed, 'join', back.address)).rejects.toThrow()
   const socket = join(cluster.directory, 'stays.1/r/agent.sock')
   const doctor = new TestProcess([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])
   expect(await doctor.exited).toBe(1)
