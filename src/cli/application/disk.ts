@@ -22,7 +22,9 @@ export class Disk {
   assertRoom(bytes: number): void {
     const free = this.#free()
     if (free - bytes < this.#reserve)
-      throw this.#error(`needs ${formatBytes(bytes)}, but ${formatBytes(free)} are free`)
+      throw this.#error(
+        `needs ${formatBytes(bytes + this.#reserve)}, but ${formatBytes(free)} are free`,
+      )
   }
 
   /** Runs a step whose size nobody knows. Its signal aborts when the reserve is reached. */
@@ -46,7 +48,7 @@ export class Disk {
 
   #error(problem: string): Error {
     return new Error(
-      `the disk is too full: the release ${problem} in ${this.#folder}. A deploy leaves ${formatBytes(this.#reserve)} to what runs there. Free some space, or send less`,
+      `the disk is too full: the release ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for what runs there. Free some space, or send less`,
     )
   }
 }
