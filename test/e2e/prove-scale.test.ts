@@ -1,7 +1,7 @@
 /** `muster prove scale`: hosts in network namespaces keep the number of replicas under load. */
 import { readdirSync } from 'node:fs'
-import { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
+import { processesWith } from '../../lab/harness/leftovers.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
 import { Tier } from '../../lab/harness/tier.ts'
@@ -51,14 +51,15 @@ test.for([
 
 test('Ctrl-C ends all hosts, also a frozen one, and leaves no file', { tags: 'long' }, async () => {
   await using tier = Tier.ofAgents()
-  const interfaces = Object.keys(networkInterfaces())
+  const processes = () => processesWith('TMPDIR', tier.directory)
   const run = proveScale(tier, '--hosts', '2', '--acts', 'freeze', '--rate', '5', '--timeout', '5s')
   await eventually(
     () => run.output,
     output => / 1 host-1 freezes$/m.test(output),
   )
+  expect(processes().length).toBeGreaterThan(5)
   expect(await run.end('SIGINT'), run.output).toBe(130)
   expect(run.output).toMatch(/^total /m)
   expect(readdirSync(tier.directory)).toEqual([])
-  expect(Object.keys(networkInterfaces())).toEqual(interfaces)
+  await eventually(processes, left => left.length === 0)
 })
