@@ -23,7 +23,7 @@ export default class ProgressReporter extends MinimalReporter {
   onTestCaseResult(test) {
     super.onTestCaseResult(test)
     this.#tests++
-    // Vitest reports failures only at the end, which a run that is stopped never reaches.
+    // Vitest reports failures only at the end. If somebody stops the run, they are lost.
     const { state, errors } = test.result()
     if (state === 'failed') this.#print(`FAILED: ${test.fullName}\n${errors[0]?.stack ?? ''}`)
     if (performance.now() - this.#printedAtMs > SILENCE_MS_MAX)

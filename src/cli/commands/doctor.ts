@@ -8,7 +8,7 @@ import { printableLines } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const NEEDS_KEY =
-  'other hosts were not asked: agents ask each other only with a cluster key (muster keygen, cluster.encrypt)'
+  'other hosts were not asked: agents ask each other only with a cluster key (muster keygen, cluster.encrypt) and with api.peer_port'
 
 export const command: CommandSpec = {
   options: [],
