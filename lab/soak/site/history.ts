@@ -86,6 +86,8 @@ export interface HostState {
 }
 
 export interface History {
+  /** The planned time of the faults. The judge demands work in proportion to it. */
+  readonly minutes: number
   readonly balancers: readonly string[]
   readonly services: readonly { application: string; service: string; replicas: number }[]
   /** Only on rented servers. `monotonicMs` of a run, plus this, is its time. */

@@ -32,11 +32,15 @@ const DEPLOY: Act = {
   endMs: 1,
   status: 0,
 }
+const UPGRADE: Act = { ...DEPLOY, kind: 'upgrade' }
+/** The least work that the judge demands. */
+const WORK = [DEPLOY, UPGRADE]
 const usageOf = (...sizes: number[]) =>
   HOSTS.flatMap(({ name }) =>
     sizes.map(memoryMib => ({ host: name, memoryMib, descriptors: 30, diskMib: 1 })),
   )
 const GOOD: History = {
+  minutes: 0.002,
   balancers: ['lb-1'],
   services: [{ ...REPLICA, replicas: 2 }],
   requests: [REQUEST],
@@ -48,7 +52,7 @@ const GOOD: History = {
     id: 'r1',
     server: undefined,
   })),
-  acts: [DEPLOY],
+  acts: WORK,
   moves: [],
   statuses: [],
   usage: usageOf(70, 90, 90),
@@ -57,8 +61,19 @@ const GOOD: History = {
 }
 
 const failure = (request: Partial<Request>, fault: Partial<Act> = {}): Partial<History> => ({
-  requests: [{ ...REQUEST, result: 502, ...request }],
-  acts: [DEPLOY, { kind: 'power-loss', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
+  requests: [
+    { ...REQUEST, result: 502, ...request },
+    { ...REQUEST, startMs: 80_000, endMs: 80_100 },
+  ],
+  acts: [...WORK, { kind: 'power-loss', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
+})
+/** A deploy fails from second 100 to 130, while this fault lasts from second 60 to 110. */
+const failedDeploy = (fault: Partial<Act>, skipped: string[] = []): Partial<History> => ({
+  acts: [
+    ...WORK,
+    { kind: 'power-loss', hosts: ['web-1'], startMs: 60_000, endMs: 110_000, ...fault },
+    { ...DEPLOY, version: '2', hosts: skipped, startMs: 100_000, endMs: 130_000, status: 1 },
+  ],
 })
 const ending = (...changes: Partial<HostState>[]) => ({
   after: HOSTS.map((host, index) => ({ ...host, ...changes[index] })),
@@ -74,8 +89,10 @@ const SPLIT: Act = { kind: 'split', hosts: ['web-1'], startMs: 110_000, endMs: 1
 
 test.each<[string, Partial<History>]>([
   ['one run in each minute', runsAt(60, 125, 180)],
-  ['a run on each side of a split', { ...runsAt(60, 120, 125, 180), acts: [DEPLOY, SPLIT] }],
+  ['a run on each side of a split', { ...runsAt(60, 120, 125, 180), acts: [...WORK, SPLIT] }],
   ['a run without a fault', {}],
+  ['a failed deploy to a host without power', failedDeploy({})],
+  ['a failed deploy to a full disk', failedDeploy({ kind: 'full-disk' })],
   ['a POST that was open at a power loss', failure({})],
   ['a 504 from a frozen host', failure({ method: 'GET', result: 504 }, { kind: 'freeze' })],
   ['a connection to a balancer without power', failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] })],
@@ -106,22 +123,73 @@ test.each<[string, Partial<History>, string]>([
   ['a missing log line', { logs: GOOD.logs.slice(1) }, 'missing'],
   ['two holders', ending({}, { holdsAddress: true }), '2 holders'],
   ['two versions', ending({}, { replicas: [{ ...REPLICA, version: '2' }] }), 'runs 2 and 1'],
-  ['a deploy that has changed nothing', { acts: [DEPLOY, { ...DEPLOY, version: '2' }] }, 'runs 1'],
+  ['a deploy that has changed nothing', { acts: [...WORK, { ...DEPLOY, version: '2' }] }, 'runs 1'],
   ['an uneven spread', ending({}, { replicas: [] }, { replicas: [REPLICA, REPLICA] }), '0+2'],
   ['an alert', ending({ doctor: 'the disk is full' }), 'doctor'],
   ['an old process', ending({ inventory: ['haproxy', 'haproxy'] }), 'left over'],
-  ['a minute without a run', { ...runsAt(60, 180), acts: [DEPLOY, SPLIT] }, 'not one run'],
+  ['a minute without a run', { ...runsAt(60, 180), acts: [...WORK, SPLIT] }, 'not one run'],
   ['two runs without a fault', runsAt(60, 120, 125, 180), 'not one run'],
   [
     'three moves in one split',
     {
       ...runsAt(60, 120, 180),
-      acts: [DEPLOY, SPLIT],
+      acts: [...WORK, SPLIT],
       moves: [115_000, 120_000, 125_000].map(atMs => ({ atMs, balancer: 'lb-1' })),
     },
     'back and forth',
   ],
+  ['a history without requests', { requests: [] }, 'too few good requests'],
+  ['one request in a whole minute', { minutes: 1 }, 'too few good requests'],
+  ['a history without an upgrade', { acts: [DEPLOY, { ...DEPLOY }] }, 'too few good upgrades'],
+  ['a deploy that fails by lost packets', failedDeploy({ kind: 'packet-loss' }), 'without a fault'],
+  [
+    'a deploy that fails by an old hung replica',
+    failedDeploy({ kind: 'hang', pid: 7 }),
+    'without a fault',
+  ],
+  ['a deploy that fails by a host that it skips', failedDeploy({}, ['web-1']), 'without a fault'],
+  ['a deploy that fails 20 s after a fault', failedDeploy({ endMs: 80_000 }), 'without a fault'],
+  [
+    'a 500 from a good version during its deploy',
+    failure({ result: 500 }, { ...DEPLOY, endMs: 90_000 }),
+    'lost',
+  ],
+  [
+    'more failed POSTs than one power loss can explain',
+    {
+      ...failure({}),
+      requests: [REQUEST, ...Array(4).fill({ ...REQUEST, startMs: 61_000, result: 502 })],
+    },
+    'over its budget: POST open on a failed server, 4 of 1',
+  ],
+  [
+    'a log line that is missing long before the disk was full',
+    {
+      acts: [...WORK, { ...SPLIT, kind: 'full-disk' }],
+      logs: [
+        ...GOOD.logs.slice(1),
+        { atMs: 150_000, host: 'web-1', dataset: 'gap', id: undefined, server: undefined },
+      ],
+    },
+    'missing',
+  ],
   ['a leak', { usage: usageOf(70, 100, 130) }, 'not flat'],
 ])('the judge refuses %s', (_, change, words) => {
   expect(judge({ ...GOOD, ...change }).violations[0]).toContain(words)
+})
+
+test('the judge refuses a soak in which each later deploy fails, even if a fault has hit each one', () => {
+  const later = [2, 3, 4, 5, 6, 7, 8].flatMap((number): Act[] => {
+    const span = { startMs: number * 120_000, endMs: number * 120_000 + 30_000 }
+    return [
+      { ...SPLIT, ...span },
+      { ...DEPLOY, ...span, version: String(number), status: 1 },
+    ]
+  })
+  const requests = Array(24_000).fill(REQUEST)
+  expect(judge({ ...GOOD, minutes: 20, requests, acts: [DEPLOY, ...later] }).violations).toEqual([
+    'an excuse is over its budget: command hit by a fault, 7 of 4',
+    'too few good deploys: 0 of at least 3',
+    'too few good upgrades: 0 of at least 1',
+  ])
 })

@@ -1,8 +1,9 @@
 /** Checks a recorded history against Muster's promises, as Jepsen's checkers do. Pure. It shares no code with the agent. */
+import { answersErrors, BUDGETS, CUTS, type Excuse, mustSucceed } from './excuses.ts'
 import type { Act, Execution, History, Request, Span } from './history.ts'
 
-/** A lost host can get new requests for this long. */
-const DETECTION_MS = 15_000
+/** The cluster needs up to this time to notice that a host is lost, or that it is back. */
+export const DETECTION_MS = 15_000
 /** After this time, the other balancer has the address. */
 const FAILOVER_MS = { keepalived: 3_000, hook: 6_000 }
 const MINUTE_MS = 60_000
@@ -16,40 +17,41 @@ const UNSYNCED_MS = 5_000
 const DROP_REPORT_MS = 15_000
 /** The median of the last third of the run may exceed that of the middle third by this much. */
 const GROWTH_MAX = { memoryMib: 20, descriptors: 15, diskMib: 5 } as const
-const CUTS: readonly Act['kind'][] = ['power-loss', 'split', 'freeze']
+/** Half of the usual traffic. */
+const GOOD_REQUESTS_PER_MINUTE_MIN = 600
+/** The operator makes a good deploy about every three minutes. */
+const MINUTES_PER_GOOD_DEPLOY_MAX = 6
 
 export interface Verdict {
   /** Each broken promise, in words. */
   readonly violations: string[]
-  /** The number of failed requests for each exception. */
-  readonly explained: Record<string, number>
+  /** The deploys that have worked, without the first one of each application. */
+  readonly goodDeploys: number
+  /** Each kind of excuse, with the number of failures that it explains. */
+  readonly excuses: { readonly excuse: string; readonly used: number; readonly budget: number }[]
+}
+
+/** Something that went wrong. Without an excuse, it is a violation. */
+interface Failure {
+  readonly text: string
+  readonly excuse?: Excuse | undefined
 }
 
 export function judge(history: History): Verdict {
-  const [executions, logs] = [byId(history.executions), byId(history.logs)]
-  const explained: Record<string, number> = {}
-  const violations: string[] = []
-  for (const request of history.requests) {
-    const [runs, records] = [executions.get(request.id) ?? [], logs.get(request.id) ?? []]
-    const object = (text: string) => violations.push(`${text}: ${describe(request, runs)}`)
-    if (request.method === 'POST' && runs.length > 1) object('a POST ran twice')
-    if (request.result !== 200) {
-      const server = records.find(({ dataset }) => dataset === 'access')?.server
-      const exception = exceptionFor(request, runs, server, history)
-      if (exception === undefined) object('a request was lost')
-      else explained[exception] = (explained[exception] ?? 0) + 1
-      if (wasCalledOk(request, history)) object('the status was ok after failures')
-      continue
-    }
-    if (runs.length === 0) object('a response came from no application')
-    const writers = { service: runs.at(-1)?.host, access: request.balancer }
-    for (const [dataset, host = ''] of Object.entries(writers))
-      if (!records.some(record => record.dataset === dataset) && !mayLackLine(request, host, history))
-        object(`a line of the ${dataset} log is missing`)
-  }
-  violations.push(...checkRuns(history), ...checkMoves(history))
-  violations.push(...checkCommands(history), ...checkEnd(history), ...checkUsage(history))
-  return { violations, explained }
+  const failures = [...checkRequests(history), ...checkRuns(history), ...checkCommands(history)]
+  const excuses = Object.entries(BUDGETS).map(([excuse, budgetOf]) => ({
+    excuse,
+    used: failures.filter(failure => failure.excuse === excuse).length,
+    budget: budgetOf(history),
+  }))
+  const violations = [
+    ...failures.flatMap(({ text, excuse }) => (excuse === undefined ? text : [])),
+    ...excuses.flatMap(({ excuse, used, budget }) =>
+      used > budget ? `an excuse is over its budget: ${excuse}, ${used} of ${budget}` : [],
+    ),
+    ...[checkMoves, checkEnd, checkUsage, checkWork].flatMap(check => check(history)),
+  ]
+  return { violations, goodDeploys: goodDeploysOf(history).length, excuses }
 }
 
 /** Checks the hosts after the faults. @returns the violations */
@@ -88,27 +90,72 @@ export function checkEnd(history: History): string[] {
   return violations
 }
 
+/** A soak in which little has worked proves nothing, even if each failure has an excuse. */
+function checkWork(history: History): string[] {
+  const { minutes, requests } = history
+  const deploys = goodDeploysOf(history)
+  const demands = [
+    [
+      'good requests',
+      requests.filter(({ result }) => result === 200),
+      minutes * GOOD_REQUESTS_PER_MINUTE_MIN,
+    ],
+    ['good deploys', deploys, minutes / MINUTES_PER_GOOD_DEPLOY_MAX],
+    ['good upgrades', deploys.filter(({ kind }) => kind === 'upgrade'), 1],
+  ] as const
+  return demands.flatMap(([what, { length }, share]) => {
+    const least = Math.max(1, Math.floor(share))
+    return length >= least ? [] : `too few ${what}: ${length} of at least ${least}`
+  })
+}
+
+function goodDeploysOf({ acts }: History): Act[] {
+  const deploys = acts.filter(act => act.version !== undefined && mustSucceed(act) && act.status === 0)
+  return deploys.filter(act => act !== deploys.find(first => first.application === act.application))
+}
+
+function checkRequests(history: History): Failure[] {
+  const [executions, logs] = [byId(history.executions), byId(history.logs)]
+  const failures: Failure[] = []
+  for (const request of history.requests) {
+    const [runs, records] = [executions.get(request.id) ?? [], logs.get(request.id) ?? []]
+    const fail = (text: string, excuse?: Excuse) =>
+      failures.push({ text: `${text}: ${describe(request, runs)}`, excuse })
+    if (request.method === 'POST' && runs.length > 1) fail('a POST ran twice')
+    if (request.result !== 200) {
+      const server = records.find(({ dataset }) => dataset === 'access')?.server
+      fail('a request was lost', excuseForRequest(request, runs, server, history))
+      if (wasCalledOk(request, history)) fail('the status was ok after failures')
+      continue
+    }
+    if (runs.length === 0) fail('a response came from no application')
+    const writers = { service: runs.at(-1)?.host, access: request.balancer }
+    for (const [dataset, host = ''] of Object.entries(writers))
+      if (!records.some(record => record.dataset === dataset))
+        fail(`a line of the ${dataset} log is missing`, excuseForLine(request, host, history))
+  }
+  return failures
+}
+
 /**
  * Finds the exception to "no request is lost" that explains a failed request.
  * @param server the host of the last attempt, from the access log. A frozen host records no execution
  */
-function exceptionFor(
+function excuseForRequest(
   request: Request,
   runs: readonly Execution[],
   server: string | undefined,
   history: History,
-): string | undefined {
+): Excuse | undefined {
   const { result, method } = request
-  if (hadTwoHolders(request, history)) return 'a split had given the address two holders'
-  if (wasOpenAtClockStep(request, history)) return 'HAProxy took a step of its clock for a timeout'
+  if (hadTwoHolders(request, history)) return 'two holders of the address'
+  if (wasOpenAtClockStep(request, history)) return 'open at a clock step'
   if (typeof result === 'string')
-    return hasLostBalancer(request, history)
-      ? 'its connection was open on a balancer that failed'
-      : undefined
+    return hasLostBalancer(request, history) ? 'open on a failed balancer' : undefined
   const acts = history.acts.filter(act => overlap(act, request))
   const version = runs.at(-1)?.version
-  if (result === 500 && acts.some(act => act.kind === 'deploy' && act.version === version))
-    return 'a bad version answered during its deploy'
+  if (result === 500 && acts.some(act => answersErrors(act) && act.version === version))
+    return 'answered by a bad version'
   const hosts = [server, ...runs.map(({ host }) => host)].filter(host => host !== undefined)
   const isHit = (act: Act) =>
     act.kind === 'hang'
@@ -117,10 +164,10 @@ function exceptionFor(
         hosts.some(host => separates(act, host, request.balancer ?? ''))
   const hits = acts.filter(isHit)
   if (result === 504 && hits.some(({ kind }) => kind === 'hang' || kind === 'freeze'))
-    return 'a frozen or hung server had taken it'
+    return 'taken by a frozen or hung server'
   if (result !== 502 && result !== 504) return undefined
-  if (method === 'POST' && hits.length > 0) return 'a POST was open on a server that failed'
-  return hits.length > 1 ? 'two servers failed under one GET' : undefined
+  if (method === 'POST' && hits.length > 0) return 'POST open on a failed server'
+  return hits.length > 1 ? 'GET on two failed servers' : undefined
 }
 
 /** HAProxy 2.6 can miss a step of the clock. Then all its timeouts end at once. libfaketime takes up to 2 s for a step. */
@@ -195,42 +242,38 @@ function wasCalledOk(
   )
 }
 
-/**
- * True if the host lost power just then, or if its disk was full, and it has reported a gap since. Also
- * true if its agent has reported, just after the request, that HAProxy has dropped lines.
- */
-function mayLackLine(request: Request, host: string, { acts, logs }: History): boolean {
+/** Explains why a host has not shipped its line about a request. Except after a power loss, it must have reported the gap. */
+function excuseForLine(request: Request, host: string, { acts, logs }: History): Excuse | undefined {
+  const faults = acts.filter(({ hosts }) => hosts.includes(host))
   const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
-  if (acts.some(act => act.kind === 'power-loss' && act.hosts.includes(host) && isNear(act)))
-    return true
-  const isSoonAfter = (atMs: number) => atMs > request.startMs && atMs < request.endMs + DROP_REPORT_MS
-  if (
+  if (faults.some(act => act.kind === 'power-loss' && isNear(act))) return 'log line at a power loss'
+  const hasReported = (dataset: string, untilMs = Number.POSITIVE_INFINITY) =>
     logs.some(
-      record => record.dataset === 'dropped' && record.host === host && isSoonAfter(record.atMs),
+      record =>
+        record.dataset === dataset &&
+        record.host === host &&
+        record.atMs > request.startMs &&
+        record.atMs < untilMs,
     )
-  )
-    return true
-  return (
-    acts.some(
-      act => act.kind === 'full-disk' && act.hosts.includes(host) && act.endMs > request.startMs,
-    ) &&
-    logs.some(
-      record => record.dataset === 'gap' && record.host === host && record.atMs > request.startMs,
-    )
-  )
+  const unshipped = { startMs: request.startMs, endMs: request.endMs + UNSYNCED_MS }
+  if (faults.some(act => act.kind === 'full-disk' && overlap(act, unshipped)) && hasReported('gap'))
+    return 'log line on a full disk'
+  return hasReported('dropped', request.endMs + DROP_REPORT_MS)
+    ? 'log line dropped by HAProxy'
+    : undefined
 }
 
 /**
  * Each minute has one run of the scheduled service. It can have two if a host was cut off, or had a wrong clock.
  * Only a wrong clock, or a full disk, may cost a run: some host of the service was always alive.
  */
-function checkRuns({ monotonicZeroMs, executions, requests, acts, balancers }: History): string[] {
+function checkRuns({ monotonicZeroMs, executions, requests, acts, balancers }: History): Failure[] {
   if (monotonicZeroMs === undefined) return []
   const runs = executions.flatMap(({ id, monotonicMs = 0, host, version }) =>
     id === 'tick' ? { atMs: monotonicZeroMs + monotonicMs, host, version } : [],
   )
-  const violations = runs.flatMap(({ atMs, version }) =>
-    version.includes('-') ? `a bad version ran by its schedule: ${timeOf(atMs)}` : [],
+  const failures: Failure[] = runs.flatMap(({ atMs, version }) =>
+    version.includes('-') ? { text: `a bad version ran by its schedule: ${timeOf(atMs)}` } : [],
   )
   const lastMs = (requests.at(-1)?.startMs ?? 0) - MINUTE_MS
   let startMs = Math.ceil((requests[0]?.startMs ?? Number.POSITIVE_INFINITY) / MINUTE_MS) * MINUTE_MS
@@ -245,12 +288,13 @@ function checkRuns({ monotonicZeroMs, executions, requests, acts, balancers }: H
         act.hosts.some(host => !balancers.includes(host)) &&
         overlap(act, span),
     )
-    if (own.length !== 1 && !isExcused)
-      violations.push(
-        `not one run: ${timeOf(startMs)} had ${own.length}, on ${own.map(({ host }) => host).join()}`,
-      )
+    if (own.length !== 1)
+      failures.push({
+        text: `not one run: ${timeOf(startMs)} had ${own.length}, on ${own.map(({ host }) => host).join()}`,
+        excuse: isExcused ? 'scheduled run missed or doubled' : undefined,
+      })
   }
-  return violations
+  return failures
 }
 
 /** With a hook, the smaller side of a split can take the visitors once, and the larger one takes them back. */
@@ -264,21 +308,34 @@ function checkMoves({ monotonicZeroMs, acts, moves }: History): string[] {
   })
 }
 
-/** A command may fail during a fault. Without one, it must work. And a bad version is never complete. */
-function checkCommands({ acts }: History): string[] {
-  const faults = acts.filter(
-    ({ status, kind }) => status === undefined && kind !== 'surge' && kind !== 'clock-jump',
-  )
-  return acts.flatMap(act => {
-    const { kind, status, version = '', startMs, endMs } = act
-    const what = `${kind} ${version} at ${timeOf(startMs)}`
-    if (status === undefined) return []
-    if (version.includes('-')) return status === 0 ? `a bad version was accepted: ${what}` : []
-    const isDisturbed = faults.some(fault =>
-      overlap(fault, { startMs: startMs - 2 * DETECTION_MS, endMs }),
-    )
-    return status === 0 || isDisturbed ? [] : `a command failed without a fault: ${what}`
+/** A command must work, unless a fault has hit it. And a bad version is never complete. */
+function checkCommands(history: History): Failure[] {
+  return history.acts.flatMap((act): Failure | [] => {
+    const what = `${act.kind} ${act.version ?? ''} at ${timeOf(act.startMs)}`
+    if (!mustSucceed(act))
+      return act.status === 0 ? { text: `a bad version was accepted: ${what}` } : []
+    if (act.status === 0) return []
+    const isHit = history.acts.some(fault => canFail(fault, act, history))
+    return {
+      text: `a command failed without a fault: ${what}`,
+      excuse: isHit ? 'command hit by a fault' : undefined,
+    }
   })
+}
+
+/** True if a fault can make a command fail. Lost packets, a surge and a wrong clock never can. */
+function canFail(fault: Act, command: Act, { executions }: History): boolean {
+  const isSkipped = fault.hosts.every(host => command.hosts.includes(host))
+  // A skipped host disturbs a deploy only until the cluster has noticed its loss.
+  if (CUTS.includes(fault.kind))
+    return overlap(command, {
+      ...fault,
+      endMs: (isSkipped ? fault.startMs : fault.endMs) + DETECTION_MS,
+    })
+  if (isSkipped || !overlap(command, fault)) return false
+  const isNewReplica = ({ host, pid, version }: Execution) =>
+    fault.hosts.includes(host) && pid === fault.pid && version === command.version
+  return fault.kind === 'full-disk' || (fault.kind === 'hang' && executions.some(isNewReplica))
 }
 
 /** Returns the version of the last deploy that said that it worked. A later good one may have worked, too. */

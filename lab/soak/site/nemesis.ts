@@ -3,6 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import type { Act, History } from './history.ts'
 import type { Host } from './host.ts'
+import { DETECTION_MS } from './judge.ts'
 import { APPLICATIONS, commit, muster, type Site, upgradeMuster } from './laptop.ts'
 import { sh } from './shell.ts'
 import { USUAL_RATE, type Visitors } from './visitors.ts'
@@ -20,6 +21,10 @@ export class Nemesis {
   readonly #hosts: readonly Host[]
   readonly #history: History
   readonly #say: (line: string) => void
+  /** The active faults that can make a command fail. */
+  readonly #disturbing = new Set<Promise<unknown>>()
+  /** Resolves when a command has been repeated. Until then, no fault begins that could make it fail. */
+  #repeated: Promise<unknown> = Promise.resolve()
   #count = 0
 
   constructor(site: Site, history: History, say: (line: string) => void) {
@@ -31,33 +36,34 @@ export class Nemesis {
 
   /** Resolves after the signal, when all faults have ended. The seed gives the acts of each lane, but not their exact overlap. */
   async run(seed: number, visitors: Visitors, signal: AbortSignal): Promise<void> {
-    const deploy = (flaw: string) => (random: Random) => this.deploy(chosen(APPLICATIONS, random), flaw)
+    const good: Step = random => {
+      const application = chosen(APPLICATIONS, random)
+      return this.#insist(() => this.deploy(application))
+    }
+    const bad = (flaw: string) => (random: Random) => this.deploy(chosen(APPLICATIONS, random), flaw)
     const lanes: Step[][] = [
-      [random => this.#cutPower(random), random => this.#split(random), random => this.#freeze(random)],
       [
-        random => this.#hang(random),
+        random => this.#disturb(() => this.#cutPower(random)),
+        random => this.#disturb(() => this.#split(random)),
+        random => this.#disturb(() => this.#freeze(random)),
+      ],
+      [
+        random => this.#repeated.then(() => this.#hang(random)),
         random => this.#surge(random, visitors),
         random => this.#losePackets(random),
       ],
-      [random => this.#fillDisk(random), random => this.#jumpClock(random)],
-      [
-        deploy(''),
-        deploy(''),
-        deploy(''),
-        deploy('-crash'),
-        deploy('-errors'),
-        () => this.#changeKey(),
-        () => this.#upgrade(),
-      ],
+      [random => this.#disturb(() => this.#fillDisk(random)), random => this.#jumpClock(random)],
+      [good, good, good, bad('-crash'), bad('-errors'), () => this.#changeKey(), () => this.#upgrade()],
     ]
     await Promise.all(lanes.map((steps, lane) => runLane(steps, seededRandom(seed + lane), signal)))
+    await this.#upgrade() // a short run may have had none
     // The guide says that a skipped host needs one more deploy. Nothing else may need an operator.
     for (const application of APPLICATIONS) {
       const deploys = this.#history.acts.filter(
         act => act.application === application && !act.version?.includes('-'),
       )
       const last = deploys.slice(deploys.findLastIndex(({ status }) => status === 0))
-      if (last.some(({ hosts }) => hosts.length > 0)) await this.deploy(application)
+      if (last.some(({ hosts }) => hosts.length > 0)) await this.#insist(() => this.deploy(application))
     }
   }
 
@@ -74,13 +80,32 @@ export class Nemesis {
     // Only once, because the memory of an agent that is always new would prove nothing.
     if (this.#history.acts.some(({ kind, status }) => kind === 'upgrade' && status === 0)) return
     upgradeMuster()
-    await this.deploy('shop', '', 'upgrade')
+    await this.#insist(() => this.deploy('shop', '', 'upgrade'))
   }
 
-  /** Repeats the command after a failure, as its message says. */
   async #changeKey(): Promise<void> {
-    const rotate = () => this.#command({ kind: 'key-change', hosts: [] }, 'keys', '--rotate')
-    for (let tries = 1; (await rotate()) !== 0 && tries < 10; tries++) await pause(15_000)
+    await this.#insist(() => this.#command({ kind: 'key-change', hosts: [] }, 'keys', '--rotate'))
+  }
+
+  /**
+   * Runs a command. If it fails, runs it again after the faults have ended. Some fault is active
+   * most of the time, so only this second run shows the judge whether the command works at all.
+   */
+  async #insist(command: () => Promise<number>): Promise<void> {
+    if ((await command()) === 0) return
+    this.#repeated = Promise.all(this.#disturbing)
+      .then(() => pause(DETECTION_MS + 1_000))
+      .then(command)
+    await this.#repeated
+  }
+
+  /** Makes a fault that can fail a command, but not while a command is repeated. */
+  async #disturb(fault: () => Promise<void>): Promise<void> {
+    await this.#repeated
+    const ended = fault()
+    this.#disturbing.add(ended)
+    await ended
+    this.#disturbing.delete(ended)
   }
 
   async #command(act: Omit<Act, 'startMs' | 'endMs'>, ...args: string[]): Promise<number> {
@@ -142,7 +167,6 @@ export class Nemesis {
     await this.#fault('packet-loss', [host], () => withRules('loss', rules.join('; '), random))
   }
 
-  /** Lets a replica hang. Only Muster can end that. After ten minutes, its failures are no longer explained. */
   /** Kills each web replica once, while it has open requests. In `run`, that is too rare to count on. */
   async crashReplicas(): Promise<void> {
     for (const host of this.#site.servers)
@@ -152,6 +176,7 @@ export class Nemesis {
       }
   }
 
+  /** Lets a replica hang. Only Muster can end that. After ten minutes, its failures are no longer explained. */
   async #hang(random: Random): Promise<void> {
     const host = chosen(this.#site.servers, random)
     const replicas = () => host.replicas().catch(() => []) // it has no power

@@ -45,6 +45,7 @@ export async function soakSite({
   using provider = isRented ? await Provider.start(balancers) : undefined
   const site = { balancers, servers, logUrl: logServer.url('relp'), retriesPosts, isRented }
   const history: History = {
+    minutes,
     balancers: balancers.map(({ name }) => name),
     services: SERVICES,
     monotonicZeroMs: isRented ? Date.now() - Number(process.hrtime.bigint() / 1_000_000n) : undefined,
@@ -112,16 +113,17 @@ export async function soakSite({
 
 /** Prints the verdict. @returns the exit status */
 export function report(history: History, say: SoakConfig['say']): number {
-  const { violations, explained } = judge(history)
-  for (const [exception, count] of Object.entries(explained))
-    say(`${count} failed, because ${exception}`)
+  const { violations, goodDeploys, excuses } = judge(history)
   for (const kind of new Set(violations.map(text => text.split(':')[0] ?? ''))) {
     const all = violations.filter(text => text.startsWith(kind))
     for (const text of all.slice(0, SHOWN_OF_EACH_KIND)) say(text)
     if (all.length > SHOWN_OF_EACH_KIND) say(`${kind}: ${all.length} times in all`)
   }
-  const counts = `${history.acts.length} acts, ${history.requests.length} requests, ${violations.length} violations`
-  say(`${violations.length === 0 ? 'passed' : 'FAILED'}: ${counts}`)
+  const counts = `${history.acts.length} acts, ${history.requests.length} requests, ${goodDeploys} good deploys, ${violations.length} violations`
+  const budgets = excuses.map(({ excuse, used, budget }) => `${excuse} ${used}/${budget}`)
+  say(
+    `${violations.length === 0 ? 'passed' : 'FAILED'}: ${counts}. Excused/budget: ${budgets.join(', ')}`,
+  )
   return violations.length === 0 ? 0 : 1
 }
 
