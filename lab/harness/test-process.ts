@@ -3,9 +3,12 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
 import { identify, type ProcessIdentity } from '../../src/base/tools/index.ts'
 import { programPath } from './programs.ts'
+import { eventually, PermanentError } from './wait.ts'
 
 /** Without a log file, this many characters of output are kept. */
 const OUTPUT_MAX = 100_000
+/** An error shows this many of the last characters. */
+const SHOWN_MAX = 4_000
 
 /** One process. It ends with the process that started it, even if that one is killed. */
 export class TestProcess {
@@ -19,6 +22,7 @@ export class TestProcess {
    */
   readonly #log: { readonly path: string; readonly from: number } | undefined
   #heard = ''
+  #hasEnded = false
 
   /**
    * @param env variables in addition to those of this process. Variables that configure an agent
@@ -45,6 +49,7 @@ export class TestProcess {
     this.exited = new Promise(done =>
       this.child.once('exit', code => setImmediate(() => setImmediate(done, code))),
     )
+    void this.exited.then(() => (this.#hasEnded = true))
   }
 
   /** The output so far. Without a log file, only the end of a long output is kept. */
@@ -52,6 +57,21 @@ export class TestProcess {
     return this.#log === undefined
       ? this.#heard
       : readFileSync(this.#log.path).toString('utf8', this.#log.from)
+  }
+
+  /** Waits until the output has this text. @returns the output. @throws at once if the process ends without it */
+  async untilOutput(wanted: string | RegExp): Promise<string> {
+    const isIn = (output: string) => (typeof wanted === 'string' ? output.includes(wanted) : wanted.test(output))
+    const output = await eventually(() => this.output, text => isIn(text) || this.#hasEnded, 20)
+    if (!isIn(output)) throw new PermanentError(`the process has ended without "${wanted}":\n${output.slice(-SHOWN_MAX)}`)
+    return output
+  }
+
+  /** @throws PermanentError if the process has ended with an error of its own. A signal is the work of a test */
+  assertNotFailed(name: string): void {
+    const status = this.child.exitCode ?? 0
+    if (this.#hasEnded && status > 0 && status < 128)
+      throw new PermanentError(`${name} has ended with status ${status}:\n${this.output.slice(-SHOWN_MAX)}`)
   }
 
   /** Sends a signal and waits for the end. */

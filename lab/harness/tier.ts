@@ -1,7 +1,7 @@
 /**
  * The test harness: real programs on the hosts of one machine. These are Muster and Serf agents,
  * HAProxy, and web servers. The hosts are loopback addresses (`namespaces.ts`), or network
- * namespaces with cables between them (`hosts.ts`).
+ * namespaces with cables between them (`machines.ts`).
  */
 import { execFile } from 'node:child_process'
 import {
@@ -56,10 +56,11 @@ export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, 
 
 /** An agent whose configuration is a file, as `muster agent --config-file` reads it. */
 export interface TierAgent extends ClusterAgent {
+  readonly tier: Tier
   readonly directory: string
   /** The unix socket of the agent's API. */
   readonly socket: string
-  /** @throws while the agent cannot be reached */
+  /** @throws while the agent cannot be reached. A `PermanentError` if it has failed */
   status(): Promise<AgentStatus>
 }
 
@@ -81,6 +82,8 @@ export class Tier implements AsyncDisposable {
   webapp = WEBAPP
   readonly #hosts: TierHosts
   readonly #processes: TestProcess[] = []
+  /** The newest process of each name that `run` has started. */
+  readonly #named = new Map<string, { readonly process: TestProcess; readonly host: number }>()
 
   /** @param hosts end with the tier */
   constructor(hosts: TierHosts, ports = PORTS, directory = mkdtempSync(join(tmpdir(), 'tier-'))) {
@@ -147,7 +150,14 @@ export class Tier implements AsyncDisposable {
     log?: string,
   ): TestProcess {
     rmSync(this.#pidFile(name), { force: true })
-    return this.spawn(['sh', '-c', WITH_PID, this.#pidFile(name), ...command], env, host, log)
+    const started = this.spawn(['sh', '-c', WITH_PID, this.#pidFile(name), ...command], env, host, log)
+    this.#named.set(name, { process: started, host })
+    return started
+  }
+
+  /** @throws PermanentError if the newest process of this name has failed */
+  assertNotFailed(name: string): void {
+    this.#named.get(name)?.process.assertNotFailed(name)
   }
 
   /** Runs a command to its end. @returns its output. @throws when it fails */
@@ -168,7 +178,7 @@ export class Tier implements AsyncDisposable {
   }
 
   /** Sends a signal to a process that `run` has started, or to a pid of the host's namespace. */
-  async signal(target: string | number, signal: string, host = 1): Promise<void> {
+  async signal(target: string | number, signal: string, host = this.#named.get(String(target))?.host ?? 1): Promise<void> {
     const pid =
       typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
     const [command, ...argv] = [...this.#hosts.enter(host), 'kill', '-s', signal, String(pid)]
@@ -214,7 +224,7 @@ export class Tier implements AsyncDisposable {
   ): Promise<ClusterAgent> {
     const agent = this.launch(kind, name, host, given)
     await eventually(
-      () => members(agent),
+      () => members(agent).finally(() => this.assertNotFailed(name)),
       rows => rows.length > 0,
     )
     return agent
@@ -228,10 +238,7 @@ export class Tier implements AsyncDisposable {
     env: Record<string, string> = {},
   ): Promise<ClusterAgent> {
     const agent = this.launch('serf', name, host, flags, env)
-    await eventually(
-      () => agent.process.output,
-      output => output.includes('Serf agent running!'),
-    )
+    await agent.process.untilOutput('Serf agent running!')
     return agent
   }
 
@@ -276,13 +283,17 @@ export class Tier implements AsyncDisposable {
     const command = [this.node, this.program, 'agent', '--config-file', join(directory, 'muster.yaml')]
     return {
       kind: 'muster',
+      tier: this,
       name,
       rpc: `${this.ip(host)}:${this.ports.rpc}`,
       address: this.gossip(host),
       directory,
       socket,
       process: this.run(name, command, env, host),
-      status: () => apiRequest(socket, 'GET /v1/status'),
+      status: () => apiRequest(socket, 'GET /v1/status').catch((failure: unknown) => {
+this.assertNotFailed(name)
+throw failure
+}),
     }
   }
 
@@ -400,10 +411,12 @@ export async function readyIn(balancer: TierAgent): Promise<string[]> {
 export async function untilReady(balancer: TierAgent, names: readonly string[]): Promise<void> {
   const wait = eventually(
     () => readyIn(balancer),
-    ready => ready.join() === names.join(),
+    ready => {
+for (const name of names) if (!ready.includes(name)) balancer.tier.assertNotFailed(name)
+return ready.join() === names.join()},
   )
   await wait.catch(async (failure: Error) => {
-    const pool = JSON.stringify(await poolOf(balancer))
+    const pool = JSON.stringify(await poolOf(balancer).catch(() => 'unknown'))
     throw new Error(`${failure.message}\nthe pool: ${pool}\n${balancer.process.output.slice(-8_000)}`)
   })
 }

@@ -4,11 +4,14 @@ import { setTimeout as pause } from 'node:timers/promises'
 /** Time limit for waiting. Only a broken program needs longer, even on a busy machine. */
 export const BROKEN_MS = 120_000
 
+/** Ends a wait at once, because it cannot succeed any more. For example, the program that it asks has failed. */
+export class PermanentError extends Error {}
+
 /**
  * Repeats `ask` until its response is good.
  * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow response. Give it
  * if the test checks every response
- * @throws after `withinMs`, with the last response
+ * @throws after `withinMs`, with the last response. At once if `ask` throws a `PermanentError`
  */
 export async function eventually<T>(
   ask: () => Promise<T> | T,
@@ -22,6 +25,7 @@ export async function eventually<T>(
     const response = await Promise.resolve()
       .then(ask)
       .catch((error: Error) => error)
+    if (response instanceof PermanentError) throw response
     if (!(response instanceof Error) && isGood(response)) return response
     if (performance.now() > deadlineMs)
       throw new Error(`not within ${withinMs} ms; the last response was ${inspect(response)}`)
