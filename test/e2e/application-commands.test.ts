@@ -39,11 +39,6 @@ asRoot("the daily commands in an application's folder act on all its hosts", asy
   await eventually(pids, after => after.every(pid => pid !== undefined && !before.includes(pid)))
   expect(await muster(`status --host ${fleet.tier.ip(1)}`)).toMatch(/^shop_web +host-2 .* ready/m)
   expect(await muster('history web --kind command')).toContain('restart')
-
-  fleet.commit('shop', 'v2')
-  await muster('deploy --watch-for 0')
-  await muster('rollback --watch-for 0')
-  expect((await get(fleet.tier.site)).body).toContain('v1')
   expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
   const page = fleet.start('shop', ['dashboard'])

@@ -1,111 +1,13 @@
-/** `muster deploy` over real SSH, to hosts whose agents run. `test/package/deploy.sh` begins with bare machines. */
-import { readFileSync } from 'node:fs'
+/** `muster deploy` over real SSH, while hosts come and go. `test/main/deploy.test.ts` has the usual case. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { DeployTier } from '../../lab/harness/deploy-tier.ts'
 import { askMany, loadOn, verdictOn } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
+import { deploy, openShop, pidsOn, SECRET, servicesOf, untilAllRun, workerOn } from '../support/deployed-shop.ts'
 
 const asRoot = test.runIf(process.getuid?.() === 0)
-const SECRET = ` a "secret" with $HOME, 'quotes', \\n and\na second line, ü `
-
-function servicesOf(fleet: DeployTier, web: object = {}) {
-  const env = { ...fleet.env, SECRET: '${SHOP_SECRET:-none}' }
-  const build = 'node app.js build'
-  return {
-    web: {
-      build,
-      command: 'node app.js',
-      pre_deploy: 'node app.js migrate',
-      domains: '*',
-      assets: 'assets',
-      ready: { http: '/up' },
-      env,
-      ...web,
-    },
-    jobs: { build, command: 'node app.js work', env, restart: { stable: '2s' } },
-  }
-}
-
-/** Deploys, and expects this exit status. @returns the output */
-async function deploy(fleet: DeployTier, args: string[] = [], status = 0, application = 'shop') {
-  const ended = await fleet.muster(application, ['deploy', ...args], { SHOP_SECRET: SECRET })
-  expect(ended.status, ended.output).toBe(status)
-  return ended.output
-}
-
-async function openShop(hosts: number[], used = hosts, web: object = {}) {
-  const fleet = await DeployTier.open(hosts)
-  fleet.configure('shop', used, servicesOf(fleet, web))
-  fleet.commit('shop', 'v1')
-  return fleet
-}
-
-function workerOn(fleet: DeployTier, host: number): string {
-  return readFileSync(join(fleet.agent(host).directory, 's/apps/shop/data/worker'), 'utf8')
-}
-
-async function pidsOn(fleet: DeployTier, host: number, prefix = 'shop_') {
-  const { services } = await fleet.agent(host).status()
-  return services
-    .filter(({ name, state }) => name.startsWith(prefix) && state === 'ready')
-    .map(({ pid }) => pid)
-}
-
-/** Waits until these hosts have no open lease, and only this version serves and works. */
-async function untilAllRun(fleet: DeployTier, hosts: number[], version: string) {
-  for (const host of hosts) {
-    await eventually(
-      () => fleet.agent(host).status(),
-      ({ applications, services }) =>
-        applications?.every(({ lease, isOutdated }) => !lease && !isOutdated) === true &&
-        services.every(({ state, why }) => state === 'ready' && why?.code !== 'service-changed'),
-    )
-    await until(() => workerOn(fleet, host) === version)
-  }
-  await eventually(
-    () => askMany(fleet.tier.site),
-    names => names.join() === version,
-  )
-}
-
-asRoot(
-  'a deploy over SSH switches web and workers, loses no request, and goes back if a version does not start',
-  async () => {
-    await using fleet = await openShop([1, 2])
-    const first = await deploy(fleet)
-    expect(JSON.parse((await get(fleet.tier.site)).body)).toEqual({ version: 'v1', secret: SECRET })
-    expect(first).toContain('migrating with ***')
-    expect(first).not.toContain('quotes')
-
-    await using load = loadOn(fleet.tier)
-    fleet.commit('shop', 'v2')
-    await deploy(fleet)
-    await untilAllRun(fleet, [1, 2], 'v2')
-    expect((await get(`${fleet.tier.site}assets/v1.js`)).status).toBe(200)
-
-    const pids = await pidsOn(fleet, 2)
-    fleet.commit('shop', 'v3-crash')
-    expect(await deploy(fleet, [], 1)).toContain('this version does not start')
-    await untilAllRun(fleet, [1, 2], 'v2')
-    expect(await pidsOn(fleet, 2)).toEqual(pids)
-    expect(fleet.migrations()).toEqual(['v1', 'v2', 'v3-crash'])
-    expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
-
-    const ran = await fleet.muster('shop', [
-      'run',
-      'web',
-      '--',
-      'sh',
-      '-c',
-      'id -un; cat version; exit 7',
-    ])
-    expect(ran.status).toBe(7)
-    expect(ran.output).toContain('muster-shop\nv2')
-  },
-)
 
 asRoot(
   'errors, a repeat, a new host, a way back and a removal end as the user expects',

@@ -1,5 +1,5 @@
 /** Faults of hand-made chains of Serf, handlers and HAProxy: on real parts, none happens here. */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
@@ -93,39 +93,6 @@ test('servers that start before any balancer wait for one', async () => {
       ({ services }) => services[0]?.state === 'ready',
     )
   await untilReady(tier.balancer(), ['web-2', 'web-3'])
-})
-
-test('a supervised process that is killed leaves the pool at once, and returns when it has restarted', async () => {
-  await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  const hold = join(tier.directory, 'hold')
-  const { web } = tier.services('web-2', 2) as { web: object }
-  const command = `while [ -e ${hold} ]; do sleep 0.1; done; exec ${process.execPath} ${tier.webapp}`
-  const backend = tier.muster('web-2', 2, {
-    cluster: { join: [tier.gossip(1)] },
-    services: { web: { ...web, command } },
-  })
-  tier.backend('web-3', 3)
-  await untilReady(balancer, ['web-2', 'web-3'])
-  const servers = (await balancer.status()).balancer?.pools[0]?.servers ?? []
-  expect(new Set(servers.map(({ id }) => id))).toEqual(new Set(['web/web-2:3000', 'web/web-3:3000']))
-  const killed = (await backend.status()).services[0]?.pid as number
-  await using load = loadOn(tier)
-  await load.untilServed('web-2')
-  writeFileSync(hold, '') // the next process waits until the test has looked
-  load.killBegins()
-  await tier.signal(killed, 'KILL')
-  const killedAtMs = performance.now()
-  await untilReady(balancer, ['web-3'])
-  console.log(`seen out of the pool ${Math.round(performance.now() - killedAtMs)} ms after the kill`)
-  load.killEnds()
-  rmSync(hold)
-  await untilReady(balancer, ['web-2', 'web-3'])
-  await load.untilServed('web-2')
-  expect((await backend.status()).services[0]?.pid).not.toBe(killed)
-  const { lost, doubled, unknown, postsAtKills } = await load.stop()
-  expect({ lost, doubled }).toEqual({ lost: 0, doubled: 0 })
-  expect(unknown).toBeLessThanOrEqual(postsAtKills)
 })
 
 /** Writes each request to a file, and ends if its path begins with `/bad`. */

@@ -1,0 +1,81 @@
+/** Servers join, crash and leave behind a real HAProxy, while visitors send GETs and POSTs. All tests share one balancer. */
+import { rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { serf } from '../../lab/harness/members.ts'
+import { askMany, loadOn, LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import type { Load } from '../../lab/load/index.ts'
+
+let tier: Tier
+let balancer: TierAgent
+
+beforeAll(async () => {
+  tier = await Tier.open()
+  balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  tier.backend('web-2', 2)
+  await untilReady(balancer, ['web-2'])
+})
+afterAll(() => tier[Symbol.asyncDispose]())
+
+test('a server joins, crashes, restarts and leaves, and no request is lost', async () => {
+  await using load = loadOn(tier)
+  const hold = join(tier.directory, 'hold')
+  const { web } = tier.services('web-3', 3) as { web: object }
+  const command = `while [ -e ${hold} ]; do sleep 0.1; done; exec ${process.execPath} ${tier.webapp}`
+  const server = tier.muster('web-3', 3, {
+    cluster: { join: [tier.gossip(1)] },
+    services: { web: { ...web, command } },
+  })
+  await untilServing(load, 'web-3')
+
+  writeFileSync(hold, '') // the next process waits until the test has looked
+  await crash(load, (await server.status()).services[0]?.pid as number)
+  rmSync(hold)
+  await untilServing(load, 'web-3')
+
+  await tier.signal('web-3', 'TERM')
+  expect(await server.process.exited).toBe(0)
+  await untilReady(balancer, ['web-2'])
+  await expectNothingLost(load)
+})
+
+test('a server with a stock Serf agent joins, crashes, restarts and leaves, and no request is lost', {
+  tags: 'serf',
+}, async () => {
+  await using load = loadOn(tier)
+  await tier.web('web-4', 4).untilOutput('listening')
+  const agent = await tier.serf('web-4', 4, ['-tag=role=backend', `-join=${tier.gossip(1)}`])
+  await untilServing(load, 'web-4')
+
+  await crash(load, 'web-4-web')
+  tier.web('web-4', 4)
+  await untilServing(load, 'web-4')
+
+  await serf(agent, 'leave') // the server itself runs on
+  await eventually(
+    () => askMany(tier.site),
+    names => names.join() === 'web-2',
+  )
+  await expectNothingLost(load)
+})
+
+async function untilServing(load: Load, server: string): Promise<void> {
+  await untilReady(balancer, ['web-2', server])
+  await load.untilServed(server)
+}
+
+/** Kills a server's process, and waits until the balancer has taken it out. */
+async function crash(load: Load, process: string | number): Promise<void> {
+  load.killBegins()
+  await tier.signal(process, 'KILL')
+  await untilReady(balancer, ['web-2'])
+  load.killEnds()
+}
+
+async function expectNothingLost(load: Load): Promise<void> {
+  const { lost, doubled, unknown, postsAtKills } = await verdictOn(tier, load)
+  expect({ lost, doubled }).toEqual({ lost: 0, doubled: 0 })
+  expect(unknown).toBeLessThanOrEqual(postsAtKills)
+  expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
+}
