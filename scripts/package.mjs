@@ -79,7 +79,7 @@ function manual() {
   }
   const overview = muster('help', '--all')
   const commands = overview.matchAll(/^ {2}([a-z][\w-]*)/gm) // options start with a dash
-  const names = [...commands].map(([, name]) => name).filter(name => name !== 'serf' && name !== 'help')
+  const names = [...commands].map(([, name]) => name).filter(name => name !== 'help')
   const sections = names.map(
     name => `.SH MUSTER ${name.toUpperCase()}\n${asIs(muster(name, '--help'))}`,
   )

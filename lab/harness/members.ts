@@ -61,12 +61,8 @@ async function runMembers({ rpc }: ClusterAgent, by: AgentKind): Promise<MemberR
   return (JSON.parse(stdout) as { members: MemberRow[] | null }).members ?? []
 }
 
-/** Runs a Serf command against an agent. @returns what it printed */
+/** Runs the stock `serf` against an agent that has RPC on TCP. @returns what it printed */
 export async function serf(agent: ClusterAgent, ...argv: string[]): Promise<string> {
-  if (agent.socket !== undefined) {
-    const env = { ...process.env, MUSTER_API_SOCKET: agent.socket }
-    return (await run(process.execPath, [MUSTER, 'serf', ...argv], { env, timeout: 60_000 })).stdout
-  }
   const [command, ...rest] = argv
   const { stdout } = await run(
     programPath('serf'),

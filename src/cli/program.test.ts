@@ -45,7 +45,7 @@ test('muster help --all lists all commands in groups, the daily ones first', () 
 })
 
 test('every command has an example, and -o if it prints data', () => {
-  const commands = whole.commands.filter(command => command.name() !== 'serf')
+  const { commands } = whole
   const withoutJson = commands.filter(({ options }) => !options.some(({ long }) => long === '--output'))
   expect(withoutJson.map(command => command.name())).toEqual(['run', 'up', 'agent', 'completion'])
   for (const command of commands) {

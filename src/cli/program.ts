@@ -13,11 +13,7 @@ interface ListedCommand {
   /** Name and arguments, for example `scale [service] [number]`. */
   readonly usage: string
   readonly description: string
-  /**
-   * Imports the command's code. Absent for `serf`, which follows Go's rules for flags, so `main.ts` runs
-   * it without Commander.
-   */
-  readonly load?: () => Promise<{ readonly command: CommandSpec }>
+  readonly load: () => Promise<{ readonly command: CommandSpec }>
 }
 
 /** The groups of `muster help --all` and of docs/reference/commands.md, in their order. */
@@ -170,6 +166,21 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/force-leave.ts'),
     },
     {
+      usage: 'event <name> [payload]',
+      description: 'send a user event to the handlers of all members',
+      load: () => import('./commands/event.ts'),
+    },
+    {
+      usage: 'query <name> [payload]',
+      description: 'ask the handlers of all members, and print their responses',
+      load: () => import('./commands/query.ts'),
+    },
+    {
+      usage: 'tags',
+      description: 'show or change the tags of this node',
+      load: () => import('./commands/tags.ts'),
+    },
+    {
       usage: 'keys',
       description: 'list or change the encryption keys of the cluster',
       load: () => import('./commands/keys.ts'),
@@ -193,10 +204,6 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
   ],
   'Other commands': [
-    {
-      usage: 'serf [command...]',
-      description: "Serf's command, with exactly the same output; also through a link named serf",
-    },
     {
       usage: 'completion <shell>',
       description: 'print a script for bash, zsh or fish that completes commands and options',
@@ -257,7 +264,7 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
     muster.commandsGroup(`${heading}:`)
     for (const { usage, description, load } of commands) {
       const command = muster.command(usage).description(description)
-      if (load !== undefined && isNeeded(command.name())) define(command, (await load()).command)
+      if (isNeeded(command.name())) define(command, (await load()).command)
     }
   }
   // Only `muster deploy` uses it, so the help and the completion leave it out.

@@ -30,11 +30,6 @@ export interface ConfigInput {
    * `CMD`.
    */
   readonly command?: readonly string[]
-  /**
-   * True for the command `serf agent`. Then all files are read as Serf's JSON, except `.yaml` and
-   * `.yml`.
-   */
-  readonly serf?: boolean
   /** Returns the content of a configuration file. Default: reads the file. */
   readonly textOf?: (path: string) => string
   /** The releases of applications. Default: the complete ones in `state_dir`. */
@@ -78,17 +73,16 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const workingDirectory = world.workingDirectory()
   const { command = [] } = input
   const env = withSecrets(input.env ?? {}, world, problems)
-  const isLikeSerf = input.serf === true || (files.length === 0 && command.length === 0)
+  const isLikeSerf = files.length === 0 && command.length === 0
   const defaults = {
     ...commandDefaults(command, env),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
-    ...(input.serf === true && { cluster: { rpc: '127.0.0.1:7373' } }),
     // A Serf agent has no such port, and flags without a file are the way of a Serf agent.
     ...(isLikeSerf && { api: { peer_port: false } }),
   }
   const fileSources = files.map(path => {
     const read = () => (texts[path] = textOf(path))
-    return fileSource(path, read, input, world, problems)
+    return fileSource(path, read, world, problems)
   })
   const given = [
     withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
@@ -257,15 +251,13 @@ function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]):
 function fileSource(
   path: string,
   read: () => string,
-  { serf = false }: ConfigInput,
   world: ConfigWorld,
   problems: ConfigProblem[],
 ): SettingsSource {
   const workingDirectory = world.workingDirectory()
   try {
     const text = read()
-    const isSerfFile = path.endsWith('.json') || (serf && !/\.ya?ml$/.test(path))
-    if (isSerfFile) return withAbsolutePaths(serfSource(path, text), workingDirectory)
+    if (path.endsWith('.json')) return withAbsolutePaths(serfSource(path, text), workingDirectory)
     const folder = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
     const source = yamlSource(path, text)
     if (isRecord(source.value) && 'hosts' in source.value)

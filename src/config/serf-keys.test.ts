@@ -54,7 +54,7 @@ const SAMPLES: Readonly<Record<string, unknown>> = {
 
 function load(serf: Record<string, unknown>) {
   const world = fakeWorld({
-    '/etc/serf/serf.conf': JSON.stringify(serf),
+    '/etc/serf/serf.json': JSON.stringify(serf),
     '/keyring.json': JSON.stringify([KEY]),
     '/tags.json': '{"kept": "yes"}',
   })
@@ -62,7 +62,7 @@ function load(serf: Record<string, unknown>) {
     origin: _,
     texts: _texts,
     ...config
-  } = loadConfig({ files: [{ kind: 'file', path: '/etc/serf/serf.conf' }], serf: true }, world)
+  } = loadConfig({ files: [{ kind: 'file', path: '/etc/serf/serf.json' }] }, world)
   return config
 }
 

@@ -33,38 +33,17 @@ test("commands use sockets of the agent's user, and no port gives rights", async
   expect(response.headers.get('location')).toContain('st=DENY')
 })
 
-test("without an address, Serf's commands reach an agent that has no RPC port, over its socket", async () => {
+test('while the agent is down, commands try no port that any user can take', async () => {
   await using tier = await Tier.open()
-  const agent = tier.muster('web-1', 1, { event_handlers: ['query:load=echo 0.5'] })
-  await eventually(
-    () => agent.process.output,
-    output => output.includes('rpc=off'),
-  )
-  const env = { MUSTER_API_SOCKET: agent.socket }
-  const serf = (...words: string[]) =>
-    spawnSync(process.execPath, [MUSTER, 'serf', ...words], { env, encoding: 'utf8' }).stdout
-  expect(serf('tags', '-set', 'dc=east')).toBe('Successfully updated agent tags\n')
-  expect(serf('info')).toContain('dc = east')
-  expect(serf('event', 'deploy')).toContain("Event 'deploy' dispatched!")
-  expect(serf('query', 'load')).toContain("Response from 'web-1': 0.5\n")
-})
-
-test("while the agent is down, Serf's command sends nothing to a port that any user can take", async () => {
-  await using tier = await Tier.open()
-  const file = join(tier.directory, 'muster.yaml')
-  writeFileSync(file, '')
-  const env = { MUSTER_CONFIG_FILE: file, MUSTER_RUN_DIR: tier.directory }
+  const env = { MUSTER_RUN_DIR: tier.directory }
   for (const words of [
-    ['keys', '-install', KEY],
-    ['members', '-rpc-auth', 'secret'],
+    ['keys', '--install', KEY],
     ['event', 'deploy', 'secret'],
   ]) {
-    const { status, stdout } = spawnSync(process.execPath, [MUSTER, 'serf', ...words], {
-      env,
-      encoding: 'utf8',
-    })
-    expect(stdout).toContain('Nothing was sent to 127.0.0.1:7373')
-    expect(status).toBe(1)
+    const { status, stderr } = spawnSync(process.execPath, [MUSTER, ...words], { env, encoding: 'utf8' })
+    expect(stderr).toContain(`${tier.directory}/agent.sock`)
+    expect(stderr).not.toContain(':7373')
+    expect(status).toBe(3)
   }
 })
 

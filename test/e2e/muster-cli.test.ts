@@ -1,6 +1,6 @@
 /** The commands as people type them, each a process of its own, against a real Serf agent. */
 import { execFile, spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -19,11 +19,11 @@ interface Outcome {
   readonly exit: number
 }
 
-function run(file: string, ...args: string[]): Promise<Outcome> {
+function muster(...args: string[]): Promise<Outcome> {
   return new Promise(done =>
     execFile(
       process.execPath,
-      [file, ...args],
+      [MUSTER, ...args],
       { env: { ...process.env, ...env } },
       (failure, stdout, stderr) => {
         done({ stdout, stderr, exit: failure === null ? 0 : Number(failure.code) })
@@ -31,8 +31,6 @@ function run(file: string, ...args: string[]): Promise<Outcome> {
     ),
   )
 }
-
-const muster = (...args: string[]) => run(MUSTER, ...args)
 
 beforeAll(async () => {
   const own = ['-node=n1', `-bind=${IP}:7946`, `-rpc-addr=${RPC}`, '-tag=role=web']
@@ -53,7 +51,7 @@ test('muster prints data to standard output and messages to standard error, and 
   })
   expect(await muster('join', `${IP}:7946`)).toEqual({
     stdout: '',
-    stderr: 'Successfully joined cluster by contacting 1 nodes.\n',
+    stderr: 'The agent has joined the cluster through 1 member\n',
     exit: 0,
   })
   const documents = [
@@ -117,41 +115,20 @@ test('without an agent, commands name the log of the unit and the error in the c
   expect(absent.stderr).toMatch(/no agent answers[^]*To start an agent: muster up\n$/)
 })
 
-test('muster serf monitor and muster members -watch run until Ctrl-C and exit with 0', async () => {
+test('muster members -watch runs until Ctrl-C and exits with 0', async () => {
   const watch = new TestProcess([process.execPath, MUSTER, 'members', '-watch'], env)
-  const monitor = new TestProcess([process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'], env)
-  const heard = (command: TestProcess, text: string) =>
+  const heard = (text: string) =>
     eventually(
-      () => command.output,
+      () => watch.output,
       output => output.includes(text),
     )
-  await heard(watch, 'n1')
-  // A monitor gets no earlier events, and with `-log-level=err` it prints nothing at its start.
-  await eventually(
-    () => muster('serf', 'event', '-coalesce=false', 'listening'),
-    () => monitor.output.includes('"user"'),
-  )
-  await muster('serf', 'tags', '-set', 'release=7')
-  await Promise.all([heard(watch, 'updated'), heard(monitor, 'Event: "member-update"')])
+  await heard('n1')
+  await muster('tags', '--set', 'release=7')
+  await heard('updated')
   expect(watch.output).toMatch(
     /^n1 {2}127\.0\.72\.1:7946 {2}alive {2}role=web\n\S+Z {2}n1 {2}updated .*release=7/,
   )
-  expect(await Promise.all([watch, monitor].map(command => command.end('SIGINT')))).toEqual([0, 0])
-})
-
-test("a link named serf behaves like Serf's command, exit status included", async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'serf-link-'))
-  symlinkSync(MUSTER, join(directory, 'serf'))
-  const link = (...args: string[]) => run(join(directory, 'serf'), ...args)
-  const found = await Promise.all([
-    link('members', '-name=zzz'),
-    link('nosuch'),
-    link('members', '-nosuch'),
-  ])
-  rmSync(directory, { recursive: true })
-  expect(found[0]).toEqual({ stdout: '\n', stderr: '', exit: 0 })
-  expect(found.map(({ exit }) => exit)).toEqual([0, 127, 1])
-  expect(found[2]?.stderr).toBe('flag provided but not defined: -nosuch\n')
+  expect(await watch.end('SIGINT')).toBe(0)
 })
 
 test('muster reports output that it cannot write, and ends silently when the reader of a pipe has gone', () => {

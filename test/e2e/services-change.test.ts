@@ -3,7 +3,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { serf } from '../../lab/harness/members.ts'
 import {
   linesOf,
   LONG_TIMEOUT_CHECK,
@@ -111,7 +110,7 @@ test.concurrent('the first SIGTERM after muster leave lets HAProxy finish its re
   const response = askSlowly(tier)
   const busy = async () => (await balancer.status()).balancer?.pools[0]?.servers[0]?.sessions
   await eventually(busy, sessions => sessions === 1)
-  await serf(balancer, 'leave')
+  await tier.ask(balancer, 'leave', '--force', '--reason', 'the last balancer')
   await tier.signal('lb', 'TERM')
   allowResponse(tier)
   expect(await response).toBe('a')

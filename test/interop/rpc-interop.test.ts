@@ -1,11 +1,10 @@
-/** The real `serf` command at agents of both makes: keys, coordinates and the log, over RPC. */
+/** The real `serf keys` at agents of both makes. */
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
-import { TestProcess } from '../../lab/harness/test-process.ts'
 import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
@@ -100,47 +99,4 @@ test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf
       Promise.all([ours, real].map(async at => sorted(await refused(at, 'keys', argument))))
     await eventually(answers, ([a, b]) => JSON.stringify(a) === JSON.stringify(b))
   }
-})
-
-test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent as at a Serf agent', async () => {
-  await using cluster = Tier.ofAgents('-profile=local')
-  const real = await cluster.start('serf', 'real', 1)
-  const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])
-  await agreed([real, ours])
-  for (const [at, other] of [
-    [ours, 'real'],
-    [real, 'ours'],
-  ] as const) {
-    const rtt = await eventually(
-      () => serf(at, 'rtt', other),
-      () => true,
-    )
-    const ms = Number(/^Estimated .+ rtt: ([\d.]+) ms$/m.exec(rtt)?.[1])
-    expect(ms, rtt).toBeGreaterThan(0)
-    expect((await refused(at, 'rtt', 'nobody')).said).toContain(
-      'Could not find a coordinate for node "nobody"',
-    )
-  }
-  await eventually(
-    () => serf(ours, 'reachability'),
-    text => text.includes('Successfully contacted all live nodes'),
-  )
-  expect(await serf(ours, 'info')).toMatch(/^\tcoordinate_resets = 0$/m)
-
-  const watching = new TestProcess([
-    programPath('serf'),
-    'monitor',
-    `-rpc-addr=${ours.rpc}`,
-    '-log-level=debug',
-  ])
-  const shows = (pattern: RegExp) =>
-    eventually(
-      () => watching.output,
-      text => pattern.test(text),
-    )
-  await shows(/\[INFO\] /)
-  await shows(/\[DEBUG\] rpc: accepted RPC client/)
-  await serf(ours, 'event', '-coalesce=false', 'deploy', 'v1')
-  await shows(/deploy/)
-  await watching.end('SIGINT')
 })

@@ -76,7 +76,7 @@ const order: Record<string, readonly string[]> = {
     '.',
     'components',
   ],
-  cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'application', 'offer', 'commands', '.'],
+  cli: ['output', 'options', 'host', 'client', 'init', 'application', 'offer', 'commands', '.'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
 const labMayImport: Record<string, readonly string[]> = {

@@ -3,8 +3,7 @@
 #
 # The mixed clusters, and everything else that runs beside a real Serf agent, with the `serf` of other Debian releases: 0.10.1
 # of Debian 13 (trixie) unless suites are named; `host` is the one installed here. Tests are the mixed ones, or those named
-# after `--`; serf-cli.test.ts is not among them: its recorded outputs are those of 0.9.4. The root of a release is made by
-# debian-root.sh. Exit code 0: every suite passed its tests.
+# after `--`. The root of a release is made by debian-root.sh. Exit code 0: every suite passed its tests.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -23,7 +22,7 @@ while [ $# -gt 0 ]; do
     *) suites="$suites $1" && shift ;;
   esac
 done
-[ $# -gt 0 ] || set -- test/interop/*-interop.test.ts test/interop/better-than-serf.test.ts
+[ $# -gt 0 ] || set -- test/interop/*-interop.test.ts test/interop/serf-command.test.ts test/interop/better-than-serf.test.ts
 
 summary=
 path=$PATH

@@ -5,7 +5,7 @@ type Tags = Readonly<Record<string, string>>
 
 /**
  * Returns the node's own tags after a reload has changed the configured tags from `before` to
- * `next`. Other tags stay, such as those that were set with `muster serf tags`.
+ * `next`. Other tags stay, such as those that were set with `muster tags`.
  */
 export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record<string, string> {
   const tags = { ...ownTags }

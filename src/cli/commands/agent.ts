@@ -21,7 +21,6 @@ import { statusAfter } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
 import { takeOwnVariables } from '../host/own-variables.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
-import type { AgentOutput } from '../serf/console.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'
 import { stopOwnUnit } from '../host/systemd.ts'
@@ -95,19 +94,17 @@ All settings, with their environment variables: docs/reference/configuration.md`
 
 /**
  * Runs an agent in the foreground until it is stopped.
- * @param output makes the agent print the same texts as Serf. Only `muster serf agent` passes it
  * @returns the exit status
  */
-export async function runAgent(
+async function runAgent(
   input: ConfigInput & { readonly notificationFd?: number | undefined },
-  output: Partial<AgentOutput> = {},
 ): Promise<number> {
   const env = takeOwnVariables()
   const { config, fileError } = readConfigOrLastGood({ ...input, env })
   const syslog = config.log.syslog
     ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
     : undefined
-  const log = createLog(config.log, output.log, (level, record) => syslog?.write(level, record))
+  const log = createLog(config.log, process.stderr, (level, record) => syslog?.write(level, record))
   if (syslog !== undefined)
     syslog.onFailure = reason => {
       const advice =
@@ -133,8 +130,7 @@ export async function runAgent(
   try {
     let agent = await startAgent(config, deps)
     handleUncaughtErrors(() => agent, log, syslog)
-    if (output.onRunning === undefined) log.info(startupFields(config, agent.node), 'the agent is up')
-    else output.onRunning(config)
+    log.info(startupFields(config, agent.node), 'the agent is up')
     signals.attach(agent, () => void reload(agent, log))
     if (fileError !== undefined) await reload(agent, log) // `muster status` then shows the error
     await notifyReady()

@@ -2,8 +2,6 @@ import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
 import { report } from '../output/output.ts'
-import { withAgent } from '../serf/connect.ts'
-import { parseOptions, printErrorAndHelp, type SerfCommand } from '../serf/console.ts'
 
 export const command: CommandSpec = {
   options: [option('--prune', 'remove it from the list of members')],
@@ -15,18 +13,6 @@ export const command: CommandSpec = {
 
 interface ForceLeaveOptions extends RpcOptions {
   readonly prune?: boolean
-}
-
-export const serfCommand: SerfCommand = async (args, console) => {
-  const parsed = parseOptions(console, 'force-leave', { prune: 'boolean' }, args)
-  if (parsed === undefined) return 1
-  const [name, ...more] = parsed.rest
-  if (name === undefined || more.length > 0)
-    return printErrorAndHelp(console, 'force-leave', 'A node name must be specified to force leave.')
-  return withAgent(console, parsed.flags, 'Error force leaving', async client => {
-    await client.forceLeave(name, parsed.flags.prune === true)
-    return 0
-  })
 }
 
 /**

@@ -1,7 +1,6 @@
 import type { CommandSpec } from '../options/command-spec.ts'
 import { newKey } from '../options/key-input.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
-import { printLine, type SerfCommand } from '../serf/console.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -12,9 +11,4 @@ export const command: CommandSpec = {
     if (formatOf(options) === 'json') printJson({ key })
     else print(key)
   },
-}
-
-export const serfCommand: SerfCommand = async (_args, console) => {
-  printLine(console, newKey())
-  return 0
 }

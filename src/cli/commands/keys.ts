@@ -7,10 +7,6 @@ import { newKey, readKeys } from '../options/key-input.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { withAgent } from '../serf/connect.ts'
-import { parseOptions, printError, printLine, type SerfCommand } from '../serf/console.ts'
-import { columns } from '../serf/go-text.ts'
-import { HELP } from '../serf/texts.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -37,60 +33,14 @@ interface KeysOptions extends RpcOptions {
   readonly remove?: string
 }
 
-const SUCCESS = {
-  list: 'Keys gathered, listing cluster keys...',
-  install: 'Successfully installed key!',
-  use: 'Successfully changed primary key!',
-  remove: 'Successfully removed key!',
-} as const
-
 const RESULT_TEXTS = {
-  ...SUCCESS,
   list: 'Keys, and how many nodes have each of them',
+  install: 'All members have the key now',
+  use: 'All members encrypt with the key now',
+  remove: 'No member has the key any more',
   rotate:
     'All members have saved a new cluster key. New hosts and containers need it: muster keys --list',
 } as const
-
-const SERF_OPERATIONS = ['install', 'use', 'remove', 'list'] as const
-
-const SERF_TEXTS = {
-  install: { start: 'Installing key on all members...', failure: 'Error installing key' },
-  use: { start: 'Changing primary key on all members...', failure: 'Error changing primary key' },
-  remove: { start: 'Removing key on all members...', failure: 'Error removing key' },
-  list: { start: 'Asking all members for installed keys...', failure: 'Failed to gather member keys' },
-} as const
-
-const SERF_FLAGS = { install: 'text', use: 'text', remove: 'text', list: 'boolean' } as const
-
-export const serfCommand: SerfCommand = async (args, console) => {
-  const parsed = parseOptions(console, 'keys', SERF_FLAGS, args)
-  if (parsed === undefined) return 1
-  const { flags } = parsed
-  const [operation, ...more] = SERF_OPERATIONS.filter(name => flags[name])
-  if (more.length > 0)
-    return printError(console, 'Only one of -install, -use, -remove, or -list allowed')
-  if (operation === undefined) {
-    console.out(HELP.keys)
-    return 1
-  }
-  const texts = SERF_TEXTS[operation]
-  const key = operation === 'list' ? '' : flags[operation]
-  return withAgent(console, flags, `\n${texts.failure}`, async client => {
-    printLine(console, `==> ${texts.start}`)
-    const response = await client.keys(operation, key).catch((failure: unknown) => {
-      const nodeErrors = failure instanceof RpcKeyError ? Object.entries(failure.response.messages) : []
-      if (nodeErrors.length > 0)
-        printLine(console, columns(nodeErrors.map(([node, text]) => `failed: | ${node} | ${text}`)))
-      throw failure
-    })
-    printLine(console, `==> ${SUCCESS[operation]}`)
-    if (operation === 'list') {
-      const lines = keyRows(response).map(row => row.join(' | '))
-      printLine(console, `\n${columns(lines)}`)
-    }
-    return 0
-  })
-}
 
 /**
  * The most attempts for each step of a key rotation. A member answers in one packet, which can be lost.

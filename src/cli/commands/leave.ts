@@ -5,12 +5,8 @@ import { printConnections } from '../client/leave-wait.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { withAgent } from '../serf/connect.ts'
-import { parseOptions, printLine, type SerfCommand } from '../serf/console.ts'
 import { printMessage, report } from '../output/output.ts'
 import { printable } from '../output/table.ts'
-
-const LEFT = 'Graceful leave complete'
 
 export const command: CommandSpec = {
   options: [
@@ -31,7 +27,7 @@ export const command: CommandSpec = {
       if (node !== undefined && waitMs !== undefined) void printConnections(socket, node, left.signal)
       await client.leave(waitMs).finally(() => left.abort())
     })
-    report(options, LEFT, { left: true })
+    report(options, 'The agent has left the cluster', { left: true })
   },
 }
 
@@ -39,16 +35,6 @@ interface LeaveOptions extends RpcOptions {
   readonly force?: boolean
   readonly yes?: boolean
   readonly reason?: string
-}
-
-export const serfCommand: SerfCommand = async (args, console) => {
-  const parsed = parseOptions(console, 'leave', {}, args)
-  if (parsed === undefined) return 1
-  return withAgent(console, parsed.flags, 'Error leaving', async client => {
-    await client.leave()
-    printLine(console, LEFT)
-    return 0
-  })
 }
 
 /**

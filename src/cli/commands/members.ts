@@ -6,9 +6,7 @@ import { tagsFrom } from '../options/tag-options.ts'
 import {
   changeLine,
   changesBetween,
-  memberCells,
   type WatchedChange,
-  memberJson,
   membersJson,
   membersText,
   printableMember,
@@ -21,15 +19,6 @@ import {
   printJson,
   printMessage,
 } from '../output/output.ts'
-import { withAgent } from '../serf/connect.ts'
-import {
-  parseOptions,
-  parseTags,
-  printFormatted,
-  printLine,
-  type SerfCommand,
-} from '../serf/console.ts'
-import { columns, jsonText } from '../serf/go-text.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -54,34 +43,6 @@ interface MembersOptions extends RpcOptions {
   readonly tag?: readonly string[]
   readonly detailed?: boolean
   readonly watch?: boolean
-}
-
-export const SERF_FLAGS = {
-  detailed: 'boolean',
-  format: 'text',
-  name: 'text',
-  role: 'text',
-  status: 'text',
-  tag: 'list',
-} as const
-
-export const serfCommand: SerfCommand = async (args, console) => {
-  const parsed = parseOptions(console, 'members', SERF_FLAGS, args)
-  if (parsed === undefined) return 1
-  const { flags } = parsed
-  const tags = parseTags(console, flags.tag ?? [])
-  if (tags === undefined) return 1
-  const { name = '', status = '', role = '' } = flags
-  if (role !== '') printLine(console, "Deprecation warning: 'Role' has been replaced with 'Tags'")
-  const filter = { name, status, tags: role === '' ? tags : { ...tags, role } }
-  return withAgent(console, flags, 'Error retrieving members', async client => {
-    const list = await client.members(filter)
-    // Serf prints an empty list as null.
-    return printFormatted(console, flags.format ?? 'text', {
-      json: () => jsonText({ members: list.length === 0 ? null : list.map(memberJson) }),
-      text: () => columns(list.map(member => memberCells(member, flags.detailed === true).join('|'))),
-    })
-  })
 }
 
 async function runMembers(options: MembersOptions): Promise<void> {

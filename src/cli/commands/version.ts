@@ -1,8 +1,6 @@
 import { VERSION } from '../../base/tools/index.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
-import type { SerfCommand } from '../serf/console.ts'
-import { VERSION_TEXT } from '../serf/texts.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -11,12 +9,6 @@ export const command: CommandSpec = {
   async run(options) {
     if (formatOf(options) === 'json')
       printJson({ version: VERSION, protocol: { min: 2, max: 5, version: 5 } })
-    else print(`muster ${VERSION}\nAgent Protocol: 5 (Understands back to: 2)`)
+    else print(`muster ${VERSION}\nspeaks Serf's protocol 5, and reads 2 to 5`)
   },
-}
-
-/** Prints the same version text as Serf 0.9.4, not Muster's version, because tools compare it. */
-export const serfCommand: SerfCommand = async (_args, console) => {
-  console.out(VERSION_TEXT)
-  return 0
 }

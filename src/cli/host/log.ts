@@ -9,9 +9,13 @@ import {
 } from '../../base/tools/index.ts'
 import type { LogLine } from '../../host/logs/index.ts'
 import { localIso } from '../output/local-time.ts'
-import type { LogOutput } from '../serf/console.ts'
 
 type Level = AgentConfig['log']['level']
+
+interface LogOutput {
+  write(line: string): unknown
+  on(event: 'error', listener: () => void): unknown
+}
 
 export interface ProcessLog extends Log {
   readonly lines: LogLines
@@ -36,7 +40,7 @@ const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
 /** The limit for the agent's own lines of one level. Without it, a member's packets could fill the disk. */
 const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
-const LEFT_OUT = 'the agent has logged too much; lines are left out, but muster serf monitor shows them'
+const LEFT_OUT = 'the agent has logged too much; lines are left out'
 
 /**
  * Makes the logger of the process. Writes one line for each record to standard error, as JSON
@@ -46,7 +50,7 @@ const LEFT_OUT = 'the agent has logged too much; lines are left out, but muster 
  */
 export function createLog(
   config: Pick<AgentConfig['log'], 'level' | 'format'>,
-  output: LogOutput = process.stderr,
+  output: LogOutput,
   writeToSyslog?: (level: number, record: string) => void,
 ): ProcessLog {
   output.on('error', () => undefined) // without a reader, lines are lost
@@ -76,7 +80,7 @@ export function createLog(
       if (onOwnRecord !== undefined && !SERVICE_OUTPUT.test(record)) onOwnRecord(record)
     },
   }
-  // pino gets the lowest level, because `muster serf monitor` can show lines that are not printed.
+  // pino gets the lowest level, because `serf monitor` can show lines that are not printed.
   const options = { level: 'trace', base: null, timestamp: pino.stdTimeFunctions.epochTime }
   const setLevel = (level: Level) => {
     minimumLevel = pino.levels.values[level] ?? 0
@@ -95,7 +99,7 @@ function ownLineOf(json: string): Required<LogLine> {
   return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: contentText(content) }
 }
 
-/** The number of log lines that are kept for `muster serf monitor`. Serf keeps the same number. */
+/** The number of log lines that are kept for `serf monitor`. Serf keeps the same number. */
 const LINES_KEPT = 512
 const CHARS_KEPT = 1024 * 1024
 

@@ -1,37 +1,9 @@
-import { accessSync, constants, existsSync, lstatSync, mkdirSync, mkdtempSync } from 'node:fs'
-import { homedir, tmpdir } from 'node:os'
+import { accessSync, constants, existsSync, lstatSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 
 interface Dirs {
   readonly state: string
   readonly run: string
-}
-
-/**
- * Finds writable directories for the state and the sockets. Tries these in order:
- * - `standard`, to which usually only root can write
- * - the directories that systemd has created for the unit
- * - the user's directories
- *
- * Otherwise, creates new temporary directories at each start, and the agent loses its state.
- */
-export function standardDirs(
-  env: Readonly<Record<string, string | undefined>>,
-  standard: Dirs = { state: '/var/lib/muster', run: '/run/muster' },
-): Dirs {
-  // systemd separates several directories by colons.
-  const first = (list: string | undefined) => list?.split(':')[0] || undefined
-  const userRun = env['XDG_RUNTIME_DIR']
-  const userState = env['XDG_STATE_HOME'] || join(homedir(), '.local/state')
-  const pairs: [string | undefined, string | undefined][] = [
-    [standard.state, standard.run],
-    [first(env['STATE_DIRECTORY']), first(env['RUNTIME_DIRECTORY'])],
-    [join(userState, 'muster'), userRun ? join(userRun, 'muster') : undefined],
-  ]
-  for (const [state, run] of pairs)
-    if (ensureWritable(state) && ensureWritable(run)) return { state, run } as Dirs
-  const directory = mkdtempSync(join(tmpdir(), 'muster-'))
-  return { state: join(directory, 'state'), run: join(directory, 'run') }
 }
 
 /**
@@ -65,8 +37,7 @@ export function defaultRunDir(standard = '/run/muster', own = OWN_RUN_DIR): stri
   return isOwn && hasSocket(own) && !hasSocket(standard) ? own : standard
 }
 
-function ensureWritable(path: string | undefined): boolean {
-  if (path === undefined) return false
+function ensureWritable(path: string): boolean {
   try {
     mkdirSync(path, { recursive: true, mode: 0o700 })
     accessSync(path, constants.W_OK)

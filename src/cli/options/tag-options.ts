@@ -2,14 +2,9 @@ import { UsageError } from '../output/usage-error.ts'
 
 /** Parses arguments of the form `KEY=VALUE`. @throws UsageError for other forms */
 export function tagsFrom(texts: readonly string[]): Record<string, string> {
-  const invalid = invalidTagIn(texts)
+  const invalid = texts.find(text => text.indexOf('=') <= 0)
   if (invalid !== undefined) throw new UsageError(`"${invalid}" is not a tag; write KEY=VALUE`)
   return Object.fromEntries(
     texts.map(text => [text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1)]),
   )
-}
-
-/** Returns the first text that has no key or no equals sign. */
-export function invalidTagIn(texts: readonly string[]): string | undefined {
-  return texts.find(text => text.indexOf('=') <= 0)
 }

@@ -17,12 +17,10 @@ export function membersText(members: readonly SerfMember[], isDetailed: boolean)
 }
 
 /** Returns the row of a member in Serf's table. */
-export function memberCells(member: SerfMember, isDetailed: boolean): string[] {
+function memberCells(member: SerfMember, isDetailed: boolean): string[] {
   const row = [member.name, formatAddress(member), member.status, tagsText(member.tags)]
-  const range = `[${member.delegateMin}, ${member.delegateMax}]`
-  return isDetailed
-    ? [...row, `Protocol Version: ${member.delegateCur}`, `Available Protocol Range: ${range}`]
-    : row
+  const protocol = `protocol ${member.delegateCur} (reads ${member.delegateMin} to ${member.delegateMax})`
+  return isDetailed ? [...row, protocol] : row
 }
 
 /** Formats tags as `a=1,b=2`, sorted. Serf prints them in random order, so any order is compatible. */
@@ -57,7 +55,7 @@ function byName(a: SerfMember, b: SerfMember): number {
 }
 
 /** Returns a member in the form of Serf's JSON. The keys are in Serf's order. */
-export function memberJson(member: SerfMember) {
+function memberJson(member: SerfMember) {
   const { name, port, status } = member
   const protocol = { max: member.delegateMax, min: member.delegateMin, version: member.delegateCur }
   return { name, addr: formatAddress(member), port, tags: sortedRecord(member.tags), status, protocol }

@@ -100,8 +100,7 @@ export const cluster = section({
     .union([z.literal(false), address(7373)], 'takes an address such as 127.0.0.1:7373, or false')
     .optional()
     .describe(
-      "The TCP address for Serf's RPC, which Muster's own commands do not need. Default: `false`, but " +
-        '`127.0.0.1:7373` for `muster serf agent`.',
+      "The TCP address for Serf's RPC, which Muster's own commands do not need. Default: `false`.",
     ),
   rpc_auth: text
     .optional()

@@ -98,7 +98,7 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
     summary: ({ node }) => say`No member answers the queries of ${node}`,
     description:
       'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail',
-    next: ['Check that UDP passes between the hosts', 'muster serf reachability'],
+    next: ['Check that UDP passes between the hosts', 'muster query ping'],
   },
   'state-full': {
     ...SHARED_STATE,

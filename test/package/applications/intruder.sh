@@ -30,13 +30,10 @@ denied='[Pp]ermission denied|EACCES|not permitted|sudo'
 
 # --- commands ---
 
-for command in 'keys --list' 'keys --rotate' \
+for command in 'keys --list' 'keys --rotate' 'tags --set role=balancer' 'event deploy' 'query name' \
   'join 10.0.0.100' 'force-leave web-1' leave handover 'drain web-1' 'restart web' 'restart web --all-hosts' \
   apply 'plan --diff' dashboard history 'logs web' 'template --data' 'init --force' agent; do
   refused "$denied" "timeout 20 muster $command"
-done
-for command in 'keys -list' 'tags -set role=balancer' 'event deploy' 'query name' monitor info; do
-  refused 'Nothing was sent' "timeout 20 muster serf $command"
 done
 refused 'ECONNREFUSED|refused' 'muster keys --list -rpc-addr 127.0.0.1:7373'
 refused 'denied|Failed to connect to bus' 'systemctl restart muster'

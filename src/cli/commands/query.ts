@@ -1,0 +1,46 @@
+import { formatCount, parseDuration } from '../../base/tools/index.ts'
+import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+import { tagsFrom } from '../options/tag-options.ts'
+import { formatOf, print, report } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const command: CommandSpec = {
+  options: [
+    listOption('--node <NAME>', 'ask only this member'),
+    listOption('--tag <KEY=RE>', 'ask only members whose tag KEY contains a match'),
+    option('--timeout <DURATION>', 'how long to wait (default: some seconds, more in a large cluster)'),
+  ],
+  notes: 'A handler gets the payload on its standard input. Its output is the response.',
+  examples: ['muster query free-disk /var --tag role=backend'],
+  connection: 'rpc',
+  run: (options, [name = '', payload = '']) => runQuery(options, name, Buffer.from(payload)),
+}
+
+interface QueryOptions extends RpcOptions {
+  readonly node?: readonly string[]
+  readonly tag?: readonly string[]
+  readonly timeout?: string
+}
+
+async function runQuery(options: QueryOptions, name: string, payload: Uint8Array): Promise<void> {
+  const timeoutMs = parseDuration(options.timeout ?? '0s') // with 0, the agent chooses
+  if (timeoutMs === undefined)
+    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+  const filters = { nodes: options.node ?? [], tags: tagsFrom(options.tag ?? []) }
+  const reached: string[] = []
+  const responses: { from: string; text: string }[] = []
+  await withRpc(options, async client => {
+    const replies = await client.query({ name, payload, filters, timeoutMs, wantAck: true })
+    for await (const reply of replies) {
+      if (reply.kind === 'ack') reached.push(reply.from)
+      else responses.push({ from: reply.from, text: Buffer.from(reply.payload).toString() })
+    }
+  })
+  if (formatOf(options) === 'text')
+    for (const { from, text } of responses)
+      for (const line of text.trimEnd().split('\n')) print(printable(`${from}  ${line}`))
+  const summary = `The query reached ${formatCount(reached.length, 'member')}; ${responses.length} responded`
+  report(options, summary, { reached, responses })
+}
