@@ -36,9 +36,9 @@ RUN mkdir bin \
 
 FROM debian:bookworm-slim AS agent
 COPY --from=build /usr/lib/muster /usr/lib/muster
-# Agents with the same MUSTER_CLUSTER_DISCOVER on one network find each other. Docker kills a container
-# 10 s after `docker stop`: with a longer --stop-timeout, open requests can have more time.
-ENV PATH=$PATH:/usr/lib/muster/bin MUSTER_CLUSTER_DISCOVER=muster MUSTER_STOP_TIMEOUT=8s
+# Docker kills a container 10 s after `docker stop`.
+# With a longer --stop-timeout, open requests can have more time.
+ENV PATH=$PATH:/usr/lib/muster/bin MUSTER_STOP_TIMEOUT=8s
 # Without -s, tini complains about `docker run --init`.
 ENTRYPOINT ["tini", "-s", "--", "muster", "agent", "--"]
 # Healthy: all that this container runs is ready. `muster doctor` also fails because of other hosts.
@@ -67,7 +67,7 @@ RUN programs=$(which sh dd env flock mkfifo fallocate getent id setpriv choom pr
 # The settings are those of the stage `agent`.
 FROM scratch AS muster-small
 COPY --from=small-files /small /
-ENV PATH=/usr/local/bin:/usr/bin:/usr/lib/muster/bin MUSTER_CLUSTER_DISCOVER=muster MUSTER_STOP_TIMEOUT=8s
+ENV PATH=/usr/local/bin:/usr/bin:/usr/lib/muster/bin MUSTER_STOP_TIMEOUT=8s
 ENTRYPOINT ["tini", "-s", "--", "muster", "agent", "--"]
 HEALTHCHECK CMD muster status -o json | node -e \
   'process.exit(JSON.parse(fs.readFileSync(0)).services.every(one => one.state === "ready") ? 0 : 1)'

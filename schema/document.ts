@@ -200,7 +200,7 @@ const WORDS: Readonly<Record<string, string>> = {
 function flagSection(): string[] {
   const code = (text: string) => (text === '' ? '' : `\`${text}\``)
   const rows = SETTINGS.map(({ path, kind, flag, serfKey }) => {
-    const variable = ['role', 'mdns', 'inverted'].includes(kind) ? '' : variableOf(path)
+    const variable = ['role', 'inverted'].includes(kind) ? '' : variableOf(path)
     return row(
       kind === 'role' ? 'node.tags.role' : path,
       code(flag && `-${flag}`),

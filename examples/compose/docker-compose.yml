@@ -17,6 +17,7 @@ services:
       - "127.0.0.1:7375:7375"
     environment:
       MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make a cluster key first, as line 2 of docker-compose.yml shows}
+      MUSTER_CLUSTER_JOIN: web # so a new balancer finds the running servers at once
       MUSTER_DASHBOARD_LISTEN: ":7375" # a rootless engine cannot publish the default port, 737
     volumes:
       - balancer:/var/lib/muster # drains and history survive a new container
@@ -26,6 +27,7 @@ services:
     depends_on: [muster]
     environment:
       MUSTER_CLUSTER_ENCRYPT: *key
+      MUSTER_CLUSTER_JOIN: balancer
       MUSTER_READY: / # gets requests while this page answers 200 to 399
       MUSTER_STOP_TIMEOUT: 40s # when a server stops, open requests get half of this
     stop_grace_period: 45s

@@ -13,6 +13,7 @@ services:
     scale: 2
     environment:
       MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make a cluster key first, as line 2 of docker-compose.scale.yml shows}
+      MUSTER_CLUSTER_JOIN: balancer
 
   # Only this container has Docker's socket. It has no network, and takes nothing but a number.
   scaler:
@@ -38,6 +39,7 @@ services:
       - "8080:80"
     environment:
       MUSTER_CLUSTER_ENCRYPT: *key
+      MUSTER_CLUSTER_JOIN: web
     volumes:
       - scaler:/run/scaler:ro
 

@@ -8,8 +8,6 @@ services:
       - { mode: host, published: 80, target: 80 } # without the routing mesh, it sees the addresses of clients
     configs:
       - { source: balancer, target: /etc/muster/muster.yaml }
-    environment:
-      MUSTER_CLUSTER_DISCOVER: "" # there is no cluster
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
       - balancer:/var/lib/muster # the last list of tasks and the history survive a new container

@@ -4,7 +4,7 @@ import { memberlistTargets } from './targets/memberlist.ts'
 import { rpcTargets } from './targets/rpc.ts'
 import { serfTargets } from './targets/serf.ts'
 
-/** Every decoder that an untrusted peer, a member, a disk or an operator can reach; that of mDNS is tried with any bytes beside its code. */
+/** Every decoder that an untrusted peer, a member, a disk or an operator can reach. */
 export const targets: readonly Target[] = [
   ...memberlistTargets,
   ...serfTargets,

@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { schemaDocument } from '../../schema/document.ts'
 import { fakeWorld } from '../../test/support/fake-world.ts'
-import { type AgentConfig, loadConfig } from './load.ts'
+import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
@@ -17,8 +17,6 @@ const SAMPLES: Readonly<Record<string, unknown>> = {
   retry_interval: '7s',
   retry_max: 3,
   replay: true,
-  discover: 'shop',
-  mdns: { disable_ipv6: true },
   profile: 'wan',
   encrypt: KEY,
   balancer_key: Buffer.alloc(32, 99).toString('base64'),
@@ -60,7 +58,7 @@ const schema = JSON.parse(schemaDocument()) as {
 }
 
 test('this test has a sample for every setting of `cluster`', () => {
-  expect(Object.keys(SAMPLES).sort()).toEqual(Object.keys(schema.properties.cluster.properties).sort())
+  expect([...Object.keys(SAMPLES), 'discover'].sort()).toEqual(Object.keys(schema.properties.cluster.properties).sort())
 })
 
 test.each(Object.entries(SAMPLES))(
@@ -92,6 +90,16 @@ test('the agent reads the tags file at its start and refuses a file that is not 
   expect(load({ tags_file: '/not-there-yet.json' }).node.tags).toEqual({})
   const list = 'cluster.tags_file: /keyring.json: is not a JSON map of text to text'
   expect(() => load({ tags_file: '/keyring.json' })).toThrow(list)
+})
+
+test.each<[string, ConfigInput]>([
+  ['muster.yaml', { files: [{ kind: 'file', path: '/muster.yaml' }] }],
+  ['serf.json', { files: [{ kind: 'file', path: '/serf.json' }] }],
+  ['-discover', { flags: { discover: ['shop'] } }],
+  ['MUSTER_CLUSTER_DISCOVER', { env: { MUSTER_CLUSTER_DISCOVER: 'shop' } }],
+])('the agent refuses discover from %s, and names join', (where, input) => {
+  const world = fakeWorld({ '/muster.yaml': 'cluster: { discover: shop }', '/serf.json': '{"discover": "shop"}' })
+  expect(() => loadConfig(input, world)).toThrow(new RegExp(`${where}.*no mDNS.*"join"`))
 })
 
 test('the agent refuses protocol versions that have no queries', () => {

@@ -96,7 +96,6 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
   const { keys, keyring } = readKeys(settings, world, report)
   if ((cluster.retry_max ?? 0) > 0)
     report.warn('cluster.retry_max has no effect: muster tries to join for ever')
-  checkDiscovery(cluster, world, report)
   const atLeast1s = (key: 'retry_interval' | 'broadcast_timeout') => {
     if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; set to 1s`)
     return Math.max(cluster[key], 1000)
@@ -115,19 +114,6 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
     retry_interval: atLeast1s('retry_interval'),
     broadcast_timeout: atLeast1s('broadcast_timeout'),
   }
-}
-
-function checkDiscovery(
-  { discover, mdns }: ClusterSettings,
-  world: ConfigWorld,
-  report: ProblemReporter,
-): void {
-  if (mdns.interface && world.addressesOf(mdns.interface) === undefined)
-    report.problem('cluster.mdns.interface', `there is no network interface "${mdns.interface}"`)
-  if (discover === undefined && Object.values(mdns).some(Boolean))
-    report.warn('cluster.mdns has no effect without cluster.discover')
-  if (discover !== undefined && mdns.disable_ipv4 && mdns.disable_ipv6)
-    report.warn('cluster.discover finds nobody: mDNS is disabled over IPv4 and IPv6')
 }
 
 /** Returns `bind`, with an address of `interface` instead of a wildcard such as 0.0.0.0. */

@@ -298,8 +298,8 @@ function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem
 }
 
 function environmentSource(env: Variables): SettingsSource {
-  // There is no variable for the role, which is a tag, or for `mdns` as a whole.
-  const available = SETTINGS.filter(({ kind }) => kind !== 'role' && kind !== 'object')
+  // There is no variable for the role, which is a tag.
+  const available = SETTINGS.filter(({ kind }) => kind !== 'role')
   const settings = available
     .filter(({ path }) => (env[variableOf(path)] ?? '') !== '')
     // MUSTER_CLUSTER_COMPRESS=false is not inverted. Only the flag -disable-compression is.

@@ -6,7 +6,7 @@ export interface Setting {
    * The type of the value. `inverted`: a boolean whose flag negates it, such as `-disable-compression`.
    * `role`: a text that becomes the tag `role`.
    */
-  readonly kind: 'text' | 'number' | 'boolean' | 'inverted' | 'list' | 'tags' | 'role' | 'object'
+  readonly kind: 'text' | 'number' | 'boolean' | 'inverted' | 'list' | 'tags' | 'role'
   /** The command-line flag, without its leading dashes. Empty if the setting has no flag. */
   readonly flag: string
   /** The key in Serf's JSON. Empty: there is none. */
@@ -47,11 +47,7 @@ const ROWS: readonly Row[] = [
   ],
   ['cluster.retry_max', 'number', 'retry-max', 'retry_max_attempts', 'N', 'no effect: never gives up'],
   ['cluster.replay', 'boolean', 'replay', 'replay_on_join', '', 'replay old user events when joining'],
-  ['cluster.discover', 'text', 'discover', 'discover', 'NAME', 'find and join this cluster by mDNS'],
-  ['cluster.mdns', 'object', '', 'mdns'],
-  ['cluster.mdns.interface', 'text', 'mdns-iface', '', 'NAME', 'network interface for mDNS (all)'],
-  ['cluster.mdns.disable_ipv4', 'boolean', 'mdns-disable-ipv4', '', '', 'no mDNS over IPv4'],
-  ['cluster.mdns.disable_ipv6', 'boolean', 'mdns-disable-ipv6', '', '', 'no mDNS over IPv6'],
+  ['cluster.discover', 'text', 'discover', 'discover', 'NAME', 'not supported: use -join'],
   ['cluster.profile', 'text', 'profile', 'profile', 'NAME', 'timing of gossip: lan, wan, local (lan)'],
   ['cluster.encrypt', 'text', 'encrypt', 'encrypt_key', 'KEY', 'base64 key of 16, 24 or 32 bytes'],
   ['cluster.balancer_key', 'text', ''],
@@ -118,6 +114,7 @@ export const SERF_KEYS_WITHOUT_EFFECT: Readonly<Record<string, string | undefine
   enable_compression: undefined, // has no effect in Serf either
   disable_coordinates: undefined,
   validate_node_names: undefined,
+  mdns: undefined, // only has options of `discover`, which is an error
   statsite_addr: 'metrics are not sent to statsite',
   statsd_addr: 'metrics are not sent to statsd',
 }
@@ -145,7 +142,6 @@ export function valueFromText(setting: Setting, texts: readonly string[]): unkno
     case 'boolean':
     case 'inverted':
       return booleanFrom(last, setting.kind === 'inverted')
-    case 'object':
     case 'text':
       return CAN_BE_OFF.includes(setting.path) && last === 'false' ? false : last
   }

@@ -32,7 +32,7 @@ export function serfSource(name: string, text: string): SettingsSource {
         problems.push({ path: key, message: `${key} takes ${expected}`, ...file.place([key]) })
       else if (!isUnset(value)) {
         keyByPath.set(setting.path, key)
-        setAt(settings, setting.path, convertValue(setting, value))
+        setAt(settings, setting.path, setting.kind === 'role' ? { role: value } : value)
       }
     } else if (Object.hasOwn(SERF_KEYS_WITHOUT_EFFECT, lowerKey)) {
       const reason = SERF_KEYS_WITHOUT_EFFECT[lowerKey]
@@ -163,16 +163,7 @@ const JSON_TYPES: Readonly<Record<Setting['kind'], readonly [string, (value: unk
   boolean: ['true or false', isBoolean],
   inverted: ['true or false', isBoolean],
   list: ['a list of text', value => Array.isArray(value) && value.every(isText)],
-  object: ['an object', isRecord],
   tags: ['a map of text to text', value => isRecord(value) && Object.values(value).every(isText)],
-}
-
-/** Converts a value of Serf's file to the structure of `muster.yaml`. */
-function convertValue({ kind }: Setting, value: unknown): unknown {
-  if (kind === 'role') return { role: value }
-  if (kind !== 'object' || !isRecord(value)) return value
-  const entries = Object.entries(value).filter(([, option]) => !isUnset(option))
-  return Object.fromEntries(entries.map(([key, option]) => [key.toLowerCase(), option]))
 }
 
 function unknownSerfKey(key: string, file: SettingsSource): ConfigProblem {

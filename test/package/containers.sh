@@ -150,7 +150,7 @@ run() { # run NAME IMAGE COMMAND
   name=$1
   shift
   docker run --detach --network site --name "$name" --hostname "$name" --volume "$files/ledger:/ledger" \
-    --env MUSTER_CLUSTER_ENCRYPT "$@" >/dev/null
+    --env MUSTER_CLUSTER_ENCRYPT --env MUSTER_CLUSTER_JOIN=balancer "$@" >/dev/null
 }
 
 wait_for() { # wait_for NAME: until a request reaches this web server
@@ -219,7 +219,8 @@ if [ "$1" = compose ]; then
   sed -i 's/hello/good morning/' "$files/clone/examples/compose/web/app.js"
   act compose up --detach --build --scale web=2
   until curl -s "$SITE" | grep -q morning; do sleep 0.5; done
-  act docker run --detach --network compose_default --name one-more --env MUSTER_CLUSTER_ENCRYPT compose_web
+  act docker run --detach --network compose_default --name one-more --env MUSTER_CLUSTER_ENCRYPT \
+    --env MUSTER_CLUSTER_JOIN=balancer compose_web
   act docker restart compose_web_1
   act docker kill compose_web_2
   act docker pause one-more
@@ -263,7 +264,7 @@ build application-on-node --file "$files/application/on-node" "$files/applicatio
 
 say 'starting a balancer and two web servers'
 locked='--read-only --tmpfs /tmp --cap-drop ALL --user 4321'
-run balancer $locked muster-haproxy
+run balancer $locked --env MUSTER_CLUSTER_JOIN= muster-haproxy
 run web-1 $locked --env MUSTER_LOG_FORMAT=json application
 run web-2 --user 1000 application-on-node
 run broken muster sh -c 'exit 1'

@@ -62,7 +62,8 @@ holds ha || fail 'ha has NOT got the address'
 
 say 'a balancer without NET_ADMIN'
 docker run --detach --name weak --hostname weak --network lab --ip 192.168.42.44 --env MUSTER_CLUSTER_ENCRYPT \
-  --env MUSTER_CLUSTER_BALANCER_KEY="$BALANCER_KEY" --env MUSTER_BALANCER_ADDRESS=$shared muster-haproxy >/dev/null
+  --env MUSTER_CLUSTER_BALANCER_KEY="$BALANCER_KEY" --env MUSTER_BALANCER_ADDRESS=$shared \
+  --env MUSTER_CLUSTER_JOIN=s1 muster-haproxy >/dev/null
 wait_until 'its site does NOT answer' answers 192.168.42.44
 wait_until 'it does NOT say what it lacks' says weak NET_ADMIN
 docker exec weak muster doctor >&2 || :

@@ -27,7 +27,6 @@ const order: Record<string, readonly string[]> = {
   tools: ['.', 'drivers'],
   memberlist: ['wire', '.', 'drivers'],
   serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'drivers'],
-  joining: ['.', 'mdns'],
   outbound: ['.', 'drivers'],
   logs: ['.', 'drivers', 'shipping'],
   docker: ['.', 'drivers'],

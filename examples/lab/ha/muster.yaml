@@ -1,3 +1,5 @@
+cluster:
+  join: [s1, s2] # so a new balancer finds the running servers at once; these two know all others
 balancer:
   template: haproxy.cfg.hbs
   pools:

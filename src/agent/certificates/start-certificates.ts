@@ -41,7 +41,7 @@ export async function startCertificates(
   scope: Scope,
 ): Promise<Certificates> {
   const { state_dir, cluster, acme } = config
-  const wantsToJoin = cluster.join.length > 0 || cluster.discover !== undefined
+  const wantsToJoin = cluster.join.length > 0
   const { serf, eventLog, peers, clock } = deps
   const canShare = peers.canAsk('POST /internal/certificates')
   const stopped = new AbortController()

@@ -60,7 +60,7 @@ export async function shareAddresses(
   const haproxy = await import('../../balancer/haproxy/index.ts')
   const log = componentLog(node.log, 'address')
   const sockets = haproxy.socketPaths({ runDir: config.run_dir })
-  const wantsToJoin = config.cluster.join.length > 0 || config.cluster.discover !== undefined
+  const wantsToJoin = config.cluster.join.length > 0
   const isJoining = () => wantsToJoin && serf.members().length === 1
   const namesOf = memoize(haproxy.hostNamesOf)
   scope.defer(supervisor.onOutput('vip', line => log.debug({ service: 'keepalived' }, line)))

@@ -33,7 +33,7 @@ export async function scheduleReplicas(
       applications,
       memory: { now: readMemory, byInstance: async () => (await meter.report()).services },
       path: join(stateDir, 'replicas.json'),
-      joinsOthers: cluster.join.length > 0 || cluster.discover !== undefined,
+      joinsOthers: cluster.join.length > 0,
     },
     scope,
   )

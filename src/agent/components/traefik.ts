@@ -35,7 +35,7 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
     return [...localReplicasIn(member).values()].some(local => local.pool === pool)
   }
   const TraefikFeed = await loadTraefikFeed()
-  const joinsOthers = cluster.join.length > 0 || cluster.discover !== undefined
+  const joinsOthers = cluster.join.length > 0
   const { checks } = api.traefik
   const list = () => {
     const all = members.list()

@@ -11,7 +11,6 @@ import {
   section,
   text,
 } from '../../base/tools/schema.ts'
-import { isClusterName } from '../../gossip/joining/index.ts'
 
 const PEER_RULE = 'takes an address such as 10.0.0.2 or seed.example.org:7946'
 const peers = listOf(
@@ -45,16 +44,9 @@ export const cluster = section({
   retry_max: count(1e9).optional().describe('No effect. The agent never gives up.'),
   replay: flag.default(false).describe('Replay old user events when joining.'),
   discover: text
-    .refine(isClusterName, 'takes at most 57 letters, digits and -, because it becomes a DNS name')
+    .refine(() => false, 'Muster has no mDNS. Name a member with "join" instead: cluster.join, -join, MUSTER_CLUSTER_JOIN or start_join')
     .optional()
-    .describe(
-      'Find the agents of the cluster with this name on the local network by mDNS, and join them.',
-    ),
-  mdns: section({
-    interface: text.optional().describe('Default: `interface` if it is set, otherwise all.'),
-    disable_ipv4: flag.default(false).describe('Do not use mDNS over IPv4.'),
-    disable_ipv6: flag.default(false).describe('Do not use mDNS over IPv6.'),
-  }).describe('Options of `discover`.'),
+    .describe('An error, because Muster has no mDNS. Use `join`.'),
   profile: z
     .enum(['lan', 'wan', 'local'], 'takes lan, wan or local')
     .default('lan')

@@ -1,7 +1,7 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../gossip/joining/index.ts'
+import { type Joinable, keepJoined, clusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Serf
@@ -49,16 +49,5 @@ async function keepInCluster(
     view: () => clusterView(serf.members(), { ...cluster.bind, name: node.name }),
   }
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
-  const { discover, mdns } = cluster
-  const joining = keepJoined(joinList, { ...deps, log }, target, onJoined, signal)
-  if (discover !== undefined) {
-    const discovery = {
-      cluster: discover,
-      interface: mdns.interface || cluster.interface,
-      ipv4: !mdns.disable_ipv4,
-      ipv6: !mdns.disable_ipv6,
-    }
-    await keepDiscovering(discovery, { ...deps, log }, target, onJoined, signal)
-  }
-  await joining
+  await keepJoined(joinList, { ...deps, log }, target, onJoined, signal)
 }

@@ -99,7 +99,7 @@ function normalAddress({ ip, port }: Address): string {
 }
 
 /** Returns the same text for all spellings of an IPv6 address. IPv4 addresses have only one. */
-export function normalIp(ip: string): string {
+function normalIp(ip: string): string {
   const bytes = isIP(ip) === 6 ? ipToBytes(ip) : undefined
   return (bytes && ipFromBytes(bytes)) ?? ip
 }
