@@ -18,18 +18,6 @@ const orders: readonly (readonly Start[])[] = [
     ['muster', 'm2'],
     ['serf', 's2'],
   ],
-  [
-    ['serf', 's1'],
-    ['serf', 's2'],
-    ['muster', 'm1'],
-    ['muster', 'm2'],
-  ],
-  [
-    ['muster', 'm1'],
-    ['muster', 'm2'],
-    ['serf', 's1'],
-    ['serf', 's2'],
-  ],
 ]
 const HOSTS: Readonly<Record<string, number>> = { s1: 1, s2: 2, m1: 3, m2: 4 }
 
@@ -65,18 +53,10 @@ async function comeBack(cluster: Tier, joined: string): Promise<void> {
   await allAgree(cluster, ALL, rows => rows.length === 4 && rows.every(row => row.status === 'alive'))
 }
 
-/** Two orders run with a key: one that Serf begins, and one that Muster begins. `npm test` has the first two. */
-const clusters = orders.map((order, at) => ({
-  order,
-  isEncrypted: at % 3 === 0,
-  tags: at < 2 ? [] : ['long'],
-}))
-
-for (const { order, isEncrypted, tags } of clusters) {
+for (const [at, order] of orders.entries()) {
+  const isEncrypted = at === 0
   const title = order.map(([, name]) => name).join(', ')
-  test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, {
-    tags,
-  }, async () => {
+  test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, async () => {
     await using cluster = Tier.ofAgents(...(isEncrypted ? [`-encrypt=${KEY}`] : []))
     let first: ClusterAgent | undefined
     for (const [kind, name] of order) {

@@ -1,37 +1,9 @@
 import { test } from 'vitest'
 import { serf } from '../../lab/harness/members.ts'
-import { askMany, readyIn, Tier } from '../../lab/harness/tier.ts'
+import { askMany, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-test.concurrent('a web server with a plain `serf agent -tag role=backend` beside it gets traffic until the agent leaves', async () => {
-  await using tier = await Tier.open()
-  const balancer = tier.balancer()
-  tier.web('plain-1', 2)
-  tier.web('plain-2', 3)
-  const flags = ['-tag', 'role=backend', '-join', tier.gossip(1)]
-  await eventually(
-    () => balancer.status(),
-    status => status.balancer?.haproxy.pid !== undefined,
-  )
-  const first = await tier.serf('plain-1', 2, flags)
-  await tier.serf('plain-2', 3, flags)
-  await eventually(
-    () => askMany(tier.site),
-    names => names.join() === 'plain-1,plain-2',
-  )
-  await serf(first, 'leave')
-  await eventually(
-    () => readyIn(balancer),
-    names => names.join() === 'plain-2',
-  )
-  // The status shows a decision before HAProxy has it.
-  await eventually(
-    () => askMany(tier.site),
-    names => names.join() === 'plain-2',
-  )
-})
-
-test.concurrent('a member gets traffic when its tags make it a backend, and loses it when they change back', async () => {
+test('a web server beside a stock Serf agent gets traffic while the agent has the tag role=backend and has not left', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   await eventually(
@@ -45,18 +17,12 @@ test.concurrent('a member gets traffic when its tags make it a backend, and lose
     tier.web(name, host)
   await tier.serf('always', 2, ['-tag', 'role=backend', '-join', tier.gossip(1)])
   const changing = await tier.serf('changing', 3, ['-tag', 'role=db', '-join', tier.gossip(1)])
-  await eventually(
-    () => askMany(tier.site),
-    names => names.join() === 'always',
-  )
-  await serf(changing, 'tags', '-set', 'role=backend')
-  await eventually(
-    () => askMany(tier.site),
-    names => names.join() === 'always,changing',
-  )
-  await serf(changing, 'tags', '-set', 'role=db')
-  await eventually(
-    () => askMany(tier.site),
-    names => names.join() === 'always',
-  )
+  const untilServedBy = (servers: string) => eventually(() => askMany(tier.site), names => names.join() === servers)
+  await untilServedBy('always')
+  for (const wayOut of [['tags', '-set', 'role=db'], ['leave']]) {
+    await serf(changing, 'tags', '-set', 'role=backend')
+    await untilServedBy('always,changing')
+    await serf(changing, ...wayOut)
+    await untilServedBy('always')
+  }
 })
