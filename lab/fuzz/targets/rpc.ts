@@ -175,13 +175,11 @@ const CALLS: Readonly<Record<string, (client: RpcClient) => Promise<unknown>>> =
   filtered: client => client.members({ status: 'alive' }),
   join: client => client.join(['10.0.0.2']),
   stats: client => client.stats(),
-  coordinate: client => client.coordinate('web-1'),
   keys: client => client.keys('list'),
   event: client => client.event('deploy', text('v2')),
   tags: client => client.tags({ role: 'db' }),
   leave: client => client.leave(),
   events: async client => lastOf(await client.events('user:deploy')),
-  monitor: async client => lastOf(await client.monitor('debug')),
   query: async client => lastOf(await client.query({ name: 'load' })),
 }
 

@@ -8,7 +8,6 @@ export {
   connectRpc,
   type MembersFilter,
   RpcClient,
-  type RpcEventRecord,
   RpcKeyError,
   type RpcSubscription,
 } from './rpc/drivers/client.ts'
@@ -31,12 +30,11 @@ export {
   RpcClosedError,
   RpcProtocolError,
   RpcRefusedError,
-  RpcUnreachableError,
 } from './rpc/errors.ts'
 export { REQUEST_BYTES_MAX, RpcSession } from './rpc/session.ts'
 export { decodeBase64 } from './keys/base64.ts'
 export { coalesceEvents, isMemberEvent } from './coalesce.ts'
-export { type Coordinate, distanceS } from './core/coordinate.ts'
+export type { Coordinate } from './core/coordinate.ts'
 export { SerfCore } from './core/core.ts'
 export { lastGoodKeyringPath, parseSecretJson } from './keys/drivers/keyring-file.ts'
 export { Serf } from './drivers/serf.ts'

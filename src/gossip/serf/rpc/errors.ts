@@ -38,7 +38,7 @@ export class RpcClosedError extends MusterError {
   readonly code = 'RPC_CLOSED'
 
   constructor(options?: { cause?: unknown }) {
-    super('client closed', options) // the message of Serf's client
+    super('the connection is closed', options)
   }
 }
 

@@ -60,26 +60,19 @@ test('a list of keys says how many nodes have each key', async () => {
   expect((await client.keys('list')).keys).toEqual({ 'AA==': 300 })
 })
 
-test('the coordinate of an unknown node is undefined', async () => {
-  const client = await connectTo((_command, seq, send) =>
-    send(header(seq), { Coord: { Adjustment: 0, Error: 0, Height: 0, Vec: null }, Ok: false }),
-  )
-  expect(await client.coordinate('nobody')).toBeUndefined()
-})
-
-test('a monitor gives lines until it is aborted, and the connection stays open', async () => {
+test('a stream gives events until it is aborted, and the connection stays open', async () => {
   const client = await connectTo((command, seq, send) => {
     send(header(seq))
-    if (command === 'monitor') send(header(seq), { Log: 'one' }, header(seq), { Log: 'two\n\tlines' })
+    if (command === 'stream') send(header(seq), { Name: 'one' }, header(seq), { Name: 'two' })
   })
   const aborter = new AbortController()
-  const lines: string[] = []
-  const monitor = await client.monitor('info', aborter.signal)
-  for await (const line of monitor) {
-    if (lines.push(line) === 2) aborter.abort()
+  const names: string[] = []
+  const stream = await client.events('user', aborter.signal)
+  for await (const { name } of stream) {
+    if (names.push(name) === 2) aborter.abort()
   }
-  expect(lines).toEqual(['one', 'two\n\tlines'])
-  await monitor.stop()
+  expect(names).toEqual(['one', 'two'])
+  await stream.stop()
   await client.leave()
 })
 
@@ -96,15 +89,15 @@ test('a query ends at a record without a sender, and records after it are ignore
   await client.leave()
 })
 
-test('when the agent closes the connection, open calls and streams fail with client closed, as in Serf', async () => {
+test('when the agent closes the connection, open calls and streams fail', async () => {
   const client = await connectTo((command, seq, send, socket) => {
     if (command === 'stream') send(header(seq))
     else socket.destroy()
   })
   const events = await client.events()
-  await expect(client.members({ name: '(' })).rejects.toThrow('client closed')
+  await expect(client.members({ name: '(' })).rejects.toThrow('the connection is closed')
   await expect(events[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: 'RPC_CLOSED' })
-  await expect(client.leave()).rejects.toThrow('client closed')
+  await expect(client.leave()).rejects.toThrow('the connection is closed')
   await events.stop()
 })
 

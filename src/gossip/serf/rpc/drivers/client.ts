@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net'
 import { type Clock, Feed, systemClock } from '../../../../base/tools/index.ts'
-import { asMap, asText, type Decoded, wire } from '../../../../base/codec/index.ts'
-import type { Coordinate } from '../../core/coordinate.ts'
+import { asMap, asText, wire } from '../../../../base/codec/index.ts'
 import type { SerfMember } from '../../member.ts'
 import type { ReceivedResponse } from '../../effects.ts'
 import type { QueryParams } from '../../serf-types.ts'
@@ -15,7 +14,6 @@ import {
 } from '../errors.ts'
 import {
   bool,
-  coordinateResponse,
   count,
   type Fields,
   keySummary,
@@ -71,10 +69,7 @@ const eventFields = wire.record({
   coalesce: ['Coalesce', bool],
 })
 
-/** An event from a stream. `fields` is the record as the agent has sent it. */
-export type RpcEventRecord = wire.TypeOf<typeof eventFields> & {
-  readonly fields: ReadonlyMap<string, Decoded>
-}
+export type RpcEventRecord = wire.TypeOf<typeof eventFields>
 
 /** A key command has failed on some nodes. `response` has the details. */
 export class RpcKeyError extends RpcRefusedError {
@@ -87,11 +82,11 @@ export class RpcKeyError extends RpcRefusedError {
 }
 
 /**
- * A stream of events, log lines or query responses. It ends with `stop`, with an abort, or at a query's
+ * A stream of events or query responses. It ends with `stop`, with an abort, or at a query's
  * deadline.
  */
 export interface RpcSubscription<T> extends AsyncIterable<T> {
-  /** Ends `for await`. The agent sends no more events or log lines. Can be called twice. */
+  /** Ends `for await`. The agent sends no more events. Can be called twice. */
   stop(): Promise<void>
 }
 
@@ -193,10 +188,6 @@ export class RpcClient implements Disposable {
     return (await this.stats())['agent']?.['name'] ?? ''
   }
 
-  async coordinate(node: string): Promise<Coordinate | undefined> {
-    return decode(await this.#call('get-coordinate', { node }), coordinateResponse.decode)
-  }
-
   /**
    * Lists or changes the encryption keys of all members.
    * @param key in base64; absent for `list`
@@ -219,13 +210,7 @@ export class RpcClient implements Disposable {
 
   /** @param filters for example `member-join,user:deploy`; empty for all */
   async events(filters = '', signal?: AbortSignal): Promise<RpcSubscription<RpcEventRecord>> {
-    const decodeEvent = (fields: Fields) => ({ ...eventFields.decode(fields), fields })
-    return this.#subscribe('stream', { filters }, decodeEvent, signal)
-  }
-
-  /** Subscribes to the agent's log. @param level TRACE, DEBUG, INFO, WARN or ERR */
-  async monitor(level: string, signal?: AbortSignal): Promise<RpcSubscription<string>> {
-    return this.#subscribe('monitor', { level }, fields => text.decode(fields.get('Log')), signal)
+    return this.#subscribe('stream', { filters }, eventFields.decode, signal)
   }
 
   /** Sends a query. Gives acknowledgements and responses until the query's deadline. */
