@@ -1,6 +1,6 @@
 # Three images:
 #   docker build -t muster .
-#     runs your application, and tells the balancers about it
+#     runs your application, and tells the balancers about it; MUSTER_CLUSTER_JOIN names one of them
 #   docker build -t muster-haproxy --target muster-haproxy .
 #     a balancer: its port 80 leads to all containers of pool web
 #   docker build -t muster-small --target muster-small .

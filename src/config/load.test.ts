@@ -361,10 +361,10 @@ test('the agent binds to the first address of an interface that is not link-loca
   )
 })
 
-test('an event handler with an unknown filter causes the same error message as in Serf', () => {
+test('an event handler with an unknown filter is refused', () => {
   expect(
     messageFor(() => loadConfig({ flags: { 'event-handler': ['nope=x.sh'] } }, worldWith({}))),
-  ).toContain("Invalid event script: Event 'nope' invoking 'x.sh'")
+  ).toContain('"nope" is not an event, so "x.sh" would never run')
 })
 
 test('the agent raises intervals below one second to one second and warns, as Serf does', () => {

@@ -34,7 +34,7 @@ const ROWS: readonly Row[] = [
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
   ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (0.0.0.0:7946)'],
   ['cluster.advertise', 'text', 'advertise', 'advertise', 'ADDR', 'address that other members use'],
-  ['cluster.interface', 'text', 'iface', 'interface', 'NAME', 'network interface to bind to'],
+  ['cluster.interface', 'text', 'iface', 'interface', 'NAME', 'network interface for gossip'],
   ['cluster.join', 'list', 'join', 'start_join', 'ADDR', 'member to join; never gives up; repeatable'],
   ['cluster.retry_join', 'list', 'retry-join', 'retry_join', 'ADDR', 'same as -join; repeatable'],
   [

@@ -113,7 +113,7 @@ test('handler specifications are parsed as in Serf', () => {
     'x --y=1',
   ])
   expect(() => parseHandler('handler.sh --x=1')).toThrow(
-    "Invalid event script: Event 'handler.sh --x' invoking '1'",
+    '"handler.sh --x" is not an event, so "1" would never run',
   )
 })
 
@@ -179,8 +179,8 @@ test('a script that fails or has no output does not answer a query, and a refuse
   await handlers.idle()
   expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
-    'error invoking script: echo no; exit 3',
-    'failed to respond to query: echo late',
+    'an event handler has failed: echo no; exit 3',
+    'the output of a handler was not sent as a response: echo late',
   ])
 })
 
@@ -215,7 +215,7 @@ test('each script handles one event at a time, and a slow script is logged once 
   running[3]?.end()
   await turn()
   expect(started().slice(3)).toEqual(['slow b', 'slow join'])
-  expect(lines).toEqual(['script slow, execution exceeding 1s: slow'])
+  expect(lines).toEqual(['an event handler still runs after 1s: slow'])
   for (const script of running) script.end()
   await handlers.idle()
 })
@@ -293,5 +293,5 @@ test('an event whose name is invalid in an environment variable is skipped, and 
   handlers.handle(user('a\0b'))
   handlers.handle(query(responses))
   await handlers.idle()
-  expect([lines, responses]).toEqual([['error invoking script: echo ok'], ['ok\n']])
+  expect([lines, responses]).toEqual([['an event handler has failed: echo ok'], ['ok\n']])
 })

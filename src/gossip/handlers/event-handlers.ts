@@ -149,7 +149,7 @@ class ScriptQueue {
       } catch (failure) {
         this.#options.log.error(
           { script: this.script, reason: messageOf(failure) },
-          'error invoking script',
+          'an event handler has failed',
         )
       }
     }
@@ -169,7 +169,7 @@ class ScriptQueue {
     const env = scriptEnvironment(event, { name: selfName, tags: tags() })
     this.#runningScript = spawn({ script: this.script, env, input: scriptInput(event) })
     const slowTimer = clock.after(SLOW_MS, () =>
-      log.warn({ script: this.script }, 'script slow, execution exceeding 1s'),
+      log.warn({ script: this.script }, 'an event handler still runs after 1s'),
     )
     try {
       await this.#report(event, await this.#runningScript.ended)
@@ -186,14 +186,14 @@ class ScriptQueue {
     if (result.exitStatus !== 0) {
       const { exitStatus, signal } = result
       const fields = { script: this.script, event: event.kind, exitStatus, signal, output }
-      return log.error(fields, 'error invoking script')
+      return log.error(fields, 'an event handler has failed')
     }
     if (event.kind !== 'query' || result.output.length === 0) return
     try {
       await event.respond(result.output)
     } catch (failure) {
       const fields = { query: event.name, script: this.script, reason: messageOf(failure) }
-      log.warn(fields, 'failed to respond to query')
+      log.warn(fields, 'the output of a handler was not sent as a response')
     }
   }
 }

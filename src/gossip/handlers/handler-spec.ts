@@ -17,7 +17,7 @@ class HandlerSpecError extends MusterError {
 /**
  * Parses `[FILTER[,FILTER…]=]SCRIPT`. As in Serf 0.10, the text before the first `=` is always
  * read as filters. So a script that contains `=` needs a filter: `*=handler.sh --x=1`.
- * @throws HandlerSpecError with the same message as in Serf
+ * @throws HandlerSpecError
  */
 export function parseHandler(spec: string): HandlerSpec {
   const filtersEnd = spec.indexOf('=')
@@ -26,7 +26,7 @@ export function parseHandler(spec: string): HandlerSpec {
     return { filters: parseEventFilters(filtersEnd < 0 ? '' : spec.slice(0, filtersEnd)), script }
   } catch (cause) {
     if (!(cause instanceof EventFilterError)) throw cause
-    const message = `Invalid event script: Event '${describeFilter(cause.filter)}' invoking '${script}'`
+    const message = `"${describeFilter(cause.filter)}" is not an event, so "${script}" would never run`
     throw new HandlerSpecError(message, { cause })
   }
 }

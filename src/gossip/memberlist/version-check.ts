@@ -26,9 +26,9 @@ export function incompatibilityError(
     if (vsn === undefined) continue
     const [, , p, , , d] = vsn
     if (p < pMin || p > pMax)
-      return `Node '${name}' protocol version (${p}) is incompatible: [${pMin}, ${pMax}]`
+      return `${name} speaks memberlist's protocol ${p}, but the cluster needs ${pMin} to ${pMax}`
     if (d < dMin || d > dMax)
-      return `Node '${name}' delegate protocol version (${d}) is incompatible: [${dMin}, ${dMax}]`
+      return `${name} speaks Serf's protocol ${d}, but the cluster needs ${dMin} to ${dMax}`
   }
   return undefined
 }

@@ -34,7 +34,7 @@ export async function resolveTarget(
   defaultPort: number,
 ): Promise<{ node?: string; addresses: Address[] }> {
   const slash = target.indexOf('/') // -1 if there is no name
-  if (slash === 0) throw new TargetError('empty node name provided')
+  if (slash === 0) throw new TargetError('the name before the slash is empty')
   const node = slash > 0 ? { node: target.slice(0, slash) } : {}
   const parsed = parseHostPort(target.slice(slash + 1), defaultPort)
   if (parsed === undefined)

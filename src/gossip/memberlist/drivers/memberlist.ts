@@ -196,7 +196,7 @@ export class Memberlist implements AsyncDisposable {
     this.#updateWaiters.set(updateNumber, resolve)
     this.#perform(this.#swim.updateMeta(meta, directTo, updateNumber, this.#deps.clock.nowMs()))
     try {
-      await this.#waitForBroadcast(promise, timeoutMs, 'timeout waiting for update broadcast')
+      await this.#waitForBroadcast(promise, timeoutMs, 'the update was not gossiped in time')
     } finally {
       this.#updateWaiters.delete(updateNumber)
     }
@@ -248,7 +248,7 @@ export class Memberlist implements AsyncDisposable {
     this.#leaveWaiters.add(resolve)
     this.#perform(this.#swim.leave(this.#deps.clock.nowMs()))
     try {
-      await this.#waitForBroadcast(promise, timeoutMs, 'timeout waiting for leave broadcast')
+      await this.#waitForBroadcast(promise, timeoutMs, 'the leave was not gossiped in time')
     } finally {
       this.#leaveWaiters.delete(resolve)
     }

@@ -45,17 +45,17 @@ export function decryptPayload(
   aad: Uint8Array = NO_BYTES,
 ): Uint8Array {
   const version = payload[0]
-  if (version === undefined) throw new CodecError('Cannot decrypt empty payload')
-  if (version > 1) throw new CodecError(`Unsupported encryption version ${version}`)
+  if (version === undefined) throw new CodecError('the encrypted message has no bytes')
+  if (version > 1) throw new CodecError(`version ${version} of the encryption is unknown`)
   const bytesMin = version === 0 ? ENCRYPTION_OVERHEAD_BYTES + 16 : ENCRYPTION_OVERHEAD_BYTES
   if (payload.length < bytesMin)
-    throw new CodecError(`Payload is too small to decrypt: ${payload.length}`)
+    throw new CodecError(`an encrypted message needs more than ${payload.length} bytes`)
   for (const key of keyring.keys) {
     const plaintext = decryptWith(key, payload, aad)
     if (plaintext === undefined) continue
     return version === 0 ? removePadding(plaintext) : plaintext
   }
-  throw new UndecryptableError('No installed keys could decrypt the message')
+  throw new UndecryptableError('the message fits no key of the receiver')
 }
 
 /**

@@ -221,14 +221,14 @@ export class StreamMessageDecoder {
     if (type === 'user') {
       const { value, end } = decodeMsgpack(message, 1)
       const length = userHeader.decode(value).bytes
-      checkLimit('user message length', length, USER_BYTES_MAX)
+      checkLimit('the size of the user message', length, USER_BYTES_MAX)
       return { type, body: bytesAt(message, end, length) }
     }
-    if (type !== 'pushPull') throw new CodecError(`Received invalid msgType (${message[0] ?? 'none'})`)
+    if (type !== 'pushPull') throw new CodecError(`a stream cannot have this type of message (${message[0] ?? 'none'})`)
     this.#header ??= this.#decodeNext(pushPullHeader, message)
     const { join, nodeCount, userStateBytes } = this.#header
-    checkLimit('number of nodes in header', nodeCount, NODES_MAX)
-    checkLimit('user state length', userStateBytes, USER_BYTES_MAX)
+    checkLimit('the count of members', nodeCount, NODES_MAX)
+    checkLimit('the size of the user state', userStateBytes, USER_BYTES_MAX)
     while (this.#nodes.length < nodeCount) this.#nodes.push(this.#decodeNext(pushPullNode, message))
     return {
       type,
@@ -258,7 +258,7 @@ export function compress(message: Uint8Array): Uint8Array {
  */
 export function decompress(message: Uint8Array, bytesMax: number): Uint8Array {
   const { algorithm, content } = compressed.decode(decodeMsgpack(message, 1).value)
-  if (algorithm !== LZW) throw new CodecError(`Cannot decompress unknown algorithm ${algorithm}`)
+  if (algorithm !== LZW) throw new CodecError(`there is no compression with the number ${algorithm}`)
   return lzwDecompress(content, bytesMax)
 }
 
@@ -279,7 +279,7 @@ function decodeRecord(type: keyof typeof RECORDS, message: Uint8Array): Messages
 }
 
 function checkLimit(subject: string, value: number, max: number): void {
-  if (value < 0 || value > max) throw new CodecError(`${subject} (${value}) exceeds limit`)
+  if (value < 0 || value > max) throw new CodecError(`${subject} (${value}) is out of range`)
 }
 
 function bytesAt(message: Uint8Array, start: number, length: number): Uint8Array {

@@ -49,7 +49,7 @@ test('a packet with a wrong checksum is refused, and so is a checksum inside ano
   const [packet = NACK] = sealPacket([PING], { ...plain, crc: true })
   expect(openPacket(packet, {})).toEqual([PING])
   packet[9] = (packet[9] as number) ^ 1
-  expect(() => openPacket(packet, {})).toThrow('Got invalid checksum for UDP packet')
+  expect(() => openPacket(packet, {})).toThrow('the packet does not match its checksum')
   const inner = Uint8Array.of(0x0c, ...u32(crc32(PING)), ...PING)
   expect(() => openPacket(compress(inner), {})).toThrow('msg type (12) not supported')
 })
@@ -73,20 +73,20 @@ test('empty and unknown messages in a compound are dropped, and the others count
 
 test('a packet that memberlist refuses is refused in the same words', () => {
   const refused: [Uint8Array, string][] = [
-    [Uint8Array.of(), 'UDP packet too short'],
-    [Uint8Array.of(7), 'missing compound length byte'],
-    [Uint8Array.of(7, 2, 0), 'truncated len slice'],
+    [Uint8Array.of(), 'the packet is empty'],
+    [Uint8Array.of(7), 'a compound message ends before its count'],
+    [Uint8Array.of(7, 2, 0), 'a compound message ends inside its lengths'],
     [Uint8Array.of(6, 0x80), 'msg type (6) not supported'],
     [Uint8Array.of(0x0c, 1, 2), 'msg type (12) not supported'],
     [Uint8Array.of(0xf4, 1, 0x78, ...PING), 'msg type (244) not supported'], // a label, which no Serf agent has
     [
       encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9),
-      'Failed to decompress payload: unexpected EOF',
+      'the compressed data is damaged: unexpected EOF',
     ],
-    [compress(Uint8Array.of()), 'missing message type byte'],
+    [compress(Uint8Array.of()), 'a message has no type'],
     [
       Uint8Array.from(Buffer.from('0982a4416c676f01a3427566a0', 'hex')),
-      'Cannot decompress unknown algorithm 1',
+      'there is no compression with the number 1',
     ],
   ]
   for (const [packet, sentence] of refused)
@@ -96,7 +96,7 @@ test('a packet that memberlist refuses is refused in the same words', () => {
 test('a node with a key refuses packets with an unknown key and packets without encryption', () => {
   const keyring = new Keyring([random.bytes(32)])
   const [foreign = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([random.bytes(32)]) })
-  expect(() => openPacket(foreign, { keyring })).toThrow('No installed keys could decrypt the message')
+  expect(() => openPacket(foreign, { keyring })).toThrow('the message fits no key of the receiver')
   expect(() => openPacket(PING, { keyring })).toThrow(PacketRefusedError)
 })
 

@@ -49,7 +49,7 @@ export interface OpenOptions {
  * @throws PacketRefusedError or CodecError if the packet is invalid
  */
 export function openPacket(packet: Uint8Array, options: OpenOptions): Uint8Array[] {
-  if (packet.length === 0) throw new PacketRefusedError('UDP packet too short')
+  if (packet.length === 0) throw new PacketRefusedError('the packet is empty')
   const state: UnpackState = {
     parts: [],
     partsLeft: PARTS_MAX,
@@ -127,7 +127,7 @@ function decrypt(packet: Uint8Array, { keyring }: OpenOptions): Uint8Array {
     return decryptPayload(packet, keyring)
   } catch (cause) {
     if (!(cause instanceof CodecError)) throw cause
-    throw new PacketRefusedError(`Decrypt packet failed: ${cause.message}`, { cause })
+    throw new PacketRefusedError(`the packet cannot be decrypted: ${cause.message}`, { cause })
   }
 }
 
@@ -142,12 +142,12 @@ function removeCrc(payload: Uint8Array): Uint8Array {
   const actual = crc32(body)
   if (actual === expected) return body
   const [actualHex, expectedHex] = [actual, expected].map(crc => crc.toString(16).padStart(8, '0'))
-  throw new PacketRefusedError(`Got invalid checksum for UDP packet: ${actualHex}, ${expectedHex}`)
+  throw new PacketRefusedError(`the packet does not match its checksum: ${actualHex}, ${expectedHex}`)
 }
 
 function unpack(message: Uint8Array, state: UnpackState, depth: number): void {
   const type = message[0]
-  if (type === undefined) throw new PacketRefusedError('missing message type byte')
+  if (type === undefined) throw new PacketRefusedError('a message has no type')
   if (depth > DEPTH_MAX) throw new PacketRefusedError(`nested deeper than ${DEPTH_MAX}`)
   // The types from `ping` to `dead` have the numbers 0 to 5.
   const isSingleMessage =
@@ -161,10 +161,10 @@ function unpack(message: Uint8Array, state: UnpackState, depth: number): void {
 function unpackCompound(message: Uint8Array, state: UnpackState, depth: number): void {
   const count = message[1]
   if (count === undefined)
-    throw new PacketRefusedError('Failed to decode compound request: missing compound length byte')
+    throw new PacketRefusedError('a compound message ends before its count')
   let start = 2 + 2 * count
   if (start > message.length)
-    throw new PacketRefusedError('Failed to decode compound request: truncated len slice')
+    throw new PacketRefusedError('a compound message ends inside its lengths')
   for (let i = 0; i < count; i++) {
     const length = ((message[2 + 2 * i] as number) << 8) | (message[3 + 2 * i] as number)
     const end = start + length
@@ -191,6 +191,6 @@ function decompressMessage(message: Uint8Array, state: UnpackState): Uint8Array 
     return plain
   } catch (cause) {
     if (!(cause instanceof CodecError)) throw cause
-    throw new PacketRefusedError(`Failed to decompress payload: ${messageOf(cause)}`, { cause })
+    throw new PacketRefusedError(`the compressed data is damaged: ${messageOf(cause)}`, { cause })
   }
 }

@@ -68,29 +68,29 @@ test('a peer with another key is told the reason, which it can show to its user'
   const clear = sealStream(encodeMessage(PING), o)
   const sealed = sealStream(encodeMessage(PING), { ...o, keyring })
   const foreign = sealStream(encodeMessage(PING), { ...o, keyring: new Keyring([random.bytes(16)]) })
-  expect(responseTo(sealed)).toBe('Remote state is encrypted and encryption is not configured')
-  expect(responseTo(clear, keyring)).toBe('Encryption is configured but remote state is not encrypted')
-  expect(responseTo(foreign, keyring)).toBe('No installed keys could decrypt the message')
+  expect(responseTo(sealed)).toBe('the sender encrypts, but the receiver has no key')
+  expect(responseTo(clear, keyring)).toBe('the receiver has a key, but the sender does not encrypt')
+  expect(responseTo(foreign, keyring)).toBe('the message fits no key of the receiver')
   expect(responseTo(Uint8Array.of(0x0a, 0xff, 0, 0, 0), keyring)).toMatch(
-    /^Remote node state is larger than limit/,
+    /^the encrypted stream has too many bytes/,
   )
 })
 
 test('invalid compression is answered with the reason; an unknown message type gets no response', () => {
   expect(responseTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
-  expect(responseTo(compress(new Uint8Array(0)))).toBe('decompressed message is empty')
-  expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow('Received invalid msgType (99)')
+  expect(responseTo(compress(new Uint8Array(0)))).toBe('the compressed data has no message')
+  expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow('a stream cannot have this type of message (99)')
 })
 
 test('lengths above the limits are refused before the data arrives', () => {
   expect(() => push(pushPullHeader(1 << 20, 0))).toThrow(
-    'number of nodes in header (1048576) exceeds limit',
+    'the count of members (1048576) is out of range',
   )
-  expect(() => push(pushPullHeader(-1, 0))).toThrow('number of nodes in header (-1) exceeds limit')
+  expect(() => push(pushPullHeader(-1, 0))).toThrow('the count of members (-1) is out of range')
   expect(() => push(pushPullHeader(0, 20_971_521))).toThrow(
-    'user state length (20971521) exceeds limit',
+    'the size of the user state (20971521) is out of range',
   )
-  expect(() => push(pushPullHeader(0, -5))).toThrow('user state length (-5) exceeds limit')
+  expect(() => push(pushPullHeader(0, -5))).toThrow('the size of the user state (-5) is out of range')
 })
 
 test('a compressed message that ends too early is an error, and the reader does not wait for more', () => {

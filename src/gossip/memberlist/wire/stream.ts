@@ -107,7 +107,7 @@ export class StreamReader {
       )
     }
     if (this.#options.keyring?.primary !== undefined)
-      throw new StreamRefusedError('Encryption is configured but remote state is not encrypted')
+      throw new StreamRefusedError('the receiver has a key, but the sender does not encrypt')
     if (bytes[0] === MessageType.compress) {
       const plain = decompressMessage(bytes) // throws NeedMoreError until all bytes are here
       return decodeComplete(() => plain)
@@ -119,13 +119,13 @@ export class StreamReader {
   #decrypt(bytes: Uint8Array): Uint8Array {
     const { keyring } = this.#options
     if (keyring?.primary === undefined)
-      throw new StreamRefusedError('Remote state is encrypted and encryption is not configured', {
+      throw new StreamRefusedError('the sender encrypts, but the receiver has no key', {
         cause: new UndecryptableError('this node has no key'),
       })
     if (bytes.length < HEADER_BYTES) throw new NeedMoreError(HEADER_BYTES - bytes.length)
     const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
     if (length > MESSAGE_BYTES_MAX)
-      throw new StreamRefusedError(`Remote node state is larger than limit (${length})`)
+      throw new StreamRefusedError(`the encrypted stream has too many bytes (${length})`)
     const end = HEADER_BYTES + length
     if (bytes.length < end) throw new NeedMoreError(end - bytes.length)
     const header = bytes.subarray(0, HEADER_BYTES)
@@ -161,7 +161,7 @@ export class StreamReader {
 function decompressMessage(message: Uint8Array): Uint8Array {
   return refuseInvalid(() => {
     const plain = decompress(message, DECOMPRESSED_BYTES_MAX)
-    if (plain.length === 0) throw new CodecError('decompressed message is empty')
+    if (plain.length === 0) throw new CodecError('the compressed data has no message')
     return plain
   })
 }
@@ -185,6 +185,6 @@ function decodeComplete(unpack: () => Uint8Array): StreamMessage {
     return new StreamMessageDecoder().decode(unpack())
   } catch (cause) {
     if (!(cause instanceof NeedMoreError)) throw cause
-    throw new CodecError(`Failed to read remote state: ${cause.message}`, { cause })
+    throw new CodecError(`the peer's state is unreadable: ${cause.message}`, { cause })
   }
 }

@@ -110,6 +110,6 @@ export function encodePingPayload(coordinate: Coordinate): Uint8Array {
 /** @throws CodecError, also if the version is unknown */
 export function decodePingPayload(payload: Uint8Array): Coordinate {
   if (payload[0] !== PAYLOAD_VERSION)
-    throw new CodecError(`unsupported ping version: ${payload[0] ?? '(none)'}`)
+    throw new CodecError(`the coordinate has an unknown version: ${payload[0] ?? '(none)'}`)
   return coordinateRecord.decode(decodeMsgpack(payload, 1).value) // 1: skips the version
 }

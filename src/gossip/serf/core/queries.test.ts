@@ -264,6 +264,6 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
   if (response.type !== 'keyResponse') throw new Error('not a key response')
   expect([response.result, response.keys?.[0]]).toEqual([true, response.primaryKey])
   expect(response.message).toBe(
-    `truncated key list response, showing first ${response.keys?.length} of 60 keys`,
+    `the response has room for only ${response.keys?.length} of 60 keys`,
   )
 })

@@ -276,8 +276,8 @@ export class Serf implements AsyncDisposable {
    */
   async leave({ directTo = [] }: DirectOptions = {}): Promise<void> {
     if (this.#core.state === 'left') return
-    if (this.#core.state === 'leaving') throw new SerfStateError('Leave already in progress')
-    if (this.#core.state === 'shutdown') throw new SerfStateError('Leave called after Shutdown')
+    if (this.#core.state === 'leaving') throw new SerfStateError('this node is already leaving')
+    if (this.#core.state === 'shutdown') throw new SerfStateError('this node has stopped, so it cannot leave')
     this.#core.state = 'leaving'
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordLeave())
     void this.#snapshotFile?.flush(true) // the process may end soon
@@ -366,7 +366,7 @@ export class Serf implements AsyncDisposable {
 
   async #join(addresses: readonly string[], options: JoinOptions): Promise<JoinResult> {
     if (this.#core.state !== 'alive')
-      throw new SerfStateError("Serf can't Join after Leave or Shutdown")
+      throw new SerfStateError("this node has left or stopped, so it cannot join")
     this.#core.ignoresOldEvents = options.ignoreOldEvents ?? false
     const { signal } = options
     const result = await this.memberlist.join(addresses, signal === undefined ? {} : { signal })
@@ -388,7 +388,7 @@ export class Serf implements AsyncDisposable {
       clock: this.#deps.clock,
       timeoutMs: this.#config.broadcastTimeoutMs,
       signal: this.#stopping.signal,
-      timeoutError: () => new BroadcastTimeoutError('timed out broadcasting node removal'),
+      timeoutError: () => new BroadcastTimeoutError('the removal was not gossiped in time'),
     })
   }
 

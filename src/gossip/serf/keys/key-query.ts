@@ -46,7 +46,7 @@ export function shortenKeyList(
   const all = response.keys ?? []
   let shortened = response
   for (let count = all.length - 1; count >= 0 && !fits(shortened); count--) {
-    const message = `truncated key list response, showing first ${count} of ${all.length} keys`
+    const message = `the response has room for only ${count} of ${all.length} keys`
     shortened = { ...response, keys: all.slice(0, count), message }
   }
   return shortened

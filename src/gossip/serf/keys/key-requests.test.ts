@@ -84,9 +84,9 @@ test('malformed responses count as failures, with the wording of Serf, and ackno
   ]).requests.send('list')
   expect([responses.error, responses.responses]).toEqual(['3/3 nodes reported failure', 3])
   expect(responses.messages).toEqual({
-    a: 'Invalid key query response type: [7 128]',
-    b: 'Invalid key query response type: []',
-    c: 'Failed to decode key query response: [8 193]',
+    a: 'the response is not about keys: [7 128]',
+    b: 'the response is not about keys: []',
+    c: 'the response is unreadable: [8 193]',
   })
 })
 

@@ -80,16 +80,13 @@ export class KeyRequests {
 
 const KEY_RESPONSE_TYPE = 8
 
-/**
- * Decodes a member's response to a key query. An invalid response becomes an error, with the same
- * message as in Serf.
- */
+/** Decodes a member's response to a key query. An invalid response becomes an error. */
 function decodeResponse(payload: Uint8Array): Pick<KeyResponse, 'result' | 'message' | 'keys'> {
   const response = ifValid(() => decodeSerfMessage(payload))
   if (response?.type === 'keyResponse') return response
   const hasRightType = payload[0] === KEY_RESPONSE_TYPE
   const problem = hasRightType
-    ? 'Failed to decode key query response'
-    : 'Invalid key query response type'
+    ? 'the response is unreadable'
+    : 'the response is not about keys'
   return { result: false, message: `${problem}: [${payload.join(' ')}]`, keys: undefined }
 }

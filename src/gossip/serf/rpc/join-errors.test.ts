@@ -17,7 +17,7 @@ test('a join that reaches no peer is reported with the wording of Serf, one line
     failed('10.0.0.8', new Error('10.0.0.8:7946: no response within 10000 ms')),
     failed(
       '/10.0.0.9',
-      Object.assign(new Error('empty node name provided'), { code: 'MEMBERLIST_TARGET' }),
+      Object.assign(new Error('the name before the slash is empty'), { code: 'MEMBERLIST_TARGET' }),
     ),
     failed(
       'web',
@@ -30,7 +30,7 @@ test('a join that reaches no peer is reported with the wording of Serf, one line
     '\t* Failed to join 10.0.0.7: dial tcp 10.0.0.7:7946: connect: connection refused',
     '\t* Failed to join fd00::7: dial tcp [fd00::7]:1: connect: no route to host',
     '\t* Failed to join 10.0.0.8: no response within 10000 ms',
-    '\t* Failed to resolve /10.0.0.9: empty node name provided',
+    '\t* Failed to resolve /10.0.0.9: the name before the slash is empty',
     '\t* Failed to resolve web: lookup web: no such host',
     '\t* Failed to join 192.0.2.1: no route',
     '',

@@ -35,6 +35,6 @@ async function saveKeyring({ keyring, keyringPath }: KeyringConfig): Promise<str
     await writeKeyringFile(keyringPath, keyring)
     return undefined
   } catch (failure) {
-    return `Failed to write keyring file: ${messageOf(failure)}`
+    return `the keyring was not saved: ${messageOf(failure)}`
   }
 }

@@ -104,7 +104,7 @@ test('if the keyring file cannot be written, the response to the key query says 
     await answerKeyQuery(query, { keyring, keyringPath: path }, () => true),
   )
   expect(response).toMatchObject({ type: 'keyResponse', result: false })
-  expect(response).toHaveProperty('message', expect.stringMatching(/^Failed to write keyring file: /))
+  expect(response).toHaveProperty('message', expect.stringMatching(/^the keyring was not saved: /))
   expect([keyring.keys.length, existsSync(path)]).toEqual([2, false])
 })
 

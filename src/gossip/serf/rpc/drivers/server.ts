@@ -41,7 +41,7 @@ class RpcListenError extends MusterError {
     const option = typeof bind === 'string' ? '-socket' : '-rpc-addr'
     const advice = `choose another address with ${option}. To see who has it: ss -lnp`
     super(
-      `Error starting RPC listener on ${formatTarget(bind)}: ${messageOf(options.cause)}; ${advice}`,
+      `cannot listen for RPC on ${formatTarget(bind)}: ${messageOf(options.cause)}; ${advice}`,
       options,
     )
   }
