@@ -58,7 +58,9 @@ const schema = JSON.parse(schemaDocument()) as {
 }
 
 test('this test has a sample for every setting of `cluster`', () => {
-  expect([...Object.keys(SAMPLES), 'discover'].sort()).toEqual(Object.keys(schema.properties.cluster.properties).sort())
+  expect([...Object.keys(SAMPLES), 'discover'].sort()).toEqual(
+    Object.keys(schema.properties.cluster.properties).sort(),
+  )
 })
 
 test.each(Object.entries(SAMPLES))(
@@ -98,7 +100,10 @@ test.each<[string, ConfigInput]>([
   ['-discover', { flags: { discover: ['shop'] } }],
   ['MUSTER_CLUSTER_DISCOVER', { env: { MUSTER_CLUSTER_DISCOVER: 'shop' } }],
 ])('the agent refuses discover from %s, and names join', (where, input) => {
-  const world = fakeWorld({ '/muster.yaml': 'cluster: { discover: shop }', '/serf.json': '{"discover": "shop"}' })
+  const world = fakeWorld({
+    '/muster.yaml': 'cluster: { discover: shop }',
+    '/serf.json': '{"discover": "shop"}',
+  })
   expect(() => loadConfig(input, world)).toThrow(new RegExp(`${where}.*no mDNS.*"join"`))
 })
 

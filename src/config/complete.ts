@@ -10,8 +10,6 @@ import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 import type { NodeSettings } from '../cluster/node/schema.ts'
 
-type ClusterSettings = Settings['cluster']
-
 export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   /** The path of HAProxy's configuration file. */
   readonly config: string

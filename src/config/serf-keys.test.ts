@@ -78,10 +78,7 @@ test("this test has a sample for every key of Serf's configuration files", () =>
 test.each(Object.entries(SAMPLES))(
   'the key %s in a Serf file changes the configuration or is listed as a key without effect',
   (key, sample) => {
-    const [plain, given] = [
-      load({}),
-      load({ [key]: sample }),
-    ]
+    const [plain, given] = [load({}), load({ [key]: sample })]
     if (WITHOUT_EFFECT.includes(key)) expect({ ...given, warnings: [] }).toEqual(plain)
     else if (key === 'syslog_facility')
       expect(load({ [key]: sample, enable_syslog: true })).toMatchObject({
@@ -105,7 +102,5 @@ test('keys in a Serf file can be in upper or lower case', () => {
 })
 
 test('an empty value in a Serf file has no effect', () => {
-  expect(
-    load({ enable_syslog: false, discover: '' }),
-  ).toEqual(load({}))
+  expect(load({ enable_syslog: false, discover: '' })).toEqual(load({}))
 })

@@ -40,7 +40,10 @@ test('while the agent is down, commands try no port that any user can take', asy
     ['keys', '--install', KEY],
     ['event', 'deploy', 'secret'],
   ]) {
-    const { status, stderr } = spawnSync(process.execPath, [MUSTER, ...words], { env, encoding: 'utf8' })
+    const { status, stderr } = spawnSync(process.execPath, [MUSTER, ...words], {
+      env,
+      encoding: 'utf8',
+    })
     expect(stderr).toContain(`${tier.directory}/agent.sock`)
     expect(stderr).not.toContain(':7373')
     expect(status).toBe(3)

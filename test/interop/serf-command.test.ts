@@ -21,17 +21,31 @@ beforeAll(async () => {
     cluster: { rpc: cluster.ip(1) },
     event_handlers: handlers,
   })
-  stock = await cluster.start('serf', 'stock', 2, handlers.map(handler => `-event-handler=${handler}`))
-  await eventually(() => ours.process.output, output => output.includes('the agent is up'))
+  stock = await cluster.start(
+    'serf',
+    'stock',
+    2,
+    handlers.map(handler => `-event-handler=${handler}`),
+  )
+  await eventually(
+    () => ours.process.output,
+    output => output.includes('the agent is up'),
+  )
   await serf(ours, 'join', stock.address)
-  await eventually(() => members(stock), rows => rows.length === 2)
+  await eventually(
+    () => members(stock),
+    rows => rows.length === 2,
+  )
 })
 
 afterAll(() => cluster[Symbol.asyncDispose]())
 
 /** Waits for the handlers of both agents. @returns the lines that they have written */
 function handled(event: string): Promise<string[]> {
-  return eventually(() => linesOf(join(cluster.directory, event)).sort(), lines => lines.length >= 2)
+  return eventually(
+    () => linesOf(join(cluster.directory, event)).sort(),
+    lines => lines.length >= 2,
+  )
 }
 
 test('serf members lists the members of a Muster agent', async () => {
@@ -57,25 +71,51 @@ test.concurrent('serf query at a Muster agent gets the response of each member',
 })
 
 test.concurrent('muster query prints the responses of the members that match', async () => {
-  const query = (...options: string[]) => cluster.ask(ours, 'query', 'greet', 'you', '--timeout=5s', ...options)
-  const [text, json] = await Promise.all([query('--node', 'stock'), query('--tag', 'rack=^a', '-o', 'json')])
-  expect(text.split('\n').sort()).toEqual(['The query reached 1 member; 1 responded', 'stock  hello you'])
-  expect(JSON.parse(json)).toEqual({ reached: ['ours'], responses: [{ from: 'ours', text: 'hello you\n' }] })
+  const query = (...options: string[]) =>
+    cluster.ask(ours, 'query', 'greet', 'you', '--timeout=5s', ...options)
+  const [text, json] = await Promise.all([
+    query('--node', 'stock'),
+    query('--tag', 'rack=^a', '-o', 'json'),
+  ])
+  expect(text.split('\n').sort()).toEqual([
+    'The query reached 1 member; 1 responded',
+    'stock  hello you',
+  ])
+  expect(JSON.parse(json)).toEqual({
+    reached: ['ours'],
+    responses: [{ from: 'ours', text: 'hello you\n' }],
+  })
 })
 
 test.concurrent('muster tags shows and changes what serf tags has set, and other members see the change', async () => {
   await serf(ours, 'tags', '-set', 'spare=yes')
-  expect(JSON.parse(await cluster.ask(ours, 'tags', '-o', 'json'))).toMatchObject({ tags: { spare: 'yes' } })
-  expect(await cluster.ask(ours, 'tags', '--set', 'disk=ssd', '--delete', 'spare')).toBe('disk=ssd\nrack=a1')
-  await eventually(() => members(stock), rows => rows.some(({ tags }) => tags['disk'] === 'ssd'))
+  expect(JSON.parse(await cluster.ask(ours, 'tags', '-o', 'json'))).toMatchObject({
+    tags: { spare: 'yes' },
+  })
+  expect(await cluster.ask(ours, 'tags', '--set', 'disk=ssd', '--delete', 'spare')).toBe(
+    'disk=ssd\nrack=a1',
+  )
+  await eventually(
+    () => members(stock),
+    rows => rows.some(({ tags }) => tags['disk'] === 'ssd'),
+  )
 })
 
 test.concurrent('serf info, rtt, reachability and monitor work at a Muster agent', async () => {
   expect(await serf(ours, 'info')).toContain('name = ours')
   // An agent knows the coordinate of a member only after a probe.
-  for (const [agent, other] of [[ours, 'stock'], [stock, 'ours']] as const)
-    await eventually(() => serf(agent, 'rtt', other), text => /rtt: [\d.]+ ms/.test(text))
+  for (const [agent, other] of [
+    [ours, 'stock'],
+    [stock, 'ours'],
+  ] as const)
+    await eventually(
+      () => serf(agent, 'rtt', other),
+      text => /rtt: [\d.]+ ms/.test(text),
+    )
   expect(await serf(ours, 'reachability')).toContain('all live nodes')
   const monitor = cluster.spawn([programPath('serf'), 'monitor', `-rpc-addr=${ours.rpc}`])
-  await eventually(() => monitor.output, output => output.includes('[INFO] agent: the agent is up'))
+  await eventually(
+    () => monitor.output,
+    output => output.includes('[INFO] agent: the agent is up'),
+  )
 })

@@ -94,7 +94,16 @@ test('the files and data of a Serf installation start Muster unchanged, and then
       MUSTER_RUN_DIR: `${root}/r`,
     }
     const started = new TestProcess(
-      [...namespace.enter, 'sh', '-c', WITH_PID, join(root, 'pid'), program, 'agent', `-config-dir=${root}/etc/serf/`],
+      [
+        ...namespace.enter,
+        'sh',
+        '-c',
+        WITH_PID,
+        join(root, 'pid'),
+        program,
+        'agent',
+        `-config-dir=${root}/etc/serf/`,
+      ],
       env,
     )
     await eventually(

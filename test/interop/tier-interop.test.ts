@@ -17,7 +17,11 @@ test('a web server beside a stock Serf agent gets traffic while the agent has th
     tier.web(name, host)
   await tier.serf('always', 2, ['-tag', 'role=backend', '-join', tier.gossip(1)])
   const changing = await tier.serf('changing', 3, ['-tag', 'role=db', '-join', tier.gossip(1)])
-  const untilServedBy = (servers: string) => eventually(() => askMany(tier.site), names => names.join() === servers)
+  const untilServedBy = (servers: string) =>
+    eventually(
+      () => askMany(tier.site),
+      names => names.join() === servers,
+    )
   await untilServedBy('always')
   for (const wayOut of [['tags', '-set', 'role=db'], ['leave']]) {
     await serf(changing, 'tags', '-set', 'role=backend')

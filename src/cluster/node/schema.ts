@@ -44,7 +44,10 @@ export const cluster = section({
   retry_max: count(1e9).optional().describe('No effect. The agent never gives up.'),
   replay: flag.default(false).describe('Replay old user events when joining.'),
   discover: text
-    .refine(() => false, 'Muster has no mDNS. Name a member with "join" instead: cluster.join, -join, MUSTER_CLUSTER_JOIN or start_join')
+    .refine(
+      () => false,
+      'Muster has no mDNS. Name a member with "join" instead: cluster.join, -join, MUSTER_CLUSTER_JOIN or start_join',
+    )
     .optional()
     .describe('An error, because Muster has no mDNS. Use `join`.'),
   profile: z

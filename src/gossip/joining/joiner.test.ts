@@ -118,7 +118,7 @@ test('a join that throws does not stop the joiner', async () => {
   const target = cluster(() => false)
   target.join = address => {
     target.attempts.push(String(address))
-    return Promise.reject(new Error("this node has left or stopped, so it cannot join"))
+    return Promise.reject(new Error('this node has left or stopped, so it cannot join'))
   }
   const { warnings } = await run(target, ['a'], () => target.attempts.length > 3)
   expect(target.attempts.length).toBeGreaterThan(3)

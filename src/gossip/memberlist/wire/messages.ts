@@ -224,7 +224,8 @@ export class StreamMessageDecoder {
       checkLimit('the size of the user message', length, USER_BYTES_MAX)
       return { type, body: bytesAt(message, end, length) }
     }
-    if (type !== 'pushPull') throw new CodecError(`a stream cannot have this type of message (${message[0] ?? 'none'})`)
+    if (type !== 'pushPull')
+      throw new CodecError(`a stream cannot have this type of message (${message[0] ?? 'none'})`)
     this.#header ??= this.#decodeNext(pushPullHeader, message)
     const { join, nodeCount, userStateBytes } = this.#header
     checkLimit('the count of members', nodeCount, NODES_MAX)

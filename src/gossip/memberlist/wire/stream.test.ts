@@ -79,7 +79,9 @@ test('a peer with another key is told the reason, which it can show to its user'
 test('invalid compression is answered with the reason; an unknown message type gets no response', () => {
   expect(responseTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
   expect(responseTo(compress(new Uint8Array(0)))).toBe('the compressed data has no message')
-  expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow('a stream cannot have this type of message (99)')
+  expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow(
+    'a stream cannot have this type of message (99)',
+  )
 })
 
 test('lengths above the limits are refused before the data arrives', () => {

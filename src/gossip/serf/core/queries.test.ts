@@ -263,7 +263,5 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
   const response = decodeSerfMessage(payload)
   if (response.type !== 'keyResponse') throw new Error('not a key response')
   expect([response.result, response.keys?.[0]]).toEqual([true, response.primaryKey])
-  expect(response.message).toBe(
-    `the response has room for only ${response.keys?.length} of 60 keys`,
-  )
+  expect(response.message).toBe(`the response has room for only ${response.keys?.length} of 60 keys`)
 })

@@ -277,7 +277,8 @@ export class Serf implements AsyncDisposable {
   async leave({ directTo = [] }: DirectOptions = {}): Promise<void> {
     if (this.#core.state === 'left') return
     if (this.#core.state === 'leaving') throw new SerfStateError('this node is already leaving')
-    if (this.#core.state === 'shutdown') throw new SerfStateError('this node has stopped, so it cannot leave')
+    if (this.#core.state === 'shutdown')
+      throw new SerfStateError('this node has stopped, so it cannot leave')
     this.#core.state = 'leaving'
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordLeave())
     void this.#snapshotFile?.flush(true) // the process may end soon
@@ -366,7 +367,7 @@ export class Serf implements AsyncDisposable {
 
   async #join(addresses: readonly string[], options: JoinOptions): Promise<JoinResult> {
     if (this.#core.state !== 'alive')
-      throw new SerfStateError("this node has left or stopped, so it cannot join")
+      throw new SerfStateError('this node has left or stopped, so it cannot join')
     this.#core.ignoresOldEvents = options.ignoreOldEvents ?? false
     const { signal } = options
     const result = await this.memberlist.join(addresses, signal === undefined ? {} : { signal })
