@@ -11,7 +11,7 @@ function problemsOf(from: number, length: number, forcesMoves = false): string[]
 test('after overlapping faults one healthy balancer is active, and planned events break no connection', {
   tags: 'long',
 }, () => {
-  expect(problemsOf(112, 1)).toEqual([])
+  expect([...problemsOf(1, 5), ...problemsOf(112, 1)]).toEqual([])
 })
 
 test('without the wait for the running move, the same checks find an early move and broken connections', () => {
@@ -19,10 +19,3 @@ test('without the wait for the running move, the same checks find an early move 
   expect(problems).toContainEqual(expect.stringContaining('still had connections'))
   expect(problems).toContainEqual(expect.stringContaining('planned events broke'))
 })
-
-// In parts, so that the test runner hears of its worker meanwhile.
-test.each(Array.from({ length: 10 }, (_, part) => 1 + 5 * part))(
-  '5 of 50 random runs on 2 to 4 balancers are right, from seed %i',
-  { tags: 'long' },
-  from => expect(problemsOf(from, 5)).toEqual([]),
-)

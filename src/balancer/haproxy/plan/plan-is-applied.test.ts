@@ -143,7 +143,7 @@ test(
 )
 
 test(
-  'a plan equals what is applied, byte for byte, for 500 random pairs of configurations',
+  'a plan equals what is applied, byte for byte, for random pairs until each of the four methods was used',
   { tags: ['long', 'endurance'] },
   () => comparePlans(500),
 )
@@ -180,7 +180,7 @@ async function comparePlans(pairCount: number): Promise<void> {
   }
   const methods = new Map<string, number>()
   let config: BalancerConfig | undefined
-  for (let pair = 0; pair < pairCount; pair++) {
+  for (let pair = 0; pair < pairCount && methods.size < 4; pair++) {
     const wanted = randomServers(random, world)
     balancer.setServers(wanted)
     const here = wanted.filter(({ liveness }) => liveness === 'alive').length

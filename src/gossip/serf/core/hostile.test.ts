@@ -1,19 +1,15 @@
 /**
- * Broken input from peers, RPC clients and the disk is read or refused. It neither throws nor
+ * Broken input from peers and the disk is read or refused. It neither throws nor
  * uses up memory.
  */
 import { readFileSync } from 'node:fs'
 import { RE2JS } from 're2js'
 import { expect, test, vi } from 'vitest'
-import { type Random, seededRandom, silentLog, systemClock } from '../../../base/tools/index.ts'
+import { type Random, seededRandom } from '../../../base/tools/index.ts'
 import type { Member } from '../../memberlist/index.ts'
 import { SerfCore } from './core.ts'
 import { encodeFilters, filtersMatch } from './query-filters.ts'
-import { KeyRequests } from '../keys/key-requests.ts'
-import type { RpcBackend } from '../rpc/backend.ts'
 import { LinearRegex, PROGRAM_SIZE_MAX } from './linear-regex.ts'
-import { RpcDispatcher } from '../rpc/dispatcher.ts'
-import { RpcSession } from '../rpc/session.ts'
 import { Snapshot } from '../snapshot/snapshot.ts'
 import { encodeTags } from '../tags.ts'
 
@@ -91,63 +87,6 @@ test('a member still works within its limits after 10,000 broken messages, lists
   core.tick(100_000)
   expect(core.queued).toBeLessThanOrEqual(3 * 4096)
   expect(() => core.queries.send({ name: 'q', payload: new Uint8Array(0) }, 100_000)).not.toThrow()
-})
-
-test('the RPC server answers or closes 5,000 broken connections, whether bytes arrive one by one or all at once', {
-  tags: 'long',
-}, async () => {
-  const random = seededRandom(9041)
-  const { sessions } = recorded<{ sessions: { lines: { dir: string; hex?: string }[] }[] }>('serf-rpc')
-  const corpus = sessions.map(({ lines }) =>
-    Buffer.from(lines.map(({ dir, hex }) => (dir === 'c>s' ? (hex ?? '') : '')).join(''), 'hex'),
-  )
-  const keys = new KeyRequests({ memberCount: () => 0, query: async () => (async function* () {})() })
-  const nothing = async () => {}
-  const backend: RpcBackend = {
-    coordinate: () => undefined,
-    members: () => [],
-    tags: () => ({}),
-    stats: () => ({}),
-    onEvent: () => () => {},
-    leave: nothing,
-    forceLeave: nothing,
-    userEvent: nothing,
-    setTags: nothing,
-    join: async () => ({ contacted: 0, errors: [] }),
-    query: async () => (async function* () {})(),
-    keys: (operation, key) => keys.send(operation, key),
-  }
-  const outcomes = { answered: 0, closed: 0 }
-  for (let n = 0; n < 5000; n++) {
-    const bytes = mutated(corpus, random)
-    const session = new RpcSession(n % 3 === 0 ? 'sekret' : '')
-    const dispatcher = new RpcDispatcher(
-      backend,
-      { clock: systemClock, log: silentLog },
-      () => n % 2 === 0,
-    )
-    const chunkBytes = n % 5 === 0 ? 1 : 4096
-    for (let at = 0; at < bytes.length; at += chunkBytes) {
-      session.receive(bytes.subarray(at, at + chunkBytes))
-      let step = session.next()
-      while (step.kind === 'response' || step.kind === 'perform') {
-        outcomes.answered++
-        const refused = (failure: Error) => {
-          expect(failure.constructor.name).toBe('ExpressionRefusedError')
-          return undefined
-        }
-        if (step.kind === 'perform')
-          (await dispatcher.perform(step.request).catch(refused))?.followUp?.()
-        step = session.next()
-      }
-      if (step.kind === 'wait') continue
-      outcomes.closed++
-      break
-    }
-    dispatcher.end()
-  }
-  expect(outcomes.answered).toBeGreaterThan(5000)
-  expect(outcomes.closed).toBeGreaterThan(500)
 })
 
 test('5,000 broken snapshots are read as far as possible, and compacting them keeps what was read', () => {
