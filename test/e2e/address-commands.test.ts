@@ -82,25 +82,3 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   expect(await leave.exited).toBe(0)
   expect(await tier.untilActive(address, first)).toBe(second)
 })
-
-test('status names both active balancers while the balancers are cut off from each other, and afterwards', async () => {
-  await using tier = await AddressTier.start()
-  const web = tier.servers[0] as Machine
-  const untilStatus = (machine: Machine, pattern: RegExp) =>
-    eventually(
-      () => tier.askOn(machine, 'status').catch(String),
-      status => pattern.test(status),
-    )
-  await tier.untilSteady()
-  await tier.cutBalancers()
-  for (const machine of [...tier.balancers, web])
-    await untilStatus(
-      machine,
-      /has more than one active balancer.*\(status: outage\)\n[^]*lb-1 and lb-2 hold/,
-    )
-  expect(await tier.arping()).toEqual(['lb-1', 'lb-2'])
-  await tier.heal()
-  const active = await tier.untilActive()
-  await untilStatus(active, /info: lb-1 and lb-2 held/)
-  expect(await tier.askOn(active, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
-})

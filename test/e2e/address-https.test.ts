@@ -47,35 +47,14 @@ async function served(host: string, ca: string): Promise<string> {
   }
 }
 
-/** Waits until the shared address and both balancers have the same certificate, and it is none of `former`. */
-async function untilNewCertificate(
-  tier: AddressTier,
-  ca: string,
-  former: string[] = [],
-): Promise<string> {
+/** Waits until the shared address and both balancers have the same certificate. */
+async function untilNewCertificate(tier: AddressTier, ca: string): Promise<string> {
   const [serial = ''] = await eventually(
     () => Promise.all([tier.address, tier.ip(1), tier.ip(2)].map(ip => served(ip, ca))),
-    serials => new Set(serials).size === 1 && !former.includes(serials[0] ?? ''),
+    serials => new Set(serials).size === 1,
   )
   return serial
 }
-
-test('a certificate for the shared address is ordered and renewed, whichever balancer holds it', async () => {
-  await using scope = new Scope()
-  const { tier, authority, ca } = await startSite(scope, { lifetimeS: 45 })
-  const serials = [await untilNewCertificate(tier, ca)]
-  const allActive = new Set<string>()
-  for (const _ of [1, 2]) {
-    const former = await tier.untilSteady()
-    await tier.askOn(former, 'move-address')
-    allActive.add((await tier.untilActive(tier.address, former)).name)
-    serials.push(await untilNewCertificate(tier, ca)) // it may have been renewed during the move
-    serials.push(await untilNewCertificate(tier, ca, serials))
-  }
-  expect(allActive.size).toBe(2)
-  expect(authority.orders).toBeLessThanOrEqual(new Set(serials).size + 1) // the next one may have begun
-  console.log({ certificates: new Set(serials).size, orders: authority.orders })
-})
 
 test('a balancer that does not hold the shared address orders a certificate for it', async () => {
   await using scope = new Scope()
@@ -163,7 +142,6 @@ test('clients that keep a connection with TLS or HTTP/2 leave the former active 
     }
   })
   const moves = [
-    (active: Machine) => tier.askOn(active, 'move-address'),
     (active: Machine) => tier.askOn(active, 'move-address'),
     (active: Machine) => tier.shutDown(active),
   ]

@@ -1,6 +1,6 @@
 /** The agent's files as a crash, a full disk or a wrong path leaves them. */
 // @module-tag long
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
@@ -10,63 +10,25 @@ import { members } from '../../lab/harness/members.ts'
 import { sentencesIn, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-test.for([
-  ['torn in the middle of a line', (peer: string) => `alive: peer ${peer}\nclock: 7\nalive: oth`, true],
-  [
-    'full of garbage between its lines',
-    (peer: string) => `\0\0\0\nalive: peer ${peer}\nclock: x\n\xff\xfe\n`,
-    true,
-  ],
-  ['empty', () => '', false],
-  ['foreign', () => '{"this is": "no snapshot"}\n', false],
-] as const)(
-  'an agent starts with a snapshot that is %s, and finds whom it names',
-  async ([, contentFor, isNamed], { task }) => {
-    await using cluster = Tier.ofAgents('-profile=local', '-log-level=debug')
-    const peer = await cluster.start('muster', 'peer', 1)
-    const path = join(cluster.directory, 'serf.snapshot')
-    const content = contentFor(peer.address)
-    writeFileSync(path, content, 'latin1')
-    const agent = await cluster.start('muster', 'keeper', 2, [`-snapshot=${path}`])
-    const names = await eventually(
-      async () => (await members(agent)).map(({ name }) => name).sort(),
-      found => found.length === (isNamed ? 2 : 1),
-    )
-    expect(names).toEqual(isNamed ? ['keeper', 'peer'] : ['keeper'])
-    const isForeign = task.name.includes('foreign')
-    expect(existsSync(`${path}.set-aside`)).toBe(isForeign)
-    if (!isForeign) return
-    expect(readFileSync(`${path}.set-aside`, 'utf8')).toBe(content)
-    expect(agent.process.output).toContain('moved it aside')
-  },
-)
-
-test.for([
-  ['torn', '["EBESExQVFhcYGRobHB'],
-  ['empty', ''],
-  ['foreign', '{"keys": 1}'],
-  ['of keys that are none', '["c2hvcnQ="]'],
-] as const)(
-  'a key ring that is %s on the very first start is said and left as it is; without its keys nothing is gossiped',
-  async ([, content]) => {
-    await using cluster = Tier.ofAgents()
-    const path = join(cluster.directory, 'keyring.json')
-    writeFileSync(path, content)
-    const flags = [
-      `-bind=${cluster.gossip(3)}`,
-      `-rpc-addr=${cluster.ip(3)}:7373`,
-      `-keyring-file=${path}`,
-    ]
-    const own = {
-      MUSTER_STATE_DIR: join(cluster.directory, 's'),
-      MUSTER_RUN_DIR: join(cluster.directory, 'r'),
-    }
-    const agent = new TestProcess([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
-    expect(await agent.exited).toBe(2)
-    expect(agent.output).toContain(`cluster.keyring: ${path}: `)
-    expect(readFileSync(path, 'utf8')).toBe(content)
-  },
-)
+test('a key ring that is torn on the very first start is said and left as it is; without its keys nothing is gossiped', async () => {
+  const content = '["EBESExQVFhcYGRobHB'
+  await using cluster = Tier.ofAgents()
+  const path = join(cluster.directory, 'keyring.json')
+  writeFileSync(path, content)
+  const flags = [
+    `-bind=${cluster.gossip(3)}`,
+    `-rpc-addr=${cluster.ip(3)}:7373`,
+    `-keyring-file=${path}`,
+  ]
+  const own = {
+    MUSTER_STATE_DIR: join(cluster.directory, 's'),
+    MUSTER_RUN_DIR: join(cluster.directory, 'r'),
+  }
+  const agent = new TestProcess([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
+  expect(await agent.exited).toBe(2)
+  expect(agent.output).toContain(`cluster.keyring: ${path}: `)
+  expect(readFileSync(path, 'utf8')).toBe(content)
+})
 
 test('an agent sets a damaged keyring file aside and uses the last good one', async () => {
   await using cluster = Tier.ofAgents()

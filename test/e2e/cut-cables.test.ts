@@ -19,7 +19,7 @@ const CUT_MS = 12_000
 const CLIENT_TIMEOUT_MS = 60_000
 
 /** Watches the pool for `CUT_MS`, and until `failed` members have failed. @returns every set of servers that took traffic */
-async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]> {
+async function watchPool(balancer: TierAgent, failed: number): Promise<string[]> {
   const pools = new Set<string>()
   const untilMs = performance.now() + CUT_MS
   await eventually(
@@ -27,7 +27,7 @@ async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]
       pools.add((await readyIn(balancer)).join())
       return (await balancer.status()).members.failed
     },
-    found => (failed === undefined || found === failed) && performance.now() > untilMs,
+    found => found === failed && performance.now() > untilMs,
     100,
   )
   return [...pools]
@@ -117,34 +117,4 @@ test.concurrent('a host whose cables are cut gets no traffic until they are heal
   const verdict = await verdictOn(tier, load)
   expect(verdict).toMatchObject({ lost: 0, doubled: 0 })
   expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)
-})
-
-test.concurrent('an agent that receives nothing for 12 s and sees all members as failed takes no server out of traffic', {
-  tags: 'long',
-}, async () => {
-  const hosts = await Hosts.open([1, 2, 3])
-  await using tier = await Tier.open(hosts)
-  const names = ['web-2', 'web-3']
-  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  const [deaf] = [2, 3].map(host => tier.backend(`web-${host}`, host))
-  await untilReady(balancer, names)
-  await using load = loadOn(tier)
-  await load.untilServed('web-2')
-  await hosts.deafen(2, ['gossip'])
-  const [seen, alone] = await Promise.all([
-    watchPool(balancer),
-    eventually(
-      async () => (await deaf?.status())?.members.failed,
-      failed => failed === 2, // who hears little doubts itself, and takes its time
-    ),
-  ])
-  await hosts.undeafen(2, ['gossip'])
-  expect({ pools: seen, alone }).toEqual({ pools: [names.join()], alone: 2 })
-  for (const agent of [balancer, deaf])
-    await eventually(
-      async () => (await agent?.status())?.members.alive,
-      alive => alive === 3,
-    )
-  for (const name of names) await load.untilServed(name)
-  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })
 })

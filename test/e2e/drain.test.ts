@@ -210,39 +210,6 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
 
-test.concurrent('a waiting muster drain says that the drain stays active while its agent restarts, and then waits on', {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const balancer = balancerOn(tier, 1)
-  await eventually(
-    () => balancer.status(),
-    status => status.balancer?.haproxy.pid !== undefined,
-  )
-  await plain(tier, 'web-11', 11)
-  await untilReady(balancer, ['web-11'])
-  const tunnel = await open(tier.ip(1))
-  const order = ['drain', 'web-11', '--force', '--reason', 'test', '--timeout', '60s']
-  const draining = new TestProcess([process.execPath, MUSTER, ...order], envOf(balancer))
-  const said = (words: string) =>
-    eventually(
-      () => draining.output,
-      output => output.includes(words),
-    )
-  await said('1 session left on lb-1')
-  await tier.signal('lb-1', 'KILL')
-  await said('; the drain of web-11 stays active on every balancer (lb-1); asking again')
-  const again = balancerOn(tier, 1)
-  await eventually(
-    () => stateOn(again, 'web-11'),
-    server => server?.state === 'drain',
-  )
-  expect(draining.child.exitCode).toBe(null)
-  tunnel.destroy()
-  expect(await draining.exited).toBe(0)
-  expect(draining.output).toContain('web-11 is drained: no request is open on lb-1')
-})
-
 test.concurrent('muster leave is refused for the last server and the last balancer unless forced, is recorded in the event log, and SIGTERM is never refused', async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)

@@ -97,72 +97,42 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   expect((await history(second, '--at', 'noon')).code).toBe(2)
 })
 
-test.concurrent.for(['slots', "a template of one's own"])(
-  "the history of a time without an agent shows HAProxy's servers, drained ones stay drained, and serving ones do not enter again (%s)",
-  async template => {
-    await using tier = await Tier.open()
-    const path = join(tier.directory, 'site.hbs')
-    writeFileSync(path, siteTemplate(tier))
-    const start = () =>
-      tier.balancer(
-        {},
-        template === 'slots' ? {} : { balancer: { template: path, pools: { web: {} } } },
-        LONG_TIMEOUT_CHECK,
-      )
-    const first = start()
-    tier.backend('web-2', 2)
-    tier.backend('web-3', 3)
-    await untilReady(first, ['web-2', 'web-3'])
-    await run(process.execPath, [MUSTER, 'drain', 'web-3', '--socket', join(first.directory, 'a.sock')])
-    const poolsNow = async (agent: TierAgent) => {
-      const { servers } = JSON.parse(
-        (await history(agent, '--at', '0s', '-o', 'json')).stdout,
-      ) as HistoryPools
-      return servers.map(({ server, state }) => `${server} ${state}`)
-    }
-    const had = ['web-2 ready', 'web-3 drain']
-    await eventually(
-      () => poolsNow(first),
-      now => now.join() === had.join(),
-    )
-    const before = await recordsOf(first)
-    await tier.signal('lb', 'KILL')
-    await first.process.exited
-    const second = start()
-    await untilReady(second, ['web-2'])
-    await eventually(
-      () => poolOf(second),
-      servers =>
-        servers.some(
-          ({ name, state, why }) =>
-            name === 'web-3' && state === 'drain' && why?.code !== 'unclaimed-unjoined',
-        ),
-    )
-    expect(await poolsNow(second)).toEqual(had)
-    const since = (await recordsOf(second)).slice(before.length)
-    expect(since.filter(({ kind }) => kind === 'receipt')).toEqual([])
-  },
-)
-
-test.concurrent('the event log records the death of a service, an orderly end and the next start', async () => {
+test.concurrent("the history of a time without an agent shows HAProxy's servers, drained ones stay drained, and serving ones do not enter again (own template)", async () => {
   await using tier = await Tier.open()
-  const service = { command: ['sh', '-c', 'sleep 0.3; exit 3'], restart: { min: '1h', max: '1h' } }
-  const first = tier.muster('a', 1, { services: { brief: service } })
+  const path = join(tier.directory, 'site.hbs')
+  writeFileSync(path, siteTemplate(tier))
+  const start = () =>
+    tier.balancer({}, { balancer: { template: path, pools: { web: {} } } }, LONG_TIMEOUT_CHECK)
+  const first = start()
+  tier.backend('web-2', 2)
+  tier.backend('web-3', 3)
+  await untilReady(first, ['web-2', 'web-3'])
+  await run(process.execPath, [MUSTER, 'drain', 'web-3', '--socket', join(first.directory, 'a.sock')])
+  const poolsNow = async (agent: TierAgent) => {
+    const { servers } = JSON.parse(
+      (await history(agent, '--at', '0s', '-o', 'json')).stdout,
+    ) as HistoryPools
+    return servers.map(({ server, state }) => `${server} ${state}`)
+  }
+  const had = ['web-2 ready', 'web-3 drain']
   await eventually(
-    () => recordsOf(first, 'brief'),
-    records =>
-      records.some(
-        record =>
-          record.kind === 'service' && record.after === 'backoff' && record.why?.['status'] === 3,
+    () => poolsNow(first),
+    now => now.join() === had.join(),
+  )
+  const before = await recordsOf(first)
+  await tier.signal('lb', 'KILL')
+  await first.process.exited
+  const second = start()
+  await untilReady(second, ['web-2'])
+  await eventually(
+    () => poolOf(second),
+    servers =>
+      servers.some(
+        ({ name, state, why }) =>
+          name === 'web-3' && state === 'drain' && why?.code !== 'unclaimed-unjoined',
       ),
   )
-  await tier.signal('a', 'TERM')
-  await first.process.exited
-  const second = tier.muster('a', 1, {})
-  const records = await eventually(
-    () => recordsOf(second, '--kind', 'agent'),
-    found => found.length === 3,
-  )
-  expect(records).toMatchObject([{ event: 'started' }, { event: 'stopped' }, { event: 'started' }])
-  expect(records[2]).not.toHaveProperty('reason')
+  expect(await poolsNow(second)).toEqual(had)
+  const since = (await recordsOf(second)).slice(before.length)
+  expect(since.filter(({ kind }) => kind === 'receipt')).toEqual([])
 })

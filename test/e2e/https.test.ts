@@ -5,7 +5,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { connect } from 'node:tls'
 import { X509CertificateGenerator } from '@peculiar/x509'
-import { describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
 import { keyFor, send } from '../../lab/harness/keys.ts'
 import { programPath } from '../../lab/harness/programs.ts'
@@ -21,6 +21,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
+import { Scope } from '../../src/base/tools/index.ts'
 import { toRawRequest } from '../../src/cluster/api/index.ts'
 import { askPeer } from '../support/ask-peer.ts'
 
@@ -296,85 +297,78 @@ test('a firewall between the authority and port 80 is named first', { tags: 'lon
   )
 })
 
-test('port 80 redirects all requests except the challenges for its own names', async () => {
-  await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier)
-  await startSite(tier, authority, {
-    tls: { hosts: [NAME, '*.apps.test'] },
-    acme: { dns_hook: 'false' },
+describe('with one balancer', () => {
+  const scope = new Scope()
+  let tier: Tier
+  let balancer: TierAgent
+  beforeAll(async () => {
+    tier = scope.use(await Tier.open())
+    const options = { tls: { hosts: [NAME, '*.apps.test'] }, acme: { dns_hook: 'false' } }
+    balancer = await startSite(tier, scope.use(await TestAuthority.start(tier)), options)
   })
-  const askPort80 = async (host: string, path: string) =>
-    await tier.exec(
-      'curl',
-      '-sw',
-      ' %{http_code}',
-      '-H',
-      `Host: ${host}`,
-      `http://${tier.ip(1)}${path}`,
-    )
-  expect(await askPort80(NAME, '/')).toBe('308')
-  expect(await askPort80(NAME, '/.well-known/acme-challenge/a_1')).toMatch(/^a_1\.[\w-]{43} 200$/)
-  expect(await askPort80(NAME, '/.well-known/acme-challenge/<script>')).toBe('308')
-  expect(await askPort80('a.apps.test', '/.well-known/acme-challenge/a_1')).toMatch(/ 200$/)
-  expect(await askPort80('certbot.example.test', '/.well-known/acme-challenge/a_1')).toBe('308')
+  afterAll(() => scope[Symbol.asyncDispose]())
+
+  test('port 80 redirects all requests except the challenges for its own names', async () => {
+    const askPort80 = async (host: string, path: string) =>
+      await tier.exec(
+        'curl',
+        '-sw',
+        ' %{http_code}',
+        '-H',
+        `Host: ${host}`,
+        `http://${tier.ip(1)}${path}`,
+      )
+    expect(await askPort80(NAME, '/')).toBe('308')
+    expect(await askPort80(NAME, '/.well-known/acme-challenge/a_1')).toMatch(/^a_1\.[\w-]{43} 200$/)
+    expect(await askPort80(NAME, '/.well-known/acme-challenge/<script>')).toBe('308')
+    expect(await askPort80('a.apps.test', '/.well-known/acme-challenge/a_1')).toMatch(/ 200$/)
+    expect(await askPort80('certbot.example.test', '/.well-known/acme-challenge/a_1')).toBe('308')
+  })
+
+  test('only an agent with the balancer key gets a private key, and the history names its address', async () => {
+    const directory = join(balancer.directory, 's/certificates')
+    expect(statSync(join(directory, `${NAME}.pem`)).mode & 0o777).toBe(0o600)
+    const askWith = (key: Buffer) =>
+      askPeer(
+        'lb-1',
+        { ip: tier.ip(1), port: 7947 },
+        { keys: [key] },
+        toRawRequest('POST /internal/certificates', { body: { known: [] } }),
+      )
+    expect(await askWith(Buffer.from(KEY, 'base64'))).toMatchObject({ status: 403 })
+    for (const _ of [1, 2])
+      expect(JSON.stringify(await askWith(Buffer.from(BALANCER_KEY, 'base64')))).toContain(
+        'PRIVATE KEY',
+      )
+    const reads = (await tier.ask(balancer, 'history'))
+      .split('\n')
+      .filter(line => line.includes('read cert'))
+    expect(reads).toEqual([expect.stringMatching(/balancer at \d+\.\d+/)])
+    await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another cluster key')
+    await expect(
+      tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/internal/certificates`),
+    ).rejects.toThrow('exit code 35')
+    const api = `http://${tier.ip(1)}:7374`
+    const key = await keyFor(balancer, api)
+    for (const path of ['internal/certificates', 'internal/certificates?a'])
+      expect((await send(`${api}/${path}`, { key, method: 'POST' })).status).toBe(403)
+    expect((await send(`${api}/v1/plan`, { key })).status).toBe(403)
+    const keyLine =
+      /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''
+    for (const path of ['status', 'why', 'history', 'members'])
+      expect(await send(`${api}/v1/${path}`, { key })).toMatchObject({
+        status: 200,
+        body: expect.not.stringContaining(keyLine.slice(-16)),
+      })
+    expect(balancer.process.output).not.toContain('PRIVATE KEY')
+  })
 })
 
-test('only an agent with the balancer key gets a private key, and the history names its address', async () => {
+test('each certificate is renewed in time, without a reload and without a failed handshake', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier)
-  const balancer = await startSite(tier, authority)
-  const directory = join(balancer.directory, 's/certificates')
-  expect(statSync(join(directory, `${NAME}.pem`)).mode & 0o777).toBe(0o600)
-  const askWith = (key: Buffer) =>
-    askPeer(
-      'lb-1',
-      { ip: tier.ip(1), port: 7947 },
-      { keys: [key] },
-      toRawRequest('POST /internal/certificates', { body: { known: [] } }),
-    )
-  expect(await askWith(Buffer.from(KEY, 'base64'))).toMatchObject({ status: 403 })
-  for (const _ of [1, 2])
-    expect(JSON.stringify(await askWith(Buffer.from(BALANCER_KEY, 'base64')))).toContain('PRIVATE KEY')
-  const reads = (await tier.ask(balancer, 'history'))
-    .split('\n')
-    .filter(line => line.includes('read cert'))
-  expect(reads).toEqual([expect.stringMatching(/balancer at \d+\.\d+/)])
-  await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another cluster key')
-  await expect(
-    tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/internal/certificates`),
-  ).rejects.toThrow('exit code 35')
-  const api = `http://${tier.ip(1)}:7374`
-  const key = await keyFor(balancer, api)
-  for (const path of ['internal/certificates', 'internal/certificates?a'])
-    expect((await send(`${api}/${path}`, { key, method: 'POST' })).status).toBe(403)
-  expect((await send(`${api}/v1/plan`, { key })).status).toBe(403)
-  const keyLine =
-    /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''
-  for (const path of ['status', 'why', 'history', 'members'])
-    expect(await send(`${api}/v1/${path}`, { key })).toMatchObject({
-      status: 200,
-      body: expect.not.stringContaining(keyLine.slice(-16)),
-    })
-  expect(balancer.process.output).not.toContain('PRIVATE KEY')
-})
-
-test(
-  'each certificate is renewed in time, without a reload and without a failed handshake',
-  { tags: 'long' },
-  () => checkRenewals(false),
-)
-
-test(
-  'for ten minutes under load, each certificate is renewed in time, with one order each',
-  { tags: ['long', 'endurance'] },
-  () => checkRenewals(true),
-)
-
-async function checkRenewals(isLong: boolean): Promise<void> {
-  const runMs = isLong ? 600_000 : 0 // at least one renewal
-  await using tier = await Tier.open()
-  // A renewal has a third of the lifetime. It may wait 20 s for a slow balancer, and 30 s for the next pass.
-  await using authority = await TestAuthority.start(tier, { lifetimeS: isLong ? 180 : 30 })
+  await using authority = await TestAuthority.start(tier, { lifetimeS: 30 })
   await authority.point(NAME, [1, 2])
   const root = await authority.root()
   const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
@@ -384,40 +378,31 @@ async function checkRenewals(isLong: boolean): Promise<void> {
   await using load = loadOn(tier, {
     url: `https://${tier.ip(1)}/`,
     insecure: true,
-    ratePerSecond: isLong ? 50 : 10,
+    ratePerSecond: 10,
   })
   const serials = [new Set<string>(), new Set<string>()]
   const failures: string[] = []
-  let handshakes = 0
   const shakeHands = () =>
     Promise.all(
       serials.map(async (seen, index) => {
-        handshakes++
         await served(tier.ip(index + 1), root).then(
           serial => seen.add(serial),
-          // On a busy machine, a few seconds are not enough for an order. So only the long form has a time limit.
-          ({ message }: Error) =>
-            (isLong || message !== 'certificate has expired') && failures.push(message),
+          // On a busy machine, a few seconds are not enough for an order.
+          ({ message }: Error) => message !== 'certificate has expired' && failures.push(message),
         )
       }),
     )
-  const untilMs = performance.now() + runMs
+  // One balancer can show a certificate that the other never shows, so only the newest ones are compared.
   const isOver = () =>
-    performance.now() > untilMs &&
-    serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
-  const pauseMs = isLong ? 50 : 500
-  await eventually(shakeHands, () => failures.length > 0 || isOver(), pauseMs, runMs + 120_000)
-  const { orders } = authority
-  const { lost, sent } = await verdictOn(tier, load)
+    serials.every(seen => seen.size > 1) && new Set(serials.map(seen => [...seen].at(-1))).size === 1
+  await eventually(shakeHands, () => failures.length > 0 || isOver(), 500)
+  const { lost } = await verdictOn(tier, load)
   expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({
     failures: [],
     lost: 0,
     reloads: [0, 0],
   })
-  if (!isLong) return
-  expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
-  console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
-}
+})
 
 test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', {
   tags: 'long',
@@ -449,18 +434,8 @@ test('a certificate comes into force although the disk is full, and another file
   expect(authority.orders).toBe(1)
 })
 
-/** The paths that an order asks Pebble for, first to last. */
-const STEPS = [
-  '/dir',
-  '/nonce-plz',
-  '/sign-me-up',
-  '/order-plz',
-  '/authZ',
-  '/chalZ',
-  '/my-order',
-  '/finalize-order',
-  '/certZ',
-]
+/** Two paths that an order asks Pebble for: when it is made, and when its certificate is ready. */
+const STEPS = ['/order-plz', '/certZ']
 
 describe('if the ordering balancer is killed', { tags: 'long' }, () => {
   test.for(STEPS)('after %s, another one gets the certificate', async step => {

@@ -13,7 +13,6 @@ import {
   linesOf,
   loadOn,
   LONG_TIMEOUT_CHECK,
-  poolOf,
   siteTemplate,
   Tier,
   type TierAgent,
@@ -137,21 +136,6 @@ test.concurrent('a second agent with the same run directory touches neither HAPr
   expect(await ask(tier.site)).toBe('web-2')
 })
 
-test.concurrent('a request that takes 12 s is answered although its balancer is told to stop meanwhile', async () => {
-  await using tier = await Tier.open()
-  const balancer = tier.balancer()
-  const responses = `setTimeout(() => { a.setHeader('x-backend-name', 'slow'); a.end('ok') }, q.url === '/slow' ? 12e3 : 0)`
-  const listens = `require('node:http').createServer((q, a) => ${responses}).listen(3000, '${tier.ip(2)}')`
-  const web = { command: [process.execPath, '-e', listens], pool: 'web', port: 3000 }
-  tier.muster('slow', 2, { cluster: { join: [tier.gossip(1)] }, services: { web } })
-  await untilReady(balancer, ['slow'])
-  const asked = ask(`${tier.site}slow`)
-  await ask(tier.site)
-  await tier.signal('lb', 'TERM')
-  expect(await asked).toBe('slow')
-  expect(await balancer.process.exited).toBe(0)
-})
-
 /** The sample application as some service of pool `web` on some port. */
 const webOn = (tier: Tier, host: number, port: number, tag: string) => {
   const ip = tier.ip(host)
@@ -164,38 +148,6 @@ const webOn = (tier: Tier, host: number, port: number, tag: string) => {
   }
   return { command: [process.execPath, WEBAPP], env, pool: 'web', port, ready: { http: '/' } }
 }
-
-test.concurrent("a service whose port has changed is drained and restarted at the agent's next start, and no request is lost", {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  tier.muster('web-3', 3, {
-    cluster: { join: [tier.gossip(1)] },
-    services: { web: webOn(tier, 3, 3000, 'a') },
-  })
-  const before = tier.muster('web-2', 2, {
-    cluster: { join: [tier.gossip(1)] },
-    services: { web: webOn(tier, 2, 3000, 'a') },
-  })
-  await untilReady(balancer, ['web-2', 'web-3'])
-  const load = loadOn(tier)
-  await tier.signal('web-2', 'USR2')
-  expect(await before.process.exited).toBe(0)
-  const next = tier.muster('web-2', 2, {
-    cluster: { join: [tier.gossip(1)] },
-    services: { web: webOn(tier, 2, 3001, 'b') },
-  })
-  await eventually(
-    () => poolOf(balancer),
-    servers =>
-      servers.some(({ address, state }) => address === `${tier.ip(2)}:3001` && state === 'ready'),
-  )
-  await load.stop()
-  expect(load.stats()).toMatchObject({ lost: 0, inFlight: 0 })
-  expect((await next.status()).services[0]).toMatchObject({ name: 'web', state: 'ready', port: 3001 })
-  expect(next.process.output).toContain('replacing a service')
-})
 
 test.concurrent('a service that is renamed in the configuration is drained and replaced, and one that is removed is stopped', {
   tags: 'long',

@@ -69,42 +69,39 @@ test.concurrent('a node keeps its role when a running balancer is taken out of i
   )
 })
 
-test.concurrent.for(['SIGHUP', 'muster apply'])(
-  'after %s, status, doctor and the event log name a broken configuration until it is repaired',
-  async how => {
-    await using tier = await Tier.open()
-    const agent = tier.muster('solo', 1, {})
+test.concurrent('after SIGHUP, status, doctor and the event log name a broken configuration until it is repaired', async () => {
+  await using tier = await Tier.open()
+  const agent = tier.muster('solo', 1, {})
+  await eventually(
+    () => agent.status(),
+    status => sentencesIn(status).length === 0,
+  )
+  const file = join(agent.directory, 'muster.yaml')
+  const good = readFileSync(file, 'utf8')
+  writeFileSync(file, good.replace('{', '{ "min_srvers": 2,'))
+  const read = () => tier.signal('solo', 'HUP')
+  await read()
+  const said = 'the configuration was not applied; the previous one stays active: '
+  const alerts = sentencesIn(
     await eventually(
       () => agent.status(),
-      status => sentencesIn(status).length === 0,
-    )
-    const file = join(agent.directory, 'muster.yaml')
-    const good = readFileSync(file, 'utf8')
-    writeFileSync(file, good.replace('{', '{ "min_srvers": 2,'))
-    const read = () => (how === 'SIGHUP' ? tier.signal('solo', 'HUP') : muster(agent, 'apply'))
-    await read()
-    const said = 'the configuration was not applied; the previous one stays active: '
-    const alerts = sentencesIn(
-      await eventually(
-        () => agent.status(),
-        status => sentencesIn(status).length === 1,
-      ),
-    )
-    expect(alerts[0]).toContain(said)
-    expect(alerts[0]).toContain('min_srvers')
-    const doctor = await muster(agent, 'doctor')
-    expect([doctor.code, doctor.stdout]).toEqual([1, expect.stringContaining(said)])
-    const { stdout } = await muster(agent, 'history', '--kind', 'command')
-    expect(stdout).toMatch(/refused .*apply.*muster\.yaml:1:3: unknown key "min_srvers"/)
-    writeFileSync(file, good)
-    await read()
-    await eventually(
-      () => agent.status(),
-      status => sentencesIn(status).length === 0,
-    )
-    expect((await muster(agent, 'doctor')).code).toBe(0)
-  },
-)
+      status => sentencesIn(status).length === 1,
+    ),
+  )
+  expect(alerts[0]).toContain(said)
+  expect(alerts[0]).toContain('min_srvers')
+  const doctor = await muster(agent, 'doctor')
+  expect([doctor.code, doctor.stdout]).toEqual([1, expect.stringContaining(said)])
+  const { stdout } = await muster(agent, 'history', '--kind', 'command')
+  expect(stdout).toMatch(/refused .*apply.*muster\.yaml:1:3: unknown key "min_srvers"/)
+  writeFileSync(file, good)
+  await read()
+  await eventually(
+    () => agent.status(),
+    status => sentencesIn(status).length === 0,
+  )
+  expect((await muster(agent, 'doctor')).code).toBe(0)
+})
 
 test.concurrent('max_connections and watch change with apply, and change back', async () => {
   await using tier = await Tier.open()

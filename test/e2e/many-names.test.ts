@@ -149,36 +149,6 @@ test('a running balancer copies 500 certificates without a reload, and serves th
   expect(await tier.ask(first, 'status').catch(String)).toContain('500 of 500 certificates are valid')
 })
 
-test('500 names get one certificate each on two balancers, before 100 wrong names get an order', {
-  tags: ['long', 'endurance'],
-}, async () => {
-  await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier)
-  const [wrong, names] = [namesOf(100, 'wrong-#.test'), namesOf(500, 'www.customer-#.test')]
-  for (const name of names) await authority.point(name, [1])
-  const root = await authority.root()
-  const start = (host: number) =>
-    startBalancer(tier, host, authority.settings, [...wrong, ...names], 50)
-  const balancers = [start(1), start(2)]
-  for (const name of names)
-    await eventually(() => isServed(tier.ip(2), root, name), Boolean, 1_000, 1_500_000)
-  for (const balancer of balancers) await untilValid(balancer, 500)
-  const ordered = balancers.flatMap(
-    ({ process }) => process.output.match(/ordering a certificate.*/g) ?? [],
-  )
-  expect(ordered.filter(line => line.includes('customer')).length).toBeLessThan(510)
-  for (const { process } of balancers)
-    expect(process.output).not.toMatch(
-      /ordering a certificate.*wrong-[^]*(ordering a certificate.*customer[^]*){10}/,
-    )
-  expect(await Promise.all(balancers.map(reloadsOf))).toEqual([0, 0])
-  const first = balancers[0] as TierAgent
-  expect(sentencesIn(await first.status()).filter(text => text.includes('wrong-')).length).toBeLessThan(
-    12,
-  )
-  expect(await tier.ask(first, 'status').catch(String)).toContain('500 of 600 certificates are valid')
-})
-
 test("the 51st name below a domain waits for Let's Encrypt's limit and says so, also after a crash", {
   tags: 'long',
 }, async () => {

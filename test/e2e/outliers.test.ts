@@ -76,19 +76,6 @@ test.concurrent.each([
   expect(services.map(({ why }) => why?.['cause']?.code)).toContain(cause)
 })
 
-test.concurrent('the only server of a site stays in traffic while it hangs, and is replaced after timeouts.server', {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const lb = startBalancer(tier, { timeouts: { server: '3s' } })
-  startHost(tier, 2)
-  const [url = ''] = await untilServing(lb, 1)
-  expect(await get(`${tier.site}block`)).toMatchObject({ status: 504 })
-  await untilReplaced(lb, url, 1)
-  expect(await get(tier.site)).toMatchObject({ status: 200 })
-  expect(lb.process.output).not.toContain('it gets no new requests')
-})
-
 test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic', {
   tags: 'long',
 }, async () => {

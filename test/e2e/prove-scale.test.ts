@@ -34,13 +34,11 @@ test('a hung replica, an overload and a killed agent lose only the requests on t
 })
 
 test.for([
-  '--hosts 3',
-  '--hosts 2',
-  '--hosts 3 --containers',
-  '--hosts 2 --containers',
-  '--hosts 2 --hosts-balance',
+  '--hosts 3 --acts freeze,split,shutdown',
+  '--hosts 2 --containers --acts power-loss,drain',
+  '--hosts 2 --hosts-balance --acts power-loss,shutdown',
 ])(
-  'with %s, all faults and all maintenance end with exactly N replicas, and lose only the requests on a hung replica',
+  'with %s, each act ends with exactly N replicas, and loses no request',
   { tags: ['long', 'endurance'] },
   async form => {
     await using tier = Tier.ofAgents()

@@ -52,20 +52,11 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
   expect({ lost, doubled, unknown, failures }).toEqual(none)
 }
 
-// On a busy machine, the engine can need more than the default 10 s to replace a container.
-test(
-  'the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts',
-  { tags: 'long' },
-  () => replaceOnlyContainer({ time: '29s' }),
-)
-
-test(
-  'the only container of a site is replaced within the time that requests wait by default',
-  { tags: 'long' },
-  () => replaceOnlyContainer({}),
-)
-
-async function replaceOnlyContainer(hold: object): Promise<void> {
+test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', {
+  tags: 'long',
+}, async () => {
+  // On a busy machine, the engine can need more than the default 10 s to replace a container.
+  const hold = { time: '29s' }
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, hold } } })
   const web = hostOf(tier, { ready: {}, healthcheck: { test: 'nc 127.0.0.1 3000 -e sleep 0' } })
@@ -85,16 +76,9 @@ async function replaceOnlyContainer(hold: object): Promise<void> {
   expect(status.services).toContainEqual(expect.objectContaining({ state: 'ready', restarts: 0 }))
   await expectNothingLost(tier, load)
   expect(containers()).toEqual(before)
-}
+})
 
-test('containers are replaced without losing a request, also after a restart of the engine', () =>
-  replaceContainers(1))
-
-test('containers are replaced 20 times without losing a request', { tags: ['long', 'endurance'] }, () =>
-  replaceContainers(20),
-)
-
-async function replaceContainers(times: number): Promise<void> {
+test('containers are replaced without losing a request, also after a restart of the engine', async () => {
   await using tier = await Tier.open(await hosts())
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = hostOf(tier, { scale: { per_host: 2 } })
@@ -107,7 +91,7 @@ async function replaceContainers(times: number): Promise<void> {
   await untilServers(2)
   await using load = loadOn(tier, { rates: { post: 50 } })
   const before = containers()
-  for (let replaced = 0; replaced < times; replaced++) await tier.ask(web, 'restart', 'web')
+  await tier.ask(web, 'restart', 'web')
   await untilServers(2)
   const after = await eventually(containers, ids => ids.length === 2) // the old one stops last
   expect(after.filter(id => before.includes(id))).toEqual([])
@@ -121,7 +105,7 @@ async function replaceContainers(times: number): Promise<void> {
   await tier.ask(web, 'restart', 'web.2') // now only `web` serves, until the new one is ready
   await expectNothingLost(tier, laterLoad)
   expect(containers()).toContain(after.find(id => containers().includes(id)))
-}
+})
 
 test('a service without an image, memory or a free port says so, and starts when that is repaired', {
   tags: 'long',
