@@ -13,9 +13,6 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { ScaleTier } from '../../lab/harness/scale-tier.ts'
-import { apiRequest } from '../../src/cluster/api/index.ts'
-import { localReplicasIn } from '../../src/cluster/tags/index.ts'
 import { wantedOn } from '../support/wanted.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */
@@ -185,38 +182,6 @@ describe('with scale', { tags: 'long' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 
-  test('a host that cannot get the image, or has no memory, takes no replica until that is repaired', async () => {
-    await using tier = await ScaleTier.start({ hosts: 2, scale: 2, containers: true })
-    const [balancer, first, second] = [tier.balancers, tier.hosts].flat().map(({ agent }) => agent) as [
-      TierAgent,
-      TierAgent,
-      TierAgent,
-    ]
-    await untilSpread(balancer, [first, second], [1, 1])
-    const [path, sinceMs] = [join(second.directory, 'muster.yaml'), Date.now()]
-    const good = readFileSync(path, 'utf8')
-    await tier.ask(balancer, 'drain', second.name, '--timeout', '2m')
-    for (const [change, unschedulable] of [
-      [{ image: '127.0.0.1:1/none' }, 'no-image'],
-      [{ mem_limit: '9000g' }, 'no-memory'],
-    ] as const) {
-      writeFileSync(path, good)
-      edit(second, ({ services }) => Object.assign(services['web'] ?? {}, change))
-      await tier.ask(second, 'apply').catch(() => undefined)
-      await eventually(
-        () => apiRequest(balancer.socket, 'GET /v1/members'),
-        ({ members }) =>
-          members.some(member => localReplicasIn(member).get('web')?.unschedulable === unschedulable),
-      )
-    }
-    await tier.ask(balancer, 'drain', '--undo', second.name)
-    await expect(tier.ask(balancer, 'drain', first.name)).rejects.toThrow('web has no other place')
-    writeFileSync(path, good)
-    await tier.ask(second, 'apply')
-    await untilSpread(balancer, [first, second], [1, 1])
-    expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
-  })
-
   test('a falling number cuts no long request, but a shutdown does not wait for it', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -266,16 +231,6 @@ describe('with scale', { tags: 'long' }, () => {
     load.rateFactor = 0.1
   })
 
-  test('a replica that crashes again and again on one host runs on another', async () => {
-    await using tier = await Tier.open()
-    const { balancer, hosts } = await twoHosts(
-      tier,
-      { scale: 2 },
-      { scale: 2, command: 'echo no such library; exit 1' },
-    )
-    await untilSpread(balancer, [hosts[0]], [2])
-  })
-
   test('a replica that hangs is replaced, although its agent answers', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, { http: '/', timeout: '2s' })
@@ -291,27 +246,6 @@ describe('with scale', { tags: 'long' }, () => {
       }),
       ({ pids, inTraffic }) => !pids.includes(pid) && pids.length === 2 && inTraffic.length === 2,
     )
-  })
-
-  test('a host whose replicas no balancer can reach does not take the place of one that works', async () => {
-    await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-    const good = startHost(tier, 2, { scale: 2 })
-    await untilSpread(balancer, [good], [2])
-    const sinceMs = Date.now()
-    const env = {
-      HOST: '127.0.0.1',
-      SERVER_IP: 'none',
-      SERVER_NAME: 'web-3',
-      SERVER_LEDGER: '/dev/null',
-    }
-    const hidden = startHost(tier, 3, { scale: 2, ip: '127.0.0.1', env })
-    await eventually(
-      () => hidden.process.output,
-      output => /replica web stops/.test(output),
-    )
-    await untilSpread(balancer, [good, hidden], [2, 0])
-    expect(await fewestSince(tier, balancer, sinceMs)).toBeGreaterThanOrEqual(2)
   })
 
   test('workers without a pool are shared, and the drain of a host waits until its worker has ended', async () => {

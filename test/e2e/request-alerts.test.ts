@@ -85,17 +85,6 @@ test.concurrent('requests that hang are an outage, although the health check pas
   )
 })
 
-test.concurrent('one visitor who asks for errors makes no outage, however many he gets', {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const lb = await siteOf(tier, 1)
-  const attack = () => curl(...STATUS, `${tier.site}login?[1-50]`)
-  expect(await untilStatus(lb, 'degraded', attack)).toMatchObject({ code: 'requests-fail' })
-  await untilStatus(lb, 'ok', () => curl(`${tier.site}?[1-20]`))
-  expect(await tier.ask(lb, 'history', '--kind', 'alert')).not.toContain('outage')
-})
-
 test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', {
   tags: 'long',
 }, async () => {

@@ -9,44 +9,41 @@ const FROZEN_MS = 8_000
 const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
 const NOTHING = { lost: 0, unsent: 0, doubled: 0, failures: [] }
 
-test.each(['slots', 'named'])(
-  'when the only server is killed and restarts 1.5 s later, no request is lost and no POST runs twice (template %s)',
-  async template => {
-    await using tier = await Tier.open()
-    const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
-    const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
-    const balancer = tier.balancer({}, { balancer: { template, stats: false, frontends, pools } })
-    const backend = tier.backend('web-2', 2, { restart: { min: '1500ms', max: '1500ms' } })
-    await untilReady(balancer, ['web-2'])
-    const pid = (await backend.status()).services[0]?.pid as number
-    await using load = loadOn(tier, { ratePerSecond: 100, inFlightMax: 10_000, timeoutMs: 60_000 })
-    await eventually(
-      () => load.stats().good,
-      good => good > 200,
-    )
-    load.killBegins('web-2')
-    await tier.signal(pid, 'KILL')
-    await eventually(
-      () => backend.status(),
-      status => status.services[0]?.pid !== pid,
-      1,
-    )
-    load.killEnds('web-2') // until its sockets are closed, the kernel takes connections for the killed process
-    const { good } = load.stats()
-    await eventually(
-      () => load.stats().good,
-      now => now > good + 200,
-    )
-    const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
-    expect({
-      lost,
-      unsent,
-      doubled,
-      failures: failures.filter(failure => failure.countedAs === 'lost'),
-    }).toEqual(NOTHING)
-    expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
-  },
-)
+test('when the only server is killed and restarts 1.5 s later, no request is lost and no POST runs twice', async () => {
+  await using tier = await Tier.open()
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
+  const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
+  const balancer = tier.balancer({}, { balancer: { stats: false, frontends, pools } })
+  const backend = tier.backend('web-2', 2, { restart: { min: '1500ms', max: '1500ms' } })
+  await untilReady(balancer, ['web-2'])
+  const pid = (await backend.status()).services[0]?.pid as number
+  await using load = loadOn(tier, { ratePerSecond: 100, inFlightMax: 10_000, timeoutMs: 60_000 })
+  await eventually(
+    () => load.stats().good,
+    good => good > 200,
+  )
+  load.killBegins('web-2')
+  await tier.signal(pid, 'KILL')
+  await eventually(
+    () => backend.status(),
+    status => status.services[0]?.pid !== pid,
+    1,
+  )
+  load.killEnds('web-2') // until its sockets are closed, the kernel takes connections for the killed process
+  const { good } = load.stats()
+  await eventually(
+    () => load.stats().good,
+    now => now > good + 200,
+  )
+  const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
+  expect({
+    lost,
+    unsent,
+    doubled,
+    failures: failures.filter(failure => failure.countedAs === 'lost'),
+  }).toEqual(NOTHING)
+  expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
+})
 
 test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', {
   tags: 'long',

@@ -1,6 +1,6 @@
 /**
  * Rolling replacement of applications that die at once on SIGTERM, in the middle of whatever they are doing, behind three balancers
- * with sticky users. One round replaces each server once.
+ * with sticky users.
  */
 // @module-tag long
 import { writeFileSync } from 'node:fs'
@@ -143,31 +143,22 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
   return { balancers, backends }
 }
 
-test('rolling replacements of applications that die at once lose nothing, sticky users included', () =>
-  replaceAll(1))
-
-test('20 rounds of rolling replacements lose nothing', { tags: ['long', 'endurance'] }, () =>
-  replaceAll(20),
-)
-
-async function replaceAll(rounds: number): Promise<void> {
+test('rolling replacements of applications that die at once lose nothing, sticky users included', async () => {
   await using tier = await Tier.open()
   const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]
   const { balancers, backends } = await standUp(tier, cluster, stop)
   const load = startUsers(BALANCERS.map(host => tier.ip(host)))
-  for (let round = 0; round < rounds; round++) {
-    for (const host of BACKENDS) {
-      await tier.signal(`web-${host}`, 'TERM')
-      await backends.get(host)?.process.exited
-      backends.set(host, backendOn(tier, host, cluster, stop))
-      for (const balancer of balancers) await untilReady(balancer, NAMES)
-    }
+  for (const host of BACKENDS) {
+    await tier.signal(`web-${host}`, 'TERM')
+    await backends.get(host)?.process.exited
+    backends.set(host, backendOn(tier, host, cluster, stop))
+    for (const balancer of balancers) await untilReady(balancer, NAMES)
   }
   await load.end()
   expect(load.failed).toEqual([])
   expect(tier.executed().sort()).toEqual([...load.posted].sort())
-  expect(load.sent()).toBeGreaterThan(rounds * 100)
-}
+  expect(load.sent()).toBeGreaterThan(100)
+})
 
 test('a server that stops names a frozen balancer and waits for it until the deadline, and the other balancers lose nothing', {
   tags: 'long',

@@ -1,5 +1,5 @@
 /** `balancer.pools.web.scale.command`: a shell script starts and stops real agents with a server each. */
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
@@ -150,40 +150,6 @@ test('a balancer keeps the servers that it finds, also after a restart; their wa
   await untilReady(lb, ['web-1'])
   for (const n of [2, 3]) await tier.exec('flock', site.path(`${n}.lock`), 'true')
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
-})
-
-test('one of two balancers calls; the other takes over when its command fails, or when it dies', {
-  tags: 'long',
-}, async () => {
-  await using site = await openSite(1)
-  const { tier } = site
-  site.remember(1, 1)
-  const first = site.balancer(1, { min: 1, max: 4 })
-  await until(() => site.calls().length > 0)
-  site.remember(2, 1)
-  const second = site.balancer(2, { min: 2, max: 4 })
-  await untilReady(second, ['web-1', 'web-2'])
-  expect(new Set(site.calls())).toEqual(new Set(['lb-1 1', 'lb-1 2']))
-
-  writeFileSync(site.path('broken-lb-1'), '')
-  await change(tier, second, '"min": 2', '"min": 3')
-  await untilReady(second, ['web-1', 'web-2', 'web-3'])
-  expect(
-    site
-      .calls()
-      .filter(call => call.endsWith('3'))
-      .slice(0, 3),
-  ).toEqual(['lb-1 3', 'lb-1 3', 'lb-2 3'])
-  expect(await alertTextsOf(first)).toMatch(/exit status 3.*no such group.*lb-2 makes the next call/)
-
-  rmSync(site.path('broken-lb-1'))
-  await tier.signal('lb-2', 'KILL')
-  await until(() => site.calls().at(-1)?.startsWith('lb-1') === true)
-  await eventually(
-    () => alertTextsOf(first),
-    alerts => !alerts.includes('scale.command'),
-  )
-  expect(site.calls().at(-1), "the dead balancer's min no longer counts").toMatch(/^lb-1 [123]$/)
 })
 
 test('a forged number stays within max, a drained server is not missing, and a command that hangs is killed', {

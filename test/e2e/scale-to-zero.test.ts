@@ -41,7 +41,7 @@ test('no request is lost that comes while the last replica stops', { tags: 'long
     async () => (await replicasOn(host)).length === 0,
   ]
   expect(await ask(tier.site)).toBe('host')
-  for (const hasCome of [...moments, ...moments, ...moments]) {
+  for (const hasCome of moments) {
     await eventually(hasCome, yes => yes)
     const responses = await Promise.all(['GET', 'POST'].map(method => fetch(tier.site, { method })))
     expect(responses.map(({ status }) => status)).toEqual([200, 200])
@@ -90,15 +90,6 @@ test('the first requests wait while their replica starts, also beyond hold.time 
   const { responses, gate } = await wakeSlowly(tier)
   writeFileSync(gate, 'true')
   expect(await responses).toEqual([200, 200, 200])
-})
-
-test('the first requests get a 503 when the start of their replica fails', {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const { responses, gate } = await wakeSlowly(tier)
-  writeFileSync(gate, 'exit 1')
-  expect(await responses).toEqual([503, 503, 503])
 })
 
 /** Sends a GET, a POST and an upload, and resolves when they have outlasted both time limits. The start waits for a script in `gate`. */

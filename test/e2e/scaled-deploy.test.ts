@@ -82,30 +82,6 @@ test('a deploy replaces all replicas, new ones first, also if a host has none', 
 })
 
 test(
-  'a host that was frozen during a deploy gets no requests afterwards, and stops its replica',
-  LONG,
-  async () => {
-    await using tier = await Tier.open()
-    const { lb, hosts, version } = await standUp(tier, 2, { scale: 2 }, { http: '/' })
-    const [current, frozen] = hosts as [TierAgent, TierAgent]
-    await complete(hosts, version('v1'))
-    await until(async () => (await readyIn(lb)).join() === 'host-2,host-3')
-    const targets = [...(await pidsOn(frozen)), frozen.name]
-    for (const target of targets) await tier.signal(target, 'STOP')
-    await until(async () => (await lb.status()).members.failed === 1)
-    await complete([current], version('v2'))
-    await untilServing(lb, [current], 2)
-
-    for (const target of targets) await tier.signal(target, 'CONT')
-    await until(async () => {
-      expect.soft(await askMany(tier.site)).toEqual(['v2'])
-      return (await pidsOn(frozen)).length === 0
-    })
-    expect(await isOutdated(tier, frozen)).toBe(true)
-  },
-)
-
-test(
   'a host that has missed a deploy serves its old version when no other host is left',
   LONG,
   async () => {

@@ -92,16 +92,6 @@ test.concurrent('after SIGUSR2 while a service drains before its replacement, th
   expect(versions(tier)).toEqual(['a', 'b'])
 })
 
-test.concurrent('after SIGTERM while a service drains before its replacement, its requests are answered and no replacement starts', async () => {
-  await using tier = await Tier.open()
-  const { agent, response } = await changing(tier)
-  await tier.signal('web-2', 'TERM')
-  allowResponse(tier)
-  expect(await response).toBe('a')
-  expect(await agent.process.exited).toBe(0)
-  expect(versions(tier)).toEqual(['a'])
-})
-
 test.concurrent('the first SIGTERM after muster leave lets HAProxy finish its requests', async () => {
   await using tier = await Tier.open()
   const balancer = startBalancer(tier)

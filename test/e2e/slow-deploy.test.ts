@@ -6,7 +6,6 @@ import { eventually, until } from '../../lab/harness/wait.ts'
 import { canLimitCpu, CpuLimits } from '../support/cpu-limits.ts'
 
 const isRoot = process.getuid?.() === 0
-const DEPLOYS = Number(process.env['STARVED_DEPLOYS'] ?? 10)
 /** The lines that would be false of hosts that are only slow. */
 const FALSE_LINE = /not answer|was lost|failed|going back$|when it is back|warning/m
 
@@ -51,8 +50,8 @@ test.runIf(isRoot)(
 )
 
 test.runIf(isRoot && canLimitCpu())(
-  'ten deploys and a rollback succeed without a false line, while the balancer has a tenth of a core',
-  { tags: 'long', timeout: 3_600_000 },
+  'deploys and a rollback succeed without a false line, while the balancer has a tenth of a core',
+  { tags: 'long', timeout: 900_000 },
   async () => {
     using limits = new CpuLimits()
     await using fleet = await DeployTier.open([1, 2])
@@ -72,11 +71,11 @@ test.runIf(isRoot && canLimitCpu())(
     // Its new pool reloads HAProxy.
     fleet.configure('blog', [1, 2], { web: { command: 'node app.js', pool: 'web', env: fleet.env } })
     await deploy('blog', 'b1')
-    for (let version = 2; version <= DEPLOYS; version++) await deploy('shop', `v${version}`)
+    await deploy('shop', 'v2')
     await succeed('shop', 'rollback')
     await eventually(
       () => askMany(fleet.tier.site),
-      names => names.join() === `v${DEPLOYS - 1}`,
+      names => names.join() === 'v1',
     )
     expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
   },

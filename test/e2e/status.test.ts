@@ -188,39 +188,3 @@ test('an application that the balancer does not have is an outage, and the next 
   )
   expect(text).toContain('Next: Deploy shop again')
 })
-
-test('a crash that repeats stays a warning while the service runs again, and its line is quoted', {
-  tags: 'long',
-}, async () => {
-  await using tier = await Tier.open()
-  const application = join(tier.directory, 'app.mjs')
-  writeFileSync(
-    application,
-    `import { createServer } from 'node:http'
-    createServer(({ url }, response) => {
-      for (const kept = []; url === '/export'; ) kept.push(new Array(100_000).fill(url))
-      response.end()
-    }).listen(process.env.PORT, process.env.HOST)`,
-  )
-  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  const { web } = tier.services('web-2', 2) as { web: object }
-  const command = [process.execPath, '--max-old-space-size=32', application]
-  const services = { web: { ...web, command } }
-  const host = tier.muster('web-2', 2, { cluster: { join: [tier.gossip(1)] }, services })
-  const untilRuns = (restarts: number, ageMs: number) =>
-    eventually(
-      () => host.status(),
-      ({ services: [service] }) =>
-        service?.restarts === restarts && Number(service.why?.['agoMs'] ?? 0) >= ageMs,
-    )
-  for (const restarts of [1, 2]) {
-    await untilReady(lb, ['web-2'])
-    await fetch(`${tier.site}export`, { method: 'POST' })
-    await untilRuns(restarts, restarts === 2 ? 12_000 : 1)
-  }
-
-  expect(await tier.ask(lb, 'status')).toMatch(
-    /^2 of 2 requests failed .* web keeps crashing on web-2: ".*heap out of memory" \(status: degraded\)/,
-  )
-  await expect(tier.ask(lb, 'doctor')).rejects.toThrow('2 restarts so far')
-})

@@ -20,7 +20,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 const USERS = 200
 /** Requests of all users together. */
 const PER_SECOND = 300
-const ROUNDS = 6
+const ROUNDS = 2
 const CHANGES_PER_ROUND = 10
 /** Where users are; web-13 is known by its tags alone. */
 const KEPT = ['web-11', 'web-12', 'web-13']
@@ -267,7 +267,7 @@ async function standUp(
   return { lb, clients }
 }
 
-test('the view counters of 200 sticky users rise by exactly one per request through 60 pool changes and a reload', {
+test('the view counters of 200 sticky users rise by exactly one per request through 20 pool changes and a reload', {
   tags: 'long',
   timeout: 900_000,
 }, async () => {

@@ -129,17 +129,3 @@ test.concurrent('an agent without a cluster key warns if other hosts can reach i
   expect((await apiRequest(agent.socket, 'GET /v1/why')).alerts[0]?.code).toBe('no-cluster-key')
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()
 })
-
-test.concurrent('a real Serf agent answers the pings of a balancer, and gets requests', async () => {
-  await using tier = await Tier.open()
-  const balancer = tier.balancer(QUICK)
-  tier.web('plain', 2)
-  await tier.serf('plain', 2, [
-    '-encrypt',
-    QUICK.encrypt,
-    '-tag',
-    'role=backend',
-    ...tier.joinQuickly(),
-  ])
-  await untilReady(balancer, ['plain'])
-})

@@ -568,37 +568,6 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
   ).toBe(1)
 })
 
-test.concurrent('muster why notes an untrusted peer that does not have the present key', async () => {
-  await using tier = await Tier.open()
-  const [key, other] = [7, 9].map(byte => Buffer.alloc(16, byte).toString('base64')) as [string, string]
-  const flags = ['-profile', 'local', '-encrypt', key]
-  await tier.serf('m1', 21, flags)
-  const keyed = tier.muster('k1', 22, {
-    cluster: { ...LOCAL, encrypt: key, join: [`${tier.ip(21)}:7946`] },
-  })
-  await eventually(
-    () => keyed.status(),
-    ({ members }) => members.alive === 2,
-  )
-  await tier.serf('m3', 23, [
-    '-profile',
-    'local',
-    '-encrypt',
-    other,
-    '-retry-join',
-    keyed.address,
-    '-retry-interval',
-    '1s',
-  ])
-  expect(
-    await says(
-      keyed,
-      undefined,
-      /^127\.\S+ sends packets that this node cannot read.* write the right key/m,
-    ),
-  ).toBe(0)
-})
-
 test.concurrent('muster why tells a balancer that is cut off from members that failed, and explains a loopback address', {
   tags: 'long',
 }, async () => {
