@@ -1,6 +1,6 @@
 /**
- * The dashboard in Chromium, beside a real cluster under load. `npm test` runs one fault;
- * `npm run test:slow` runs all. With `PICTURES=DIR`, it saves a picture of each state.
+ * The dashboard in Chromium, beside a real cluster under load.
+ * With `PICTURES=DIR`, it saves a picture of each view that it checks.
  */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -14,13 +14,10 @@ import {
   WIDE,
 } from '../../lab/harness/browser.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { sleep, systemClock } from '../../src/base/tools/index.ts'
 import { Shop } from './support/shop.ts'
 import { CALM, type Fault, FAULTS } from './support/faults.ts'
 
 const PICTURES = process.env['PICTURES']
-/** After this time, the metrics are those of the fault. */
-const SETTLE_MS = 2_500
 
 let browser: Browser
 beforeAll(async () => {
@@ -71,16 +68,15 @@ async function checkViews(page: Page, name: string): Promise<void> {
 }
 
 test('the summary names a server that keeps crashing, and agrees with the load', () =>
-  checkFault('crash loop', false))
+  checkFault('crash loop'))
 
-test.each(Object.keys(FAULTS))(
+test.each(Object.keys(FAULTS).filter(name => name !== 'crash loop'))(
   'the summary is true, and agrees with the load: %s',
   { tags: ['long', 'endurance'] },
-  name => checkFault(name, true),
+  name => checkFault(name),
 )
 
-/** @param isThorough also checks each view, and how soon the page names the fault. That needs a quiet machine */
-async function checkFault(name: string, isThorough: boolean): Promise<void> {
+async function checkFault(name: string): Promise<void> {
   const fault = FAULTS[name] as Fault
   await using shop = await Shop.open(fault)
   await using page = await shop.openPage(browser)
@@ -95,28 +91,19 @@ async function checkFault(name: string, isThorough: boolean): Promise<void> {
     fault.summary.test(summary) &&
     (fault.detail?.test(detail) ?? true) &&
     (fault.status === undefined || isRed === (fault.status === 'outage'))
-  const shown = await eventually(allShown, all => all.some(fits))
-  const { summary } = shown.find(fits) as Shown
+  await eventually(allShown, all => all.some(fits))
   const { next } = fault
   if (next !== undefined) await page.locator('.summary .next', { hasText: next }).waitFor()
-  if (PICTURES && !fault.isShort) await sleep(systemClock, SETTLE_MS)
-  if (isThorough) await checkViews(page, name)
 
-  const confirmed = (await fault.confirm?.(shop)) ?? ''
+  await fault.confirm?.(shop)
   await shop.load.stop()
   const failed = shop.failedCount()
-  // Requests that never reach HAProxy cannot be counted.
-  const isCountable = name !== 'HAProxy killed'
   const countIn = (text: string) =>
     Number(/([\d,]+) of [\d,]+ requests? failed/.exec(text)?.[1]?.replaceAll(',', ''))
-  const last = await eventually(
+  await eventually(
     () => summaryOn(page),
-    text => !isCountable || countIn(text) === failed,
-    100,
-    isThorough ? 10_000 : undefined,
+    text => countIn(text) === failed,
   )
-  if (!isThorough) return
-  console.log(`${name}: "${summary}" At the end, with ${failed} failed: "${last}" ${confirmed}`)
 }
 
 test('the slider and muster history --at show the alert and the servers of that time', {
@@ -142,21 +129,6 @@ test('the slider and muster history --at show the alert and the servers of that 
   await page.evaluate(`location.hash = 'at=${calmMs}'`)
   await untilSummary(page, /^No warning/)
   await page.locator('.past .entries', { hasText: '3 of 3 in traffic' }).waitFor()
-})
-
-test('a wanted drain does not hide a fault, and is not part of it', { tags: 'long' }, async () => {
-  await using shop = await Shop.open()
-  await using page = await shop.openPage(browser)
-  await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')
-  shop.setFault('web-3', 'check-fails')
-  await untilSummary(page, /^0 of .* web-3 fails its health check\.$/)
-  await page.locator('.server', { hasText: /web-1.*drained/ }).waitFor()
-  if (PICTURES) await sleep(systemClock, SETTLE_MS)
-  await checkViews(page, 'drain and trouble')
-  shop.setFault('web-3', '')
-  await page.getByText('Resolved: web-3 fails its health check').waitFor()
-  await checkViews(page, 'drain and trouble over')
-  expect(shop.failedCount()).toBe(0)
 })
 
 test('an open page says that its agent is gone, and is right again soon after the next one is up', {

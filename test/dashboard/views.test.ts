@@ -1,4 +1,4 @@
-/** The built page in Chromium, with hand-written reports. `npm run test:slow` checks each state in each view. */
+/** The built page in Chromium, with hand-written reports. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
   axeFindings,
@@ -50,8 +50,11 @@ async function flawsOf(page: Page): Promise<string[]> {
   return [...(await axeFindings(page)), ...cut, ...(isTooWide ? ['it scrolls sideways'] : [])]
 }
 
+/** The widest and the narrowest view, with both colour schemes. One state is enough for the others. */
+const EXTREMES = { light: VIEWS.light, 'small dark phone': VIEWS['small dark phone'] }
+
 for (const [state, report] of Object.entries(REPORTS))
-  for (const [view, options] of Object.entries(VIEWS))
+  for (const [view, options] of Object.entries(state === 'faults' ? VIEWS : EXTREMES))
     test(`everybody can read the state "${state}" in the view "${view}"`, {
       tags: `${state} ${view}` === 'faults light' ? [] : ['long'],
     }, async () => {

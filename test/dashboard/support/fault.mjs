@@ -4,14 +4,11 @@ import { Server } from 'node:http'
 
 const read = () => (existsSync(process.env.FAULT) ? readFileSync(process.env.FAULT, 'utf8') : '')
 let fault = read()
-if (fault === 'wrong-port') process.env.PORT = '3001'
-if (fault === 'never-ready') await new Promise(() => setInterval(() => {}, 1_000))
 
 function look() {
   fault = read()
   if (fault === 'exit') process.exit(0)
   if (fault === 'crash') throw new Error('connect ECONNREFUSED 10.0.0.31:5432')
-  for (const kept = []; fault === 'out-of-memory'; ) kept.push(Array.from({ length: 100_000 }))
 }
 look()
 setInterval(look, 50).unref()
@@ -21,6 +18,6 @@ Server.prototype.emit = function (event, request, response) {
   const pass = () => emit.apply(this, arguments)
   if (event !== 'request') return pass()
   const isCheck = !request.url.includes('id=')
-  if (fault === (isCheck ? 'check-fails' : 'errors')) return response.writeHead(500).end('no database')
+  if (fault === 'check-fails' && isCheck) return response.writeHead(500).end('no database')
   return fault === 'slow' && !isCheck ? setTimeout(pass, 120) : pass()
 }

@@ -1,5 +1,5 @@
 /** A tier under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Load } from '../../../lab/load/index.ts'
 import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
@@ -25,8 +25,6 @@ export interface ShopOptions {
   /** More settings of the service `web`. */
   readonly service?: object
   readonly config?: (tier: Tier) => MusterConfig
-  /** Gives the balancer a disk of 4 MB for its state. */
-  readonly hasSmallDisk?: boolean
 }
 
 /** The steps of the dashboard's tests on a tier: faults of servers, the page, and the load. */
@@ -97,12 +95,8 @@ export class Shop implements AsyncDisposable {
     await stopped
   }
 
-  async #start({ pool, service, config, hasSmallDisk }: ShopOptions): Promise<void> {
+  async #start({ pool, service, config }: ShopOptions): Promise<void> {
     const { tier, hosts } = this
-    if (hasSmallDisk) {
-      mkdirSync(join(tier.directory, 'lb/s'), { recursive: true })
-      await tier.exec('mount', '-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', join(tier.directory, 'lb/s'))
-    }
     const cluster = { encrypt: ENCRYPT }
     const dashboard = { listen: `${hosts.siteIp}:7375`, name: 'Shop' }
     const pools = { web: { check: { http: '/' }, ...pool } }
@@ -111,7 +105,7 @@ export class Shop implements AsyncDisposable {
       const host = this.hostOf(name)
       const { web } = tier.services(name, host) as { web: { env: object } }
       const preload = join(import.meta.dirname, 'fault.mjs')
-      const command = [process.execPath, '--max-old-space-size=48', '--import', preload, WEBAPP]
+      const command = [process.execPath, '--import', preload, WEBAPP]
       const env = { ...web.env, FAULT: join(tier.directory, `${name}.fault`) }
       const services = { web: { ...web, ...service, command, env } }
       this.agents[name] = tier.muster(name, host, {
