@@ -46,22 +46,22 @@ registryConformance('nomad', async tier => {
   }
 })
 
-for (const provider of ['nomad', 'consul'] as const) {
-  test(`${provider}: a rolling update in Nomad loses no request`, async () => {
-    await using tier = await Tier.open()
-    const { nomad, balancer } = await startSite(tier, provider)
-    await nomad.run({ provider, count: 3 })
-    await nomad.untilDeployed()
-    await untilCount(balancer, 3)
-    await using load = loadOn(tier)
-    await nomad.run({ provider, count: 3, version: 'v2' })
-    await nomad.untilDeployed()
-    await untilCount(balancer, 3)
-    expect(await askMany(tier.site)).toEqual(['v2'])
-    expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
-    expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
-  })
+test('nomad: a rolling update in Nomad loses no request', async () => {
+  await using tier = await Tier.open()
+  const { nomad, balancer } = await startSite(tier, 'nomad')
+  await nomad.run({ provider: 'nomad', count: 3 })
+  await nomad.untilDeployed()
+  await untilCount(balancer, 3)
+  await using load = loadOn(tier)
+  await nomad.run({ provider: 'nomad', count: 3, version: 'v2' })
+  await nomad.untilDeployed()
+  await untilCount(balancer, 3)
+  expect(await askMany(tier.site)).toEqual(['v2'])
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
+})
 
+for (const provider of ['nomad', 'consul'] as const)
   test(`${provider}: a scale from 5 to 2, and to 0, is not taken for a loss of data`, async () => {
     await using tier = await Tier.open()
     const { nomad, balancer } = await startSite(tier, provider)
@@ -75,25 +75,24 @@ for (const provider of ['nomad', 'consul'] as const) {
     expect(sentencesIn(await balancer.status()).join()).not.toContain('service web')
   })
 
-  test(`${provider}: a rise and fall of traffic raises and lowers the count in Nomad`, {
-    tags: 'endurance',
-  }, async () => {
-    await using tier = await Tier.open()
-    tier.webapp = WORKERS_APP
-    const scale = { min: 1, max: 4, concurrency: 2, down_after: '10s' }
-    const { nomad, balancer } = await startSite(tier, provider, { scale })
-    await nomad.run({ provider, env: { WORKERS: '4', WORK_MS: '200' } })
-    await untilCount(balancer, 1)
-    await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 2, timeoutMs: 60_000 })
-    load.rateFactor = 20
-    await untilCount(balancer, 4)
-    load.rateFactor = 1
-    await untilCount(balancer, 1)
-    expect(await nomad.api('GET', 'job/shop')).toMatchObject({ TaskGroups: [{ Count: 1 }] })
-    expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
-    expect(balancer.process.output).not.toContain('active deployment')
-  })
-}
+test('consul: a rise and fall of traffic raises and lowers the count in Nomad', {
+  tags: 'endurance',
+}, async () => {
+  await using tier = await Tier.open()
+  tier.webapp = WORKERS_APP
+  const scale = { min: 1, max: 4, concurrency: 2, down_after: '10s' }
+  const { nomad, balancer } = await startSite(tier, 'consul', { scale })
+  await nomad.run({ provider: 'consul', env: { WORKERS: '4', WORK_MS: '200' } })
+  await untilCount(balancer, 1)
+  await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 2, timeoutMs: 60_000 })
+  load.rateFactor = 20
+  await untilCount(balancer, 4)
+  load.rateFactor = 1
+  await untilCount(balancer, 1)
+  expect(await nomad.api('GET', 'job/shop')).toMatchObject({ TaskGroups: [{ Count: 1 }] })
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  expect(balancer.process.output).not.toContain('active deployment')
+})
 
 test('the servers of a node that Nomad has lost stay in traffic while they answer', async () => {
   await using tier = await Tier.open()

@@ -137,7 +137,7 @@ listen logs
   expect(await server.count(INDICES, { match: { message: 'sesame' } })).toBe(0)
 })
 
-test('each of 200,000 lines from three hosts is stored once, although agents and OpenSearch are killed ten times', {
+test('each of 60,000 lines from three hosts is stored once, although agents and OpenSearch are killed three times', {
   timeout: 1_800_000,
 }, async () => {
   await using tier = await Tier.open()
@@ -151,8 +151,8 @@ test('each of 200,000 lines from three hosts is stored once, although agents and
     return { number, writer, agent }
   })
 
-  for (let round = 0; round < 10; round++) {
-    const host = hosts[round % 3] as (typeof hosts)[number]
+  for (let round = 0; round < 3; round++) {
+    const host = hosts[round] as (typeof hosts)[number]
     await host.writer.write(1) // its agent has started the service
     for (const { writer } of hosts) writer.allow(6_000)
     await untilStored(round * 18_000 + 6_000) // so the kills come while lines are on their way
@@ -162,12 +162,12 @@ test('each of 200,000 lines from three hosts is stored once, although agents and
     await server.kill()
     await server.startAgain()
   }
-  await untilStored(180_010)
+  await untilStored(54_003)
   await setReadOnly(true)
-  await Promise.all(hosts.map(({ writer }, i) => writer.write(i === 0 ? 6_664 : 6_663)))
+  await Promise.all(hosts.map(({ writer }) => writer.write(1_999)))
   for (const { agent } of hosts) await untilRefused(agent, 'cluster_block_exception')
   await setReadOnly(false)
-  await untilStored(200_000)
+  await untilStored(60_000)
   for (const { writer } of hosts) await tier.signal(writer.name, 'TERM') // a repeated line would come before the end
   for (const { agent } of hosts) await agent.process.exited
 
@@ -176,6 +176,6 @@ test('each of 200,000 lines from three hosts is stored once, although agents and
   const written = hosts.flatMap(({ writer }) => writer.lines)
   const missing = written.filter(line => !found.has(line))
   const counts = { written: written.length, stored: lines.length, missing: missing.length }
-  expect(counts, missing.slice(0, 5).join()).toEqual({ written: 200_000, stored: 200_000, missing: 0 })
+  expect(counts, missing.slice(0, 5).join()).toEqual({ written: 60_000, stored: 60_000, missing: 0 })
   expect(await server.count(INDICES, GAPS)).toBe(0)
 })

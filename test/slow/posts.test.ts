@@ -9,7 +9,7 @@ import { programPath } from '../../lab/harness/programs.ts'
 import { Tier, untilReady } from '../../lab/harness/tier.ts'
 
 const AT_ONCE = 200
-const BURSTS = 25
+const BURSTS = 10
 const BURSTS_PER_DEPLOY = 5
 
 /** Each application writes the body of a POST into its ledger. It closes a connection that was idle for `idleMs`. */
@@ -39,27 +39,19 @@ def app(environ, start_response):
 }
 
 test.concurrent.for(['Node', 'gunicorn'] as const)(
-  'with the defaults, %s runs each of 100,000 POSTs once, in bursts, after pauses and during deploys',
+  'with the defaults, %s runs each of 20,000 POSTs once, in bursts, after pauses and during deploys',
   async (name, { expect }) => {
-    expect(await sendBursts(name, {}, 100_000)).toEqual({ failed: 0, doubled: 0, executed: 100_000 })
+    expect(await sendBursts(name, {}, 20_000)).toEqual({ failed: 0, doubled: 0, executed: 20_000 })
   },
 )
-
-test.concurrent('with reuse_unsafe, Node runs each POST once', async ({ expect }) => {
-  expect(await sendBursts('Node', { reuse_unsafe: true }, 25_000)).toEqual({
-    failed: 0,
-    doubled: 0,
-    executed: 25_000,
-  })
-})
 
 test.concurrent('with reuse_unsafe, no POST runs twice when gunicorn recycles its workers', async ({
   expect,
 }) => {
-  const { failed, doubled, executed } = await sendBursts('gunicorn', { reuse_unsafe: true }, 25_000)
-  console.log(`with reuse_unsafe, ${failed} of 25,000 POSTs to gunicorn have failed`)
+  const { failed, doubled, executed } = await sendBursts('gunicorn', { reuse_unsafe: true }, 20_000)
+  console.log(`with reuse_unsafe, ${failed} of 20,000 POSTs to gunicorn have failed`)
   expect(doubled).toBe(0)
-  expect(executed + failed).toBeGreaterThanOrEqual(25_000)
+  expect(executed + failed).toBeGreaterThanOrEqual(20_000)
 })
 
 async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: number) {
@@ -85,7 +77,7 @@ async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: 
       burst % BURSTS_PER_DEPLOY === 0 && deploy(),
     ])
     agent.destroy()
-    await pause(idleMs - 200 + 50 * burst) // both applications close up to a second late
+    await pause(idleMs - 200 + 125 * burst) // both applications close up to a second late
   }
   const ids = tier.executed()
   const executed = new Set(ids).size

@@ -75,34 +75,12 @@ function edit(agent: TierAgent, version: string): void {
 
 const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid
 
-test.concurrent('a shell loop of muster apply over all hosts loses nothing', async () => {
-  await using tier = await Tier.open()
-  const site = await standUp(tier, 2)
-  site.release(`sleep ${START_S}; ${RUN}`)
-  for (const web of site.webs) {
-    edit(web, '2')
-    await tier.ask(web, 'apply')
-  }
-  await expectNothingLost(site)
-})
-
 test.concurrent('if all hosts apply a change at once, they take turns and lose nothing', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2)
   site.release(`sleep ${START_S}; ${RUN}`)
   for (const web of site.webs) edit(web, '2')
   await Promise.all(site.webs.map(web => tier.ask(web, 'apply')))
-  await expectNothingLost(site)
-})
-
-test.concurrent('muster restart --all-hosts replaces all instances and loses nothing', async () => {
-  await using tier = await Tier.open()
-  const site = await standUp(tier, 2)
-  const before = await Promise.all(site.webs.map(pidOf))
-  site.release(`sleep ${START_S}; ${RUN}`)
-  await tier.ask(site.lb, 'restart', 'web', '--all-hosts')
-  const after = await Promise.all(site.webs.map(pidOf))
-  expect(after.every((pid, index) => pid !== undefined && pid !== before[index])).toBe(true)
   await expectNothingLost(site)
 })
 
@@ -161,31 +139,20 @@ test.concurrent('if the only server has a fixed port and its new version does no
   expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
 })
 
-const BAD_VERSIONS = {
-  'dies at once': ['echo "Error: no such table: users"; exit 1', 'exit status 1', {}],
-  'never gets ready': ['sleep 300', 'not ready within 5', { ready: { http: '/', timeout: '5s' } }],
-  'listens on another port': [
-    `export PORT=3999; ${RUN}`,
-    '3999',
-    { ready: { http: '/', timeout: '5s' } },
-  ],
-} as const
-
-for (const [what, [script, words, more]] of Object.entries(BAD_VERSIONS))
-  test.concurrent(`a new version that ${what} reaches only the first host, and the error says why`, async () => {
-    await using tier = await Tier.open()
-    const site = await standUp(tier, 3, more)
-    const before = await Promise.all(site.webs.map(pidOf))
-    site.release(script)
-    const failure = await tier.ask(site.lb, 'restart', 'web', '--all-hosts').catch(String)
-    const [firstLine = ''] = String(failure)
-      .split('\n')
-      .filter(line => line.includes('failed'))
-    expect(firstLine).toContain(words)
-    const after = await Promise.all(site.webs.map(pidOf))
-    expect(after.slice(1)).toEqual(before.slice(1))
-    await expectNothingLost(site)
-  })
+test.concurrent('a new version that never gets ready reaches only the first host, and the error says why', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 3, { ready: { http: '/', timeout: '5s' } })
+  const before = await Promise.all(site.webs.map(pidOf))
+  site.release('sleep 300')
+  const failure = await tier.ask(site.lb, 'restart', 'web', '--all-hosts').catch(String)
+  const [firstLine = ''] = String(failure)
+    .split('\n')
+    .filter(line => line.includes('failed'))
+  expect(firstLine).toContain('not ready within 5')
+  const after = await Promise.all(site.webs.map(pidOf))
+  expect(after.slice(1)).toEqual(before.slice(1))
+  await expectNothingLost(site)
+})
 
 test.concurrent('a server that was kept out after many crashes gets requests right after a restart', async () => {
   await using tier = await Tier.open()

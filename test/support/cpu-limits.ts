@@ -3,7 +3,6 @@ import {
   accessSync,
   constants,
   existsSync,
-  mkdirSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -46,14 +45,6 @@ export class CpuLimits implements Disposable {
   /** Returns the first words of a command. Each process that starts with them gets its own limit. */
   each(cores: number): string[] {
     return entering(this.#directory, `echo ${cores * PERIOD_US} > "$own/${QUOTA_FILE}"`)
-  }
-
-  /** The same, but all share one limit, as on a small host. No process has a limit of its own. */
-  shared(cores: number): string[] {
-    const host = join(this.#directory, `host-${readdirSync(this.#directory).length}`)
-    mkdirSync(host)
-    writeFileSync(join(host, QUOTA_FILE), String(cores * PERIOD_US))
-    return entering(host, 'true')
   }
 
   /** Moves running processes under one limit. Their later children share it. */
