@@ -28,14 +28,10 @@ async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
     else held.push(response)
   })
   const site = await siteWith(servers, { pools: { web: PATIENT }, ...given })
-  /** Waits until HAProxy has so many open requests. @param addOne replaces a request that a limit has refused */
-  const untilOpen = (count: number, addOne = () => {}) =>
-    until(async () => {
-      const backends = await site.balancer.counters().catch(() => [])
-      const isReached = backends.reduce((sum, { open }) => sum + open, 0) >= count
-      if (!isReached) addOne()
-      return isReached
-    })
+  const openCount = async () =>
+    (await site.balancer.counters()).reduce((sum, { open }) => sum + open, 0)
+  /** Waits until HAProxy has so many open requests. */
+  const untilOpen = (count: number) => until(async () => (await openCount()) >= count)
   const ask = <T>(use: (haproxy: RuntimeSession) => Promise<T>) =>
     withSession(socketPaths(site.config), { clock: systemClock, timeoutMs: 60_000 }, use)
   const command = (line: string) => ask(haproxy => haproxy.command(line))
@@ -46,7 +42,7 @@ async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
     const silent = new Set((await sessions()).map(({ server }) => server))
     return ask(haproxy => limitBlockingVisitors(haproxy, silent, proxies))
   }
-  return { held, untilOpen, command, limitAt, ...site }
+  return { held, openCount, untilOpen, command, limitAt, ...site }
 }
 
 function send(port: number, path: string, headers: object = {}, method = 'GET') {
@@ -238,9 +234,15 @@ test("a visitor with many requests steps back in the queue of a pool's servers",
 
 test('one address that takes all its connections does not close a pool for the others', async () => {
   const site = await siteThatHolds({ max_connections: 100, pools: { web: PATIENT, other: {} } })
-  const upload = () => void send(site.port, '/', { 'content-length': 100 }).write('x')
-  for (let count = 0; count < 75; count++) upload()
-  await site.untilOpen(80, upload)
+  // The limit is 80. With several threads, HAProxy's count can be too high for a moment, so it may refuse earlier.
+  let isRefused = false
+  for (let count = 1; !isRefused; count++) {
+    send(site.port, '/', { 'content-length': 100 })
+      .on('error', () => (isRefused = true))
+      .write('x')
+    await until(async () => isRefused || (await site.openCount()) === count)
+  }
+  expect(await site.openCount()).toBeGreaterThan(70)
   expect(await curl(...OTHER, site.http)).toBe('200 ')
 })
 
