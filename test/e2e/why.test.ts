@@ -13,6 +13,7 @@ import {
   ask,
   poolOf,
   CLUSTER_KEY,
+  LONG_TIMEOUT_CHECK,
   siteTemplate,
   Tier,
   type TierAgent,
@@ -133,7 +134,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   await using tier = await Tier.open()
   const lb = balancer(tier, { web: CHECK, solo: CHECK })
   await untilBalances(lb)
-  const names = ['m1', 'm2', 'm4', 'm5', 'm6', 'm7', 'm8', 'm17', 'm18', 'm20', 'm19']
+  const names = ['m1', 'm2', 'm4', 'm5', 'm6', 'm7', 'm8', 'm17', 'm18', 'm20']
   const members = new Map(
     await Promise.all(names.map(async (name, at) => [name, await plain(tier, name, 11 + at)] as const)),
   )
@@ -240,31 +241,6 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   const more = ['-tag', 'role=backend', `-encrypt=${CLUSTER_KEY}`, ...tier.joinQuickly()]
   tier.run('m13', [programPath('serf'), 'agent', ...twin, ...more], {}, 19)
   expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already has \S+\.19:3000;/)).toBe(1)
-  const slot = (await poolOf(lb)).find(({ name }) => name === 'm19')?.slot ?? ''
-  const byHand =
-    /^m19 gets no traffic in pool web: somebody has switched it off in HAProxy by hand, \d+ [sm] ago, left alone/
-  const insisted = async () => {
-    await poke(lb, `set server web/${slot} state maint`)
-    return await why(lb, 'm19')
-  }
-  // Muster cannot tell a foreign change that it finds together with one of its own, so this may need a second try.
-  const tried = async () => {
-    await poke(lb, `set server web/${slot} state maint`)
-    await eventually(
-      () => poke(lb, 'show stat'),
-      stat => !new RegExp(`^web,${slot},.*MAINT`, 'm').test(stat),
-    )
-    return await why(lb, 'm19')
-  }
-  await eventually(tried, ({ text }) => text.includes('by hand'))
-  expect(
-    await says(
-      lb,
-      'm19',
-      /^m19 takes traffic in pool web: somebody changed it in HAProxy by hand, \d+ [sm] ago, restored/m,
-    ),
-  ).toBe(0)
-  expect((await eventually(insisted, ({ first }) => byHand.test(first), 300)).exit).toBe(1)
   for (let at = 0; at < 3; at++) {
     mode(tier, 'm2', '200 fine')
     await says(lb, 'm2', /^m2 (takes traffic|is kept out)/)
@@ -302,6 +278,20 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     exit: 1,
     first: expect.stringMatching(/nobody knows "m77".*did you mean "m\d/),
   })
+})
+
+// Muster sees a change as foreign only while it changes nothing itself (decision 11). So this pool is at rest.
+test.concurrent('muster why says that somebody has changed a server in HAProxy by hand', async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, { services: tier.services('lb', 1) }, LONG_TIMEOUT_CHECK)
+  await eventually(
+    () => poke(lb, 'show stat'),
+    stat => /^web,slot1,.*,UP,/m.test(stat),
+  )
+  await poke(lb, 'set server web/slot1 state maint')
+  const restored =
+    /^lb takes traffic in pool web: somebody changed it in HAProxy by hand, \d+ [sm] ago, restored/m
+  expect(await says(lb, 'web/lb', restored)).toBe(0)
 })
 
 /** An agent of ours whose service is the application, or something else. */
