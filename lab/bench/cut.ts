@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Scope } from '../../src/base/tools/index.ts'
-import { Hosts } from '../harness/hosts.ts'
+import { Machines } from '../harness/machines.ts'
 import type { TierHosts } from '../harness/namespaces.ts'
 import type { Bench } from './bench.ts'
 import { Chain } from './chain.ts'
@@ -52,14 +52,16 @@ export async function cutTable(bench: Bench): Promise<void> {
 }
 
 interface Rig {
-  readonly hosts: Hosts
+  readonly hosts: Machines
   readonly muster: Chain
   readonly handMade: Chain
 }
 
 /** Both chains on one pair of bridges, each with a cluster of its own. */
 async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
-  const hosts = scope.use(await Hosts.open(Array.from({ length: 2 * HOSTS }, (_, index) => index + 1)))
+  const hosts = scope.use(
+    await Machines.open(Array.from({ length: 2 * HOSTS }, (_, index) => index + 1)),
+  )
   const muster = scope.use(new Chain('muster', shareOf(hosts, 0), join(bench.directory, `m${n}`)))
   const handMade = scope.use(
     new Chain('hand-made', shareOf(hosts, HOSTS), join(bench.directory, `h${n}`)),
@@ -85,9 +87,9 @@ async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
 }
 
 /** @param host the number, on the rig, of the chain's host 4 */
-async function cut(hosts: Hosts, chain: Chain, host: number): Promise<Outcome> {
+async function cut(hosts: Machines, chain: Chain, host: number): Promise<Outcome> {
   const startedAtMs = performance.now()
-  await hosts.cutLink(host)
+  await hosts.network.cutLink(host)
   const times = { out: Number.NaN, failed: Number.NaN }
   while (Number.isNaN(times.out) || Number.isNaN(times.failed)) {
     const up = await serving(chain.adminSocket)
@@ -102,7 +104,7 @@ async function cut(hosts: Hosts, chain: Chain, host: number): Promise<Outcome> {
 }
 
 /** Some of the hosts, for one chain. They stay when it ends. @param before the number of hosts to skip */
-function shareOf(hosts: Hosts, before: number): TierHosts {
+function shareOf(hosts: Machines, before: number): TierHosts {
   return {
     ip: host => hosts.ip(before + host),
     siteIp: hosts.siteIp,

@@ -49,7 +49,7 @@ export interface SeenMove {
 
 /**
  * Real agents with both keys, HAProxy and keepalived. The balancers are `lb-1`, `lb-2` …, and the
- * servers `web-1` …, in pool `web`. Each has the interface `data`. Needs root, as `Hosts` does.
+ * servers `web-1` …, in pool `web`. Each has the interface `data`. Needs root.
  */
 export class AddressTier extends MachineTier {
   readonly servers: Machine[] = []

@@ -1,6 +1,6 @@
 /** Hosts with a power switch. */
 import { randomUUID } from 'node:crypto'
-import { Hosts } from './hosts.ts'
+import { Network } from './network.ts'
 import { Namespace, type TierHosts } from './namespaces.ts'
 
 /**
@@ -12,21 +12,21 @@ mount --bind "$id" /proc/sys/kernel/random/boot_id && rm "$id"
 [ ! -d /run/containerd ] || mount -t tmpfs tmpfs /run/containerd`
 
 /**
- * The hosts of `hosts.ts`, each with a process namespace of its own. So all processes of a host
- * can die or freeze together, also its containers. Needs root, as `Hosts` does.
+ * Hosts on a `Network`, each with a process namespace of its own. So all processes of a host
+ * can die or freeze together, also its containers. Needs root.
  */
 export class Machines implements TierHosts {
-  readonly network: Hosts
+  readonly network: Network
   /** The machines that have power. */
   readonly #running = new Map<number, Namespace>()
 
-  private constructor(network: Hosts) {
+  private constructor(network: Network) {
     this.network = network
   }
 
-  /** @param hosts their numbers, as for `Hosts.open`. All have power at first */
+  /** @param hosts their numbers, as for `Network.open`. All have power at first */
   static async open(hosts: readonly number[], network?: 'lan'): Promise<Machines> {
-    const machines = new Machines(await Hosts.open(hosts, network ?? hosts))
+    const machines = new Machines(await Network.open(hosts, network))
     try {
       for (const host of hosts) await machines.#start(host)
     } catch (failure) {
@@ -41,7 +41,7 @@ export class Machines implements TierHosts {
   }
 
   get siteIp(): string {
-    return this.network.siteIp
+    return this.network.siteIpOf(1)
   }
 
   /** Linux shares the CPUs among sessions. In one session, all hosts would wait for each other. */

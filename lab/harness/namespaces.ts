@@ -40,7 +40,7 @@ export function freshNet(): string {
   return `127.${110 + worker}.${used++ % 256}`
 }
 
-/** A number for `Hosts` that no other test uses, 0 to 255. */
+/** A number for a `Network` that no other test uses, 0 to 255. */
 export function freshNumber(): number {
   return worker * 64 + (used++ % 64)
 }
@@ -166,47 +166,22 @@ export function bareLoopback(net = freshNet(), before = 0): TierHosts {
 /**
  * Opens hosts that are loopback addresses. Most users may not make a process namespace. Then a variable
  * marks the processes, so that they end with the test all the same.
+ * @param net the first three numbers of the addresses
  */
-export async function openLoopback(): Promise<TierHosts> {
+export async function openLoopback(net = freshNet()): Promise<TierHosts> {
   mayUnshare ??= spawnSync(programPath('unshare'), ['-pf', '--mount-proc', 'true']).status === 0
-  if (mayUnshare) return await Loopback.open()
-  const net = freshNet()
+  if (mayUnshare) {
+    const namespace = await Namespace.open({})
+    return {
+      ...bareLoopback(net),
+      enter: () => namespace.enter,
+      [Symbol.asyncDispose]: () => namespace[Symbol.asyncDispose](),
+    }
+  }
   const run = `${process.pid}/${net}`
   return {
     ...bareLoopback(net),
     env: { [MARK]: run },
     [Symbol.asyncDispose]: () => killMarked(run, systemClock),
-  }
-}
-
-/** Hosts that are loopback addresses in a process namespace. They start quickly, and their network cannot be cut. */
-export class Loopback implements TierHosts {
-  readonly #net: string
-  readonly #namespace: Namespace
-
-  private constructor(net: string, namespace: Namespace) {
-    this.#net = net
-    this.#namespace = namespace
-  }
-
-  /** @param net the first three numbers of the addresses */
-  static async open(net = freshNet()): Promise<Loopback> {
-    return new Loopback(net, await Namespace.open({ ownNetwork: false }))
-  }
-
-  ip(host: number): string {
-    return `${this.#net}.${host}`
-  }
-
-  get siteIp(): string {
-    return this.ip(1)
-  }
-
-  enter(): readonly string[] {
-    return this.#namespace.enter
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#namespace[Symbol.asyncDispose]()
   }
 }

@@ -22,7 +22,7 @@ export interface ScaleTierConfig {
   readonly pool?: object
 }
 
-/** Real agents with a cluster key, and real HAProxy. Needs root, as `Hosts` does. */
+/** Real agents with a cluster key, and real HAProxy. Needs root. */
 export class ScaleTier extends MachineTier {
   /** The machines that have the service: `host-1`, `host-2` … */
   readonly hosts: Machine[] = []

@@ -3,7 +3,6 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { EMPTY_IMAGE, HostEngines } from './host-engines.ts'
 import { Machines } from './machines.ts'
-import type { TierHosts } from './namespaces.ts'
 import type { Tier } from './tier.ts'
 
 export const MANAGER = 2
@@ -15,59 +14,37 @@ const API_PORT = 2375
 /** A task has no name of its own that a test can choose, so it reads one from a file. */
 const NAMED = 'SERVER_NAME=$(cat "$0") exec "$@"'
 
-/**
- * The hosts of a tier: host 1 for the balancer, a manager and a worker. Give them to `Tier.open`, then call
- * `start`. Needs root. The routing mesh works only if the kernel has IPVS, so nothing here uses it.
- */
-export class Swarm implements TierHosts {
-  readonly machines: Machines
-  #started: { readonly tier: Tier; readonly engines: HostEngines } | undefined
+/** Opens host 1 for the balancer, a manager and a worker. Needs root. */
+export const openSwarmHosts = () => Machines.open([1, MANAGER, WORKER], 'lan')
 
-  private constructor(machines: Machines) {
-    this.machines = machines
-  }
+/** Ends with its tier. The routing mesh works only if the kernel has IPVS, so nothing here uses it. */
+export class Swarm {
+  readonly engines: HostEngines
+  readonly #tier: Tier
 
-  static async open(): Promise<Swarm> {
-    return new Swarm(await Machines.open([1, MANAGER, WORKER], 'lan'))
-  }
-
-  ip(host: number): string {
-    return this.machines.ip(host)
-  }
-
-  get siteIp(): string {
-    return this.machines.siteIp
-  }
-
-  enter(host: number): readonly string[] {
-    return this.machines.enter(host)
+  /** @param tier on the hosts of `openSwarmHosts` */
+  constructor(tier: Tier) {
+    this.#tier = tier
+    this.engines = new HostEngines(tier)
+    tier.scope.defer(() => this.engines[Symbol.dispose]())
   }
 
   /** The address of an engine's API, as in `DOCKER_HOST`. */
   addressOf(host: number): string {
-    return `tcp://${this.ip(host)}:${API_PORT}`
-  }
-
-  get engines(): HostEngines {
-    return this.#parts.engines
+    return `tcp://${this.#tier.ip(host)}:${API_PORT}`
   }
 
   /** @param flags and `env` are for the manager's `dockerd` */
-  async start(
-    tier: Tier,
-    flags: readonly string[] = [],
-    env: Record<string, string> = {},
-  ): Promise<void> {
-    this.#started = { tier, engines: new HostEngines(tier) }
+  async start(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     this.nameNextTasks('task')
     await Promise.all([this.#startManager(flags, env), this.#startEngine(WORKER)])
     const token = await this.docker('swarm join-token --quiet worker')
-    await this.engines.docker(WORKER, 'swarm', 'join', '--token', token, this.ip(MANAGER))
+    await this.engines.docker(WORKER, 'swarm', 'join', '--token', token, this.#tier.ip(MANAGER))
   }
 
   /** Starts the killed manager as a new swarm. The worker is not in it, and its tasks go on. */
   async startEmpty(): Promise<void> {
-    await this.#parts.tier.signal(-1, 'KILL', MANAGER).catch(() => undefined) // its containerd
+    await this.#tier.signal(-1, 'KILL', MANAGER).catch(() => undefined) // its containerd
     rmSync(dirname(this.engines.socketOf(MANAGER)), { recursive: true })
     await this.#startManager()
   }
@@ -83,7 +60,7 @@ export class Swarm implements TierHosts {
 
   /** Creates a service that runs `tier.webapp`. `Tier.executed` has its POSTs. @param options of `docker service create` */
   async createService(name: string, ...options: string[]): Promise<void> {
-    const { directory, node, webapp, ports } = this.#parts.tier
+    const { directory, node, webapp, ports } = this.#tier
     const env = {
       HOST: '0.0.0.0',
       PORT: ports.web,
@@ -106,25 +83,15 @@ export class Swarm implements TierHosts {
     writeFileSync(this.#nameFile, name)
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.machines[Symbol.asyncDispose]()
-    this.#started?.engines[Symbol.dispose]()
-  }
-
-  get #parts() {
-    if (this.#started === undefined) throw new Error('the swarm has not been started')
-    return this.#started
-  }
-
   get #nameFile(): string {
-    return join(this.#parts.tier.directory, 'task-name')
+    return join(this.#tier.directory, 'task-name')
   }
 
   async #startManager(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     await this.#startEngine(MANAGER, flags, env)
     // The LAN of the tier is in the default range of overlay networks.
     await this.docker(
-      `swarm init --advertise-addr=${this.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
+      `swarm init --advertise-addr=${this.#tier.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
     )
     await this.docker(`network create --driver=overlay --attachable ${OVERLAY}`)
   }

@@ -61,9 +61,17 @@ export class TestProcess {
 
   /** Waits until the output has this text. @returns the output. @throws at once if the process ends without it */
   async untilOutput(wanted: string | RegExp): Promise<string> {
-    const isIn = (output: string) => (typeof wanted === 'string' ? output.includes(wanted) : wanted.test(output))
-    const output = await eventually(() => this.output, text => isIn(text) || this.#hasEnded, 20)
-    if (!isIn(output)) throw new PermanentError(`the process has ended without "${wanted}":\n${output.slice(-SHOWN_MAX)}`)
+    const isIn = (output: string) =>
+      typeof wanted === 'string' ? output.includes(wanted) : wanted.test(output)
+    const output = await eventually(
+      () => this.output,
+      text => isIn(text) || this.#hasEnded,
+      20,
+    )
+    if (!isIn(output))
+      throw new PermanentError(
+        `the process has ended without "${wanted}":\n${output.slice(-SHOWN_MAX)}`,
+      )
     return output
   }
 
@@ -71,7 +79,9 @@ export class TestProcess {
   assertNotFailed(name: string): void {
     const status = this.child.exitCode ?? 0
     if (this.#hasEnded && status > 0 && status < 128)
-      throw new PermanentError(`${name} has ended with status ${status}:\n${this.output.slice(-SHOWN_MAX)}`)
+      throw new PermanentError(
+        `${name} has ended with status ${status}:\n${this.output.slice(-SHOWN_MAX)}`,
+      )
   }
 
   /** Sends a signal and waits for the end. */

@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type AgentStatus, apiRequest, type ServerReport } from '../../src/cluster/api/index.ts'
-import { alertText, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { alertText, Scope, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
 import { classicTemplate } from './classic-template.ts'
 import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
@@ -80,6 +80,8 @@ export class Tier implements AsyncDisposable {
   program = MUSTER
   /** The application of the next servers. */
   webapp = WEBAPP
+  /** Ends with the tier, after its hosts. */
+  readonly scope = new Scope()
   readonly #hosts: TierHosts
   readonly #processes: TestProcess[] = []
   /** The newest process of each name that `run` has started. */
@@ -178,7 +180,11 @@ export class Tier implements AsyncDisposable {
   }
 
   /** Sends a signal to a process that `run` has started, or to a pid of the host's namespace. */
-  async signal(target: string | number, signal: string, host = this.#named.get(String(target))?.host ?? 1): Promise<void> {
+  async signal(
+    target: string | number,
+    signal: string,
+    host = this.#named.get(String(target))?.host ?? 1,
+  ): Promise<void> {
     const pid =
       typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
     const [command, ...argv] = [...this.#hosts.enter(host), 'kill', '-s', signal, String(pid)]
@@ -290,10 +296,11 @@ export class Tier implements AsyncDisposable {
       directory,
       socket,
       process: this.run(name, command, env, host),
-      status: () => apiRequest(socket, 'GET /v1/status').catch((failure: unknown) => {
-this.assertNotFailed(name)
-throw failure
-}),
+      status: () =>
+        apiRequest(socket, 'GET /v1/status').catch((failure: unknown) => {
+          this.assertNotFailed(name)
+          throw failure
+        }),
     }
   }
 
@@ -347,6 +354,7 @@ throw failure
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.#processes.map(started => started.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
     await this.#hosts[Symbol.asyncDispose]()
+    await this.scope[Symbol.asyncDispose]()
     rmSync(this.directory, { recursive: true, force: true })
   }
 
@@ -412,8 +420,9 @@ export async function untilReady(balancer: TierAgent, names: readonly string[]):
   const wait = eventually(
     () => readyIn(balancer),
     ready => {
-for (const name of names) if (!ready.includes(name)) balancer.tier.assertNotFailed(name)
-return ready.join() === names.join()},
+      for (const name of names) if (!ready.includes(name)) balancer.tier.assertNotFailed(name)
+      return ready.join() === names.join()
+    },
   )
   await wait.catch(async (failure: Error) => {
     const pool = JSON.stringify(await poolOf(balancer).catch(() => 'unknown'))

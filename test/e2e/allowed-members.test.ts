@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import {
   askMany,
   LONG_TIMEOUT_CHECK,
@@ -165,7 +165,7 @@ test(
   'only named addresses get logs, restarts and migrations, and others get no log line',
   LONG,
   async () => {
-    await using tier = await Tier.open(await Hosts.open([1, 2, 3]))
+    await using tier = await Tier.open(await Machines.open([1, 2, 3]))
     const cluster = { join: [tier.gossip(1)], allow_commands_from: tier.ip(1) }
     const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
     const crashes = { command: 'echo error: hidden-line; exit 1', pool: 'web', port: 3001 }

@@ -1,6 +1,6 @@
 /** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
 import { expect, test } from 'vitest'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import {
   loadOn,
   LONG_TIMEOUT_CHECK,
@@ -36,7 +36,7 @@ async function watchPool(balancer: TierAgent, failed: number): Promise<string[]>
 test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', {
   tags: 'long',
 }, async () => {
-  const hosts = await Hosts.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
+  const hosts = await Machines.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
   await using tier = await Tier.open(hosts)
   const names = ['plain-3', 'web-2']
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -47,9 +47,9 @@ test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to a
   await untilReady(balancer, names)
   await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
   await load.untilServed('web-2')
-  await hosts.cutLink(1, ['gossip'])
+  await hosts.network.cutLink(1, ['gossip'])
   expect(await watchPool(balancer, 2)).toEqual([names.join()])
-  await hosts.healLink(1, ['gossip'])
+  await hosts.network.healLink(1, ['gossip'])
   const healedAtMs = performance.now()
   await eventually(
     () => balancer.status(),
@@ -64,7 +64,7 @@ test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to a
 test.concurrent('a balancer without any network for 12 s uses the server on its own host, and all others soon after', {
   tags: 'long',
 }, async () => {
-  const hosts = await Hosts.open([1, 2, 3])
+  const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const names = ['lb', 'web-2', 'web-3']
   const balancer = tier.balancer({}, { services: tier.services('lb', 1) })
@@ -73,9 +73,9 @@ test.concurrent('a balancer without any network for 12 s uses the server on its 
   await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
   await load.untilServed('web-2')
   load.killBegins()
-  await hosts.cutLink(1)
+  await hosts.network.cutLink(1)
   const seen = await watchPool(balancer, 2)
-  await hosts.healLink(1)
+  await hosts.network.healLink(1)
   load.killEnds()
   const healedAtMs = performance.now()
   expect(seen.filter(pool => !pool.split(',').includes('lb'))).toEqual([])
@@ -90,7 +90,7 @@ test.concurrent('a balancer without any network for 12 s uses the server on its 
 })
 
 test.concurrent('a host whose cables are cut gets no traffic until they are healed, and no GET is lost', async () => {
-  const hosts = await Hosts.open([1, 2, 3])
+  const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const balancer = tier.balancer()
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
@@ -98,7 +98,7 @@ test.concurrent('a host whose cables are cut gets no traffic until they are heal
   await using load = loadOn(tier) // half of what a hung server is waited for
   await load.untilServed('web-2')
   load.killBegins()
-  await hosts.cutLink(2)
+  await hosts.network.cutLink(2)
   await untilReady(balancer, ['web-3'])
   load.beginAct('after the cut') // the load goes on: only the earlier requests are waited for
   await eventually(
@@ -110,7 +110,7 @@ test.concurrent('a host whose cables are cut gets no traffic until they are heal
     () => balancer.status(),
     ({ members }) => members.failed === 1,
   )
-  await hosts.healLink(2)
+  await hosts.network.healLink(2)
   const healedAtMs = performance.now()
   await load.untilServed('web-2')
   console.log(`in traffic again ${Math.round(performance.now() - healedAtMs)} ms after the cable`)

@@ -5,7 +5,15 @@ import { get } from '../../lab/harness/get.ts'
 import { askMany, loadOn, verdictOn } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import { deploy, openShop, pidsOn, SECRET, servicesOf, untilAllRun, workerOn } from '../support/deployed-shop.ts'
+import {
+  deploy,
+  openShop,
+  pidsOn,
+  SECRET,
+  servicesOf,
+  untilAllRun,
+  workerOn,
+} from '../support/deployed-shop.ts'
 
 const asRoot = test.runIf(process.getuid?.() === 0)
 

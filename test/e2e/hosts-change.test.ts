@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../support/drivers/site.ts'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
@@ -30,7 +30,7 @@ test.concurrent('a balancer boots with a full disk, and serves also a server tha
 })
 
 test.concurrent('an open POST gets a 502 when its host loses power, and does not wait for timeouts.server', async () => {
-  const hosts = await Hosts.open([1, 2])
+  const hosts = await Machines.open([1, 2])
   await using tier = await Tier.open(hosts)
   tier.webapp = join(tier.directory, 'app.mjs')
   const onPost = `fs.appendFileSync(process.env.SERVER_LEDGER, 'begun\\n')`
@@ -48,6 +48,6 @@ test.concurrent('an open POST gets a 502 when its host loses power, and does not
     () => tier.executed(),
     runs => runs.length === 1,
   )
-  await hosts.cutLink(2)
+  await hosts.network.cutLink(2)
   expect(await statuses).toBe('200 502 ')
 })

@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
@@ -32,7 +32,7 @@ function followLogs(tier: Tier, { socket }: TierAgent) {
 }
 
 test('logs -f --all-hosts shows each line of three hosts, and after an outage the rest, none missing and none twice', async () => {
-  const hosts = await Hosts.open([1, 2, 3])
+  const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const agents = [1, 2, 3].map(host => {
     const cluster = { profile: 'local', encrypt, join: host === 1 ? [] : [tier.gossip(1)] }
@@ -68,13 +68,13 @@ test('logs -f --all-hosts shows each line of three hosts, and after an outage th
 
   await tier.signal(Number(written(1).at(-1)?.split(' ')[0]), 'KILL')
   await second.process.end('SIGKILL')
-  await hosts.cutLink(3)
+  await hosts.network.cutLink(3)
   await eventually(follower.messages, text => text.includes('host-2') && text.includes('host-3'))
   const runsOnFirst = () => new Set(written(1).map(line => line.split(' ')[0])).size
   await eventually(runsOnFirst, runs => runs > 1)
   await untilShown(1)
   tier.startAgain('host-2', 2)
-  await hosts.healLink(3)
+  await hosts.network.healLink(3)
   await Promise.all([1, 2, 3].map(untilShown))
 
   for (const host of [1, 2, 3]) {

@@ -1,21 +1,21 @@
 /** A host gets another address, as by DHCP. */
 import { expect, test } from 'vitest'
 import { Etcd } from '../../lab/harness/etcd.ts'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import { LONG_TIMEOUT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 /** The settings that `muster init` writes. */
 const cluster = { bind: undefined, interface: 'data', rejoin_after_leave: true, profile: 'local' }
 
-async function move(hosts: Hosts, host: number, from: number, to: number): Promise<void> {
+async function move(hosts: Machines, host: number, from: number, to: number): Promise<void> {
   const [old, next] = [from, to].map(number => `${hosts.ip(number)}/24 dev data`)
-  await hosts.exec(host, 'sh', '-c', `ip addr del ${old} && ip addr add ${next}`)
+  await hosts.network.exec(host, 'sh', '-c', `ip addr del ${old} && ip addr add ${next}`)
 }
 
-async function open(numbers: readonly number[]): Promise<Hosts> {
-  const hosts = await Hosts.open(numbers)
-  for (const host of numbers) await hosts.exec(host, 'ip', 'rule', 'flush', 'table', '77') // one cable
+async function open(numbers: readonly number[]): Promise<Machines> {
+  const hosts = await Machines.open(numbers)
+  for (const host of numbers) await hosts.network.exec(host, 'ip', 'rule', 'flush', 'table', '77') // one cable
   return hosts
 }
 

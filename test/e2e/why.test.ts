@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest, type WhyReport, whyLines } from '../../src/cluster/api/index.ts'
 import { isFault } from '../../src/base/tools/index.ts'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { serf } from '../../lab/harness/members.ts'
 import {
@@ -561,7 +561,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
 test.concurrent('muster why tells a balancer that is cut off from members that failed, and explains a loopback address', {
   tags: 'long',
 }, async () => {
-  const hosts = await Hosts.open([1, 2, 3])
+  const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const lb = tier.balancer(LOCAL, {})
   await untilBalances(lb)
@@ -590,7 +590,7 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     return (await lb.status()).members.left
   }
   await eventually(forceLeave, left => left === 1, 1_000)
-  await hosts.cutLink(1, ['gossip'])
+  await hosts.network.cutLink(1, ['gossip'])
   const cutOff = /^lb is likely cut off by the network: 2 members failed together/
   expect(await says(lb, undefined, cutOff)).toBe(1)
   expect(

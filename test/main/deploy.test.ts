@@ -31,7 +31,14 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   expect(fleet.migrations()).toEqual(['v1', 'v2', 'v3-crash'])
   expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 
-  const ran = await fleet.muster('shop', ['run', 'web', '--', 'sh', '-c', 'id -un; cat version; exit 7'])
+  const ran = await fleet.muster('shop', [
+    'run',
+    'web',
+    '--',
+    'sh',
+    '-c',
+    'id -un; cat version; exit 7',
+  ])
   expect(ran.status).toBe(7)
   expect(ran.output).toContain('muster-shop\nv1')
 })

@@ -3,7 +3,15 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { serf } from '../../lab/harness/members.ts'
-import { askMany, loadOn, LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  askMany,
+  loadOn,
+  LONG_TIMEOUT_CHECK,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import type { Load } from '../../lab/load/index.ts'
 

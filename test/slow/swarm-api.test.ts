@@ -8,7 +8,7 @@ import { buffer } from 'node:stream/consumers'
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { makeCertificate } from '../../lab/harness/certificates.ts'
 import { EMPTY_IMAGE } from '../../lab/harness/host-engines.ts'
-import { MANAGER, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
+import { MANAGER, openSwarmHosts, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
@@ -26,9 +26,9 @@ let tier: Tier
 
 describe('with an open port', () => {
   beforeAll(async () => {
-    swarm = await Swarm.open()
-    tier = await Tier.open(swarm)
-    await swarm.start(tier, ['--insecure-registry=10.77.0.0/16'])
+    tier = await Tier.open(await openSwarmHosts())
+    swarm = new Swarm(tier)
+    await swarm.start(['--insecure-registry=10.77.0.0/16'])
   })
   afterEach(async () => {
     for (const id of (await swarm.docker('service ls --quiet')).split('\n').filter(Boolean))
@@ -245,12 +245,12 @@ describe('with an open port', () => {
 })
 
 test("TLS with a client certificate works by Docker's variables, and by settings", async () => {
-  swarm = await Swarm.open()
-  await using opened = await Tier.open(swarm)
+  await using opened = await Tier.open(await openSwarmHosts())
+  swarm = new Swarm(opened)
   tier = opened
   const files = await makeCertificate(tier, [tier.ip(MANAGER)])
   const { ca_file, cert_file, key_file } = files
-  await swarm.start(tier, [
+  await swarm.start([
     '--tlsverify',
     `--tlscacert=${ca_file}`,
     `--tlscert=${cert_file}`,
@@ -279,10 +279,10 @@ test("TLS with a client certificate works by Docker's variables, and by settings
 })
 
 test('a second manager gives the same list, and the loss of the leader is an error, not an empty list', async () => {
-  swarm = await Swarm.open()
-  await using opened = await Tier.open(swarm)
+  await using opened = await Tier.open(await openSwarmHosts())
+  swarm = new Swarm(opened)
   tier = opened
-  await swarm.start(tier)
+  await swarm.start()
   await swarm.createService('web', '--mode=global', HOST_PORT)
   await swarm.docker(`node promote ${await swarm.nodeId(WORKER)}`)
   const provider = await follow('web', { settings: { swarm: { address: [swarm.addressOf(WORKER)] } } })

@@ -1,7 +1,7 @@
 /** A balancer in front of a real Swarm of two engines, under load. `swarm-api.test.ts` has the single cases. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MANAGER, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
+import { MANAGER, openSwarmHosts, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
 import {
   sentencesIn,
   askMany,
@@ -17,18 +17,12 @@ import { type RegistryRig, registryConformance, untilAlert } from '../support/re
 /** On an overlay network, a task gets its SIGTERM 2 s later. */
 const AS_DOCUMENTED = ['--publish=mode=host,target=3000', `--network=${OVERLAY}`]
 
-let opened: Swarm
-registryConformance('Swarm', tier => openRig(opened, tier), {
-  async hosts() {
-    opened = await Swarm.open()
-    return opened
-  },
-})
+registryConformance('Swarm', tier => openRig(new Swarm(tier), tier), { hosts: openSwarmHosts })
 
 test('rolling updates in both orders lose no request', async () => {
-  const swarm = await Swarm.open()
-  await using tier = await Tier.open(swarm)
-  await swarm.start(tier)
+  await using tier = await Tier.open(await openSwarmHosts())
+  const swarm = new Swarm(tier)
+  await swarm.start()
   await swarm.createService('web', '--replicas=4', '--update-parallelism=2', ...AS_DOCUMENTED)
   const balancer = startBalancer(swarm, tier)
   const untilAllAre = (name: string) =>
@@ -50,10 +44,10 @@ test('rolling updates in both orders lose no request', async () => {
 })
 
 test('a rise and fall of traffic raises and lowers the replicas, and no request is lost', async () => {
-  const swarm = await Swarm.open()
-  await using tier = await Tier.open(swarm)
+  await using tier = await Tier.open(await openSwarmHosts())
+  const swarm = new Swarm(tier)
   tier.webapp = join(import.meta.dirname, '../fixtures/scaling/waiting-app.mjs')
-  await swarm.start(tier)
+  await swarm.start()
   await swarm.createService('web', ...AS_DOCUMENTED)
   const scale = { min: 1, max: 4, down_after: '10s' }
   const balancer = startBalancer(swarm, tier, { scale, max_connections: 4 })
@@ -78,9 +72,9 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
 })
 
 test('labels on a service are named, and its host name reaches no other site', async () => {
-  const swarm = await Swarm.open()
-  await using tier = await Tier.open(swarm)
-  await swarm.start(tier)
+  await using tier = await Tier.open(await openSwarmHosts())
+  const swarm = new Swarm(tier)
+  await swarm.start()
   await swarm.createService('kiosk', '--replicas=0', '--label=muster.host=kiosk.test')
   const docker = { socket: swarm.engines.socketOf(MANAGER), discover: true }
   const balancer = tier.balancer({}, { docker, services: tier.services('lb', 1) })
@@ -110,7 +104,7 @@ function startBalancer(swarm: Swarm, tier: Tier, more: object = {}) {
 
 /** Swarm cannot stop a chosen task, but it can drain a node. So web-2 is alone on the manager. */
 async function openRig(swarm: Swarm, tier: Tier): Promise<RegistryRig> {
-  await swarm.start(tier)
+  await swarm.start()
   const manager = await swarm.nodeId(MANAGER)
   const publishedOn = async (host: number) => {
     const ports = await swarm.engines.docker(host, 'ps', '--format={{.Ports}}')

@@ -67,4 +67,3 @@ export async function untilAllRun(fleet: DeployTier, hosts: number[], version: s
     names => names.join() === version,
   )
 }
-

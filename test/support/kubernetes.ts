@@ -1,7 +1,7 @@
 /** A cluster of Kubernetes with the rights that the docs give, and pods that run the sample application. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Hosts } from '../../lab/harness/hosts.ts'
+import { Machines } from '../../lab/harness/machines.ts'
 import { Kubernetes, PODS, SERVICES } from '../../lab/harness/kubernetes.ts'
 import type { Tier } from '../../lab/harness/tier.ts'
 
@@ -11,7 +11,7 @@ export const ROLE = /```yaml kubernetes\n(apiVersion: rbac[^`]+)```/.exec(DOCS)?
 export const ROLE_WITHOUT_SCALE = ROLE.replace(/ *# Only for scale[^]*?(?=---)/, '')
 
 export const POD_HOSTS = [2, 3, 4, 5, 6, 7, 8, 9]
-export const openHosts = () => Hosts.open([1, ...POD_HOSTS], 'lan')
+export const openHosts = () => Machines.open([1, ...POD_HOSTS], 'lan')
 
 export async function startCluster(tier: Tier, role: string): Promise<Kubernetes> {
   const cluster = await Kubernetes.start(tier)

@@ -2,7 +2,8 @@
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Hosts } from '../../harness/hosts.ts'
+import { Machines } from '../../harness/machines.ts'
+import type { Network } from '../../harness/network.ts'
 import { programPath } from '../../harness/programs.ts'
 import { type MemberRow } from '../../harness/members.ts'
 import { Tier } from '../../harness/tier.ts'
@@ -28,12 +29,12 @@ export const newKey = (): string => randomBytes(16).toString('base64')
 /** The steps of a soak run on a tier: it starts, signals and asks the agents. */
 export class SoakCluster implements AsyncDisposable {
   readonly hosts: readonly Host[]
-  readonly network: Hosts
+  readonly network: Network
   readonly #tier: Tier
   readonly #note: string
   key = newKey()
 
-  private constructor(network: Hosts, tier: Tier, each: number) {
+  private constructor(network: Network, tier: Tier, each: number) {
     this.network = network
     this.#tier = tier
     this.#note = join(tier.directory, 'note.sh')
@@ -54,8 +55,8 @@ export class SoakCluster implements AsyncDisposable {
   /** @param each how many of each make */
   static async open(each: number): Promise<SoakCluster> {
     const numbers = Array.from({ length: 2 * each }, (_, i) => i + 1)
-    const network = await Hosts.open(numbers)
-    const cluster = new SoakCluster(network, await Tier.open(network), each)
+    const machines = await Machines.open(numbers)
+    const cluster = new SoakCluster(machines.network, await Tier.open(machines), each)
     for (const host of cluster.hosts) await cluster.start(host)
     return cluster
   }

@@ -55,7 +55,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     next: /muster logs web --all-hosts$/,
   },
   'host cut off': {
-    cause: shop => shop.hosts.cutLink(3),
+    cause: shop => shop.hosts.network.cutLink(3),
     summary: /web-2 does not answer\./,
   },
   'pool empty': {

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Load } from '../../../lab/load/index.ts'
 import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
-import { Hosts } from '../../../lab/harness/hosts.ts'
+import { Machines } from '../../../lab/harness/machines.ts'
 import { WEBAPP } from '../../../lab/harness/programs.ts'
 import {
   loadOn,
@@ -29,19 +29,19 @@ export interface ShopOptions {
 
 /** The steps of the dashboard's tests on a tier: faults of servers, the page, and the load. */
 export class Shop implements AsyncDisposable {
-  readonly hosts: Hosts
+  readonly hosts: Machines
   readonly tier: Tier
   lb!: TierAgent
   load!: Load
   readonly agents = {} as Record<ServerName, TierAgent>
 
-  private constructor(hosts: Hosts, tier: Tier) {
+  private constructor(hosts: Machines, tier: Tier) {
     this.hosts = hosts
     this.tier = tier
   }
 
   static async open(options: ShopOptions = {}): Promise<Shop> {
-    const hosts = await Hosts.open([1, 2, 3, 4])
+    const hosts = await Machines.open([1, 2, 3, 4])
     const shop = new Shop(hosts, await Tier.open(hosts))
     await shop.#start(options).catch(async (failure: unknown) => {
       await shop[Symbol.asyncDispose]()

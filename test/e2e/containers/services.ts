@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import type { Load } from '../../../lab/load/index.ts'
-import { Loopback } from '../../../lab/harness/namespaces.ts'
+import { openLoopback, type TierHosts } from '../../../lab/harness/namespaces.ts'
 import { WEBAPP } from '../../../lab/harness/programs.ts'
 import { migrationText, runDeploy } from '../../../lab/harness/releases.ts'
 import {
@@ -41,9 +41,9 @@ const NET = '10.99.7'
 const containers = () => docker.docker('ps -q').split('\n').filter(Boolean)
 
 /** Published ports of loopback addresses end with the engine, so the hosts have other ones. */
-async function hosts(): Promise<Loopback> {
+async function hosts(): Promise<TierHosts> {
   for (const host of [1, 2]) execFileSync('ip', ['addr', 'replace', `${NET}.${host}/32`, 'dev', 'lo'])
-  return await Loopback.open(NET)
+  return await openLoopback(NET)
 }
 
 async function expectNothingLost(tier: Tier, load: Load): Promise<void> {

@@ -1,5 +1,5 @@
 /**
- * Several hosts on one machine, with cables that can be cut. Each host is a network namespace on
+ * The network of `Machines`, with cables that can be cut. Each host has a network namespace on
  * bridges. All of them are inside one outer namespace, which ends with the test, even if the
  * test is killed.
  *
@@ -10,19 +10,19 @@
  * ```
  * A host has one address. Traffic to or from port 7946 uses the cable `gossip`, and all other
  * traffic the cable `data`. So each can be cut alone. Clients run in the test's own process,
- * which reaches host 1 over a third bridge, `client`.
+ * which reaches each host over a third bridge, `client`.
  *
  * A LAN (`open(hosts, 'lan')`) has only the bridge `data`, and the test's own process is on it, too. It has
  * IPv6, and neighbours are found by ARP, so an address can move between hosts.
  *
- * Needs root, or `npm test`, which runs the tests in a network that they may change.
+ * Needs root.
  */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freshNumber, type TierHosts, Namespace } from './namespaces.ts'
+import { freshNumber, Namespace } from './namespaces.ts'
 import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
@@ -38,18 +38,15 @@ export const CABLES: readonly Cable[] = ['data', 'gossip']
 const BRIDGES = [...CABLES, 'client'] as const
 type Bridge = (typeof BRIDGES)[number]
 
-/** The hosts that clients reach over the bridge `client`. In a LAN, they reach all hosts. */
-type Sites = readonly number[] | 'lan'
-
-export class Hosts implements TierHosts {
+export class Network implements AsyncDisposable {
   readonly #n: number
   readonly #hosts: readonly number[]
-  readonly #sites: Sites
+  readonly #isLan: boolean
   readonly #namespace: Namespace
   readonly #directory = mkdtempSync(join(tmpdir(), 'hosts-'))
 
-  private constructor(n: number, hosts: readonly number[], sites: Sites, namespace: Namespace) {
-    this.#sites = sites
+  private constructor(n: number, hosts: readonly number[], isLan: boolean, namespace: Namespace) {
+    this.#isLan = isLan
     this.#n = n
     this.#hosts = hosts
     this.#namespace = namespace
@@ -60,13 +57,18 @@ export class Hosts implements TierHosts {
    * @param hosts the numbers of the hosts, 1 to 250. Host 1 is required
    * @throws when this process may not change its network. Nothing is left behind then
    */
-  static async open(hosts: readonly number[], sites: Sites = [1]): Promise<Hosts> {
-    const opened = new Hosts(freshNumber(), hosts, sites, await Namespace.open({ ownNetwork: true }))
+  static async open(hosts: readonly number[], kind?: 'lan'): Promise<Network> {
+    const opened = new Network(
+      freshNumber(),
+      hosts,
+      kind === 'lan',
+      await Namespace.open({ ownNetwork: true }),
+    )
     try {
       await opened.#lay()
     } catch (error) {
       await opened[Symbol.asyncDispose]()
-      throw new Error('no network of several hosts; it needs root, or to be run by npm test', {
+      throw new Error('no network of several hosts; it needs root', {
         cause: error,
       })
     }
@@ -82,13 +84,9 @@ export class Hosts implements TierHosts {
     return `fd77:${this.#n + 1}::${host}`
   }
 
-  get siteIp(): string {
-    return this.siteIpOf(1)
-  }
-
   /** The address of a host for clients in the test's own process. */
   siteIpOf(host: number): string {
-    return this.#sites === 'lan' ? this.ip(host) : `10.78.${this.#n}.${host}`
+    return this.#isLan ? this.ip(host) : `10.78.${this.#n}.${host}`
   }
 
   /** The file of a host's network namespace, as the test's own process can open it. */
@@ -99,17 +97,18 @@ export class Hosts implements TierHosts {
   /** Gives a host a new network, as after a boot: it knows no connection, and has no firewall rule. */
   async renew(host: number): Promise<void> {
     await this.#onBridge([
-      ...this.#bridgesOf(host).map(bridge => `ip link del ${bridge}${host}`),
+      ...this.#bridges.map(bridge => `ip link del ${bridge}${host}`),
       `umount --lazy ${this.#netOf(host)}`,
       ...this.#hostLines(host),
     ])
   }
 
+  /** The first words of a command that runs in a host's network, also while that host is frozen. */
   enter(host: number): readonly string[] {
     return [...this.#namespace.enter, programPath('nsenter'), `--net=${this.#netOf(host)}`, '--']
   }
 
-  /** Runs a command on a host. @returns its output */
+  /** Runs a command in a host's network. @returns its output */
   async exec(host: number, ...command: string[]): Promise<string> {
     const [program, ...argv] = [...this.enter(host), ...command]
     return (await run(program as string, argv)).stdout
@@ -174,10 +173,10 @@ export class Hosts implements TierHosts {
     ])
     const pair = ['type', 'veth', 'peer', 'name', 'test', 'netns', String(this.#namespace.pid)]
     await run(programPath('ip'), ['link', 'add', this.clientCable, ...pair])
-    await this.#onBridge([`ip link set test master ${this.#sites === 'lan' ? 'data' : 'client'} up`])
+    await this.#onBridge([`ip link set test master ${this.#isLan ? 'data' : 'client'} up`])
     await run(programPath('ip'), ['addr', 'add', `${this.siteIpOf(254)}/24`, 'dev', this.clientCable])
     await run(programPath('ip'), ['link', 'set', this.clientCable, 'up'])
-    if (this.#sites === 'lan')
+    if (this.#isLan)
       await run('sh', [
         '-c',
         withIpv6(`${programPath('ip')} addr add ${this.ip6(254)}/64 dev ${this.clientCable} nodad`),
@@ -191,13 +190,13 @@ export class Hosts implements TierHosts {
     const net = this.#netOf(host)
     return [
       `: > ${net} && unshare --net=${net} ip link set lo up`,
-      ...this.#bridgesOf(host).flatMap(bridge => [
+      ...this.#bridges.flatMap(bridge => [
         `ip link add ${bridge}${host} type veth peer name ${bridge} address ${macOf(bridge, host)} netns ${net}`,
         `ip link set ${bridge}${host} master ${bridge} up`,
       ]),
       this.#withinHost(host, [
         'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries', // or connections of killed processes keep the network for minutes
-        ...(this.#sites === 'lan' ? this.#lanLines(host) : this.#insideLines(host)),
+        ...(this.#isLan ? this.#lanLines(host) : this.#insideLines(host)),
       ]),
     ]
   }
@@ -221,9 +220,8 @@ export class Hosts implements TierHosts {
       ...CABLES.map(
         cable => `echo 0 > /proc/sys/net/ipv4/conf/${cable}/rp_filter && ip link set ${cable} up`,
       ),
-      ...(this.#bridgesOf(host).includes('client')
-        ? [`ip addr add ${this.siteIpOf(host)}/24 dev client`, 'ip link set client up']
-        : []),
+      `ip addr add ${this.siteIpOf(host)}/24 dev client`,
+      'ip link set client up',
       `ip addr add ${this.ip(host)}/24 dev data`,
       `ip route add 10.77.${this.#n}.0/24 dev gossip src ${this.ip(host)} table ${GOSSIP_TABLE}`,
       ...['sport', 'dport'].map(
@@ -238,12 +236,12 @@ export class Hosts implements TierHosts {
     ]
   }
 
-  #bridgesOf(host: number): readonly Bridge[] {
-    return this.#sites !== 'lan' && this.#sites.includes(host) ? BRIDGES : this.#cables
+  get #bridges(): readonly Bridge[] {
+    return this.#isLan ? ['data'] : BRIDGES
   }
 
   get #cables(): readonly Cable[] {
-    return this.#sites === 'lan' ? ['data'] : CABLES
+    return this.#isLan ? ['data'] : CABLES
   }
 
   #delivery(cable: Cable, host: number, to: 'on' | 'off'): string {
