@@ -212,10 +212,7 @@ export class DeployTier implements AsyncDisposable {
       {},
       host,
     )
-    await eventually(
-      () => sshd.output,
-      output => output.includes('listening'),
-    )
+    await sshd.untilOutput('listening')
     await eventually(
       () => agent.status(),
       ({ members }) => host === 1 || members.alive > 1,

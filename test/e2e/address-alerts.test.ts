@@ -162,10 +162,7 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   const name = JSON.stringify(`\0\n${active.agent.directory}/r/haproxy-master.sock`)
   const code = `net.createServer().listen(${name}, () => console.log('listens'))`
   const forger = tier.spawn([process.execPath, '-e', code], {}, active.host)
-  await eventually(
-    () => forger.output,
-    output => output.includes('listens'),
-  )
+  await forger.untilOutput('listens')
   await tier.kill(active, 'agent')
   await tier.kill(active, 'haproxy')
   await tier.untilActive(tier.address, active)
@@ -227,7 +224,7 @@ test('a connection survives new agents, a flushed firewall and SYN cookies, and 
 
   const args = ['move-address', third.name, '--socket', third.agent.socket]
   const command = tier.spawn([tier.node, tier.program, ...args], {}, third.host)
-  await until(() => command.output.includes(`${first.name} still has 1 connection`))
+  await command.untilOutput(`${first.name} still has 1 connection`)
   await oldest.echo()
   expect(tier.moves).toHaveLength(movesBefore)
   oldest[Symbol.dispose]()

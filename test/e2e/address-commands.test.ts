@@ -24,10 +24,7 @@ async function openSocket(tier: AddressTier) {
 }
 
 function untilPrinted(command: TestProcess, text: string) {
-  return eventually(
-    () => command.output,
-    output => output.includes(text),
-  )
+  return command.untilOutput(text)
 }
 
 test('move-address, drain and leave hand the address over, and wait for the connections of its active balancer', async () => {

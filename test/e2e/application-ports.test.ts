@@ -79,7 +79,7 @@ asRoot(
     const asShop = ['setpriv', '--reuid=muster-shop', tier.node, '-e']
     const server = SERVER.replace('6379, 2222', '7000').replace('5353, 5354', '7001')
     const late = tier.spawn([...asShop, `${server}; setTimeout(console.log, 0, 'listens')`], {}, 1)
-    await until(() => late.output.includes('listens'))
+    await late.untilOutput('listens')
     expect(await knock(ip, 7000)).toBe('ECONNREFUSED')
     expect(await echoes(ip, [7001, 5354])).toEqual([5354])
 

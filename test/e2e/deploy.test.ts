@@ -112,7 +112,7 @@ asRoot(
     const begin = async (version: string, line = 'watching the new release') => {
       fleet.commit('shop', version)
       const command = fleet.start('shop', ['deploy', '--watch-for', '5s'], { SHOP_SECRET: SECRET })
-      await until(() => command.output.includes(line))
+      await command.untilOutput(line)
       return command
     }
 

@@ -176,20 +176,14 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],
     envOf(balancer),
   )
-  await eventually(
-    () => watching.output,
-    output => output.includes('1 session left on lb-1'),
-  )
+  await watching.untilOutput('1 session left on lb-1')
   expect(await watching.end('SIGINT')).toBe(1)
   expect(watching.output).toMatch(/web-11 stays drained.*to undo: muster drain --undo web-11/)
   const outdone = new TestProcess(
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],
     envOf(balancer),
   )
-  await eventually(
-    () => outdone.output,
-    output => output.includes('1 session left on lb-1'),
-  )
+  await outdone.untilOutput('1 session left on lb-1')
   expect(await muster(balancer, 'drain', '--undo', 'web-11')).toMatchObject({ exit: 0 })
   expect(await outdone.exited, outdone.output).toBe(1)
   expect(outdone.output).toContain('somebody has undone the drain of web-11')

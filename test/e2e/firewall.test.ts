@@ -144,7 +144,7 @@ test('the table outlives its agent, returns after a flush, and lets a balancer w
     {},
     3,
   )
-  await until(() => early.output.includes('open'))
+  await early.untilOutput('open')
   await using load = loadOn(tier)
   await end(tier, balancer, 1, 'KILL')
 

@@ -23,10 +23,7 @@ test('the highest numbers neither end queries nor take a host out, and a Serf ag
   thief.send(addressOf(1), query)
   thief.send(addressOf(1), asUser({ type: 'leave', ltime, node: 'web-2', prune: true }))
   thief.send(addressOf(1), { type: 'dead', incarnation: 2 ** 32 - 1, node: 'web-2', from: 'web-2' })
-  await eventually(
-    () => lb.process.output,
-    output => output.includes('type=leave'),
-  )
+  await lb.process.untilOutput('type=leave')
   await eventually(() => tier.ask(lb, 'doctor'), Boolean)
   await eventually(() => tier.ask(web, 'doctor'), Boolean)
   expect(await readyIn(lb)).toEqual(['web-2'])

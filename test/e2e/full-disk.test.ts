@@ -54,7 +54,7 @@ test('a replica that starts on a full disk gets space for its log', async () => 
   )
   await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
   await tier.ask(agent, 'scale', 'jobs', '2')
-  await until(() => agent.process.output.includes('jobs.2: started'))
+  await agent.process.untilOutput('jobs.2: started')
 })
 
 test('a sink gets the access log, although the disk is full', { tags: 'long' }, async () => {

@@ -239,10 +239,7 @@ test('a page that is open through HAProxy hears of a stop, and does not delay it
     ...withKey,
     `https://${HOST}:8443/v1/stream`,
   ])
-  await eventually(
-    () => stream.output,
-    output => output.includes('event: report'),
-  )
+  await stream.untilOutput('event: report')
   await tier.signal('lb', 'TERM')
   expect(await stream.exited).toBe(0) // HAProxy has not cut it off
   expect(stream.output).toContain('event: bye\ndata: {"why":"stop"}')

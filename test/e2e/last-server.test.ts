@@ -67,10 +67,7 @@ test.concurrent('a long download on the only server is finished, and the command
   await using tier = await Tier.open()
   const { agent, body } = await startSite(tier, '10m')
   const command = restart(tier, agent)
-  await eventually(
-    () => command.output,
-    output => output.includes('1 long request'),
-  )
+  await command.untilOutput('1 long request')
   for (const path of ['/error', '/end']) await fetch(new URL(path, tier.site))
   expect(await body).toBe('the beginningthe end')
   expect(await command.exited).toBe(0)

@@ -124,18 +124,12 @@ test.concurrent('max_connections and watch change with apply, and change back', 
   )
   expect(maxconn()).toBe('700')
   expect((await muster(balancer, 'plan')).stdout).toContain('HAProxy already has this configuration')
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('watching the configuration'),
-  )
+  await balancer.process.untilOutput('watching the configuration')
   set({ max_connections: 800 })
   await eventually(maxconn, now => now === '800')
   set({ max_connections: undefined, watch: false })
   await eventually(maxconn, now => now === byDefault)
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('no longer watching the configuration'),
-  )
+  await balancer.process.untilOutput('no longer watching the configuration')
 })
 
 test.concurrent('a service that does not become ready restarts at once when its configuration is corrected', async () => {

@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { eventually } from '../../lab/harness/wait.ts'
 
 const IP = '127.0.72.1'
 const RPC = `${IP}:7373`
@@ -35,10 +34,7 @@ function muster(...args: string[]): Promise<Outcome> {
 beforeAll(async () => {
   const own = ['-node=n1', `-bind=${IP}:7946`, `-rpc-addr=${RPC}`, '-tag=role=web']
   agent = new TestProcess([programPath('serf'), 'agent', ...own])
-  await eventually(
-    () => agent.output,
-    output => output.includes('Log data will now stream in'),
-  )
+  await agent.untilOutput('Log data will now stream in')
 })
 
 afterAll(async () => void (await agent.end('SIGKILL')))
@@ -117,11 +113,7 @@ test('without an agent, commands name the log of the unit and the error in the c
 
 test('muster members -watch runs until Ctrl-C and exits with 0', async () => {
   const watch = new TestProcess([process.execPath, MUSTER, 'members', '-watch'], env)
-  const heard = (text: string) =>
-    eventually(
-      () => watch.output,
-      output => output.includes(text),
-    )
+  const heard = (text: string) => watch.untilOutput(text)
   await heard('n1')
   await muster('tags', '--set', 'release=7')
   await heard('updated')

@@ -125,17 +125,11 @@ test('watched files are applied when they change, and a broken one is reported o
   writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))
   const balancer = tier.balancer({}, { balancer: { template: path, watch: true, pools: { web: {} } } })
   const file = () => readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('watching the configuration'),
-  )
+  await balancer.process.untilOutput('watching the configuration')
   writeFileSync(path, siteTemplate(tier, 'balance leastconn'))
   await eventually(file, text => text.includes('balance leastconn'))
   writeFileSync(path, siteTemplate(tier, 'balance {{nobody}}'))
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('cannot apply the changed configuration'),
-  )
+  await balancer.process.untilOutput('cannot apply the changed configuration')
   writeFileSync(path, siteTemplate(tier, 'balance first'))
   await eventually(file, text => text.includes('balance first'))
   expect(balancer.process.output.match(/cannot apply the changed configuration/g)?.length).toBe(1)

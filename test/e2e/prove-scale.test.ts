@@ -51,10 +51,7 @@ test('Ctrl-C ends all hosts, also a frozen one, and leaves no file', { tags: 'lo
   await using tier = Tier.ofAgents()
   const processes = () => processesWith('TMPDIR', tier.directory)
   const run = proveScale(tier, '--hosts', '2', '--acts', 'freeze', '--rate', '5', '--timeout', '5s')
-  await eventually(
-    () => run.output,
-    output => / 1 host-1 freezes$/m.test(output),
-  )
+  await run.untilOutput(/ 1 host-1 freezes$/m)
   expect(processes().length).toBeGreaterThan(5)
   expect(await run.end('SIGINT'), run.output).toBe(130)
   expect(run.output).toMatch(/^total /m)

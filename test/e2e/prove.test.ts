@@ -171,10 +171,7 @@ test('muster prove ends its command when it is interrupted, and prints the table
     '-c',
     'echo up; sleep 60',
   ])
-  await eventually(
-    () => run.output,
-    output => /^up$/m.test(output),
-  )
+  await run.untilOutput(/^up$/m)
   expect(await run.end('SIGINT')).toBe(130)
   expect(run.output).toMatch(/^total +all /m)
 })

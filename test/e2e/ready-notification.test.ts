@@ -29,10 +29,7 @@ test('the agent tells systemd and s6 when it is up, and its service can speak to
   )
   expect(readFileSync(path('descriptor'), 'utf8')).toBe('\n')
   await apiRequest(path('r/agent.sock'), 'GET /v1/status')
-  const output = await eventually(
-    () => agent.output,
-    text => /^end$/m.test(text),
-  )
+  const output = await agent.untilOutput(/^end$/m)
   expect(output).toContain('PORT=3000')
   expect(output).not.toMatch(/NOTIFY_SOCKET|descriptor/)
 })

@@ -62,16 +62,10 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   await eventually(file, text => text.includes('balance leastconn'))
   writeFileSync(path, siteTemplate(tier, '{{nobody}}'))
   await tier.signal('lb', 'HUP')
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('failed to reload'),
-  )
+  await balancer.process.untilOutput('failed to reload')
   writeFileSync(join(balancer.directory, 'muster.yaml'), 'nod: {}\n')
   await tier.signal('lb', 'HUP')
-  await eventually(
-    () => balancer.process.output,
-    output => output.includes('unknown key'),
-  )
+  await balancer.process.untilOutput('unknown key')
   expect(file()).toContain('balance leastconn')
   expect(await ask(tier.site)).toBe('web-2')
 })

@@ -57,7 +57,7 @@ test('a host without a replica pulls the new image, and later heals with it alth
   await until(async () => (await readyIn(lb)).length === 1 && (await lb.status()).members.alive === 3)
   for (const { name, host, agent } of tier.hosts) {
     const registry = tier.run(`registry-${name}`, [tier.node, '-e', REGISTRY, version], {}, host)
-    await until(() => registry.output.includes('listening'))
+    await registry.untilOutput('listening')
     const path = join(agent.directory, 'muster.yaml')
     const config = JSON.parse(readFileSync(path, 'utf8'))
     Object.assign(config.services.web, { image: 'localhost:5000/web', pull_policy: 'always' })

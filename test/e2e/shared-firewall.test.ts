@@ -23,10 +23,7 @@ async function openHost() {
   const runAs = async (user: string, script: string) => {
     const code = `const done = () => console.log('done'); ${script}`
     const started = tier.spawn(['setpriv', `--reuid=${user}`, tier.node, '-e', code], {}, 1)
-    await eventually(
-      () => started.output,
-      output => output.includes('done'),
-    )
+    await started.untilOutput('done')
     return started
   }
   const deploy = async (application: string, services: object) => {
@@ -95,7 +92,7 @@ asRoot(
     )
     await eventually(closedUdpPorts, ports => ports.includes('4000'))
     await on(`kill -USR2 ${/\d+/.exec(client.output)?.[0]}`)
-    await until(() => client.output.includes('resolved'))
+    await client.untilOutput('resolved')
   },
 )
 

@@ -32,7 +32,7 @@ function textsIn(path: string, dataset: string): string[] {
   return records.map(({ message }) => message)
 }
 
-const untilUp = ({ process }: TierAgent) => until(() => process.output.includes('the agent is up'))
+const untilUp = ({ process }: TierAgent) => process.untilOutput('the agent is up')
 
 test('apply adds and changes a sink, and no line is missing after a kill and a stop of the agent', async () => {
   await using tier = await Tier.open()

@@ -7,7 +7,7 @@ import { connect } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
-import { eventually, until } from '../../lab/harness/wait.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/balancer/acme/account.ts'
 import { orderCertificate } from '../../src/balancer/acme/drivers/order.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
@@ -91,7 +91,7 @@ test('a member that fails during a change of the key is not locked out', { tags:
   tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
   await tier.signal('web-2', 'STOP')
-  await until(() => lb.process.output.includes('member is suspect'))
+  await lb.process.untilOutput('member is suspect')
   await expect(tier.ask(lb, 'keys', '--rotate')).rejects.toThrow(/locked out|repeat the command/)
   await tier.signal('web-2', 'CONT')
   await eventually(

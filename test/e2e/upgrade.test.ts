@@ -302,10 +302,7 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
   const next = tier.backend('web-2', 2, { cluster: LOCAL })
   await untilBack([lb, next])
   await tier.signal('lb', 'HUP') // systemctl reload
-  await eventually(
-    () => lb.process.output,
-    output => output.includes('reloading configuration'),
-  )
+  await lb.process.untilOutput('reloading configuration')
   await tier.signal('lb', 'USR2') // systemctl kill -s SIGUSR2 --kill-who=main
   expect(await lb.process.exited).toBe(0)
   await untilBack([tier.balancer(LOCAL, siteOf(tier)), next])

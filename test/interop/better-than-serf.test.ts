@@ -176,10 +176,7 @@ test.concurrent('a single newcomer with the same name does not shut down the old
     `-join=${first.address}`,
   ])
   expect(await second.exited).toBe(0) // the newcomer, a real one, gives up
-  await eventually(
-    () => first.process.output,
-    output => output.includes('no member has voted; this node keeps the name'),
-  )
+  await first.process.untilOutput('no member has voted; this node keeps the name')
   const rows = await members(first)
   expect(rows.map(({ name, addr, status }) => ({ name, addr, status }))).toEqual([
     { name: 'twin', addr: first.address, status: 'alive' },
@@ -200,10 +197,7 @@ test.concurrent('a container that returns with its old name and a new address is
       rows => rows.join() === `${first.address} alive`,
     )
   const thief = await cluster.start('muster', 'c', 11, [`-join=${ours.address}`])
-  await eventually(
-    () => thief.process.output,
-    output => output.includes('another node keeps our name'),
-  )
+  await thief.process.untilOutput('another node keeps our name')
   expect(await addressSeenBy(ours)).toEqual([`${first.address} alive`])
   await thief.process.end('SIGKILL')
   await first.process.end('SIGKILL')

@@ -27,10 +27,7 @@ beforeAll(async () => {
     2,
     handlers.map(handler => `-event-handler=${handler}`),
   )
-  await eventually(
-    () => ours.process.output,
-    output => output.includes('the agent is up'),
-  )
+  await ours.process.untilOutput('the agent is up')
   await serf(ours, 'join', stock.address)
   await eventually(
     () => members(stock),
@@ -114,8 +111,5 @@ test.concurrent('serf info, rtt, reachability and monitor work at a Muster agent
     )
   expect(await serf(ours, 'reachability')).toContain('all live nodes')
   const monitor = cluster.spawn([programPath('serf'), 'monitor', `-rpc-addr=${ours.rpc}`])
-  await eventually(
-    () => monitor.output,
-    output => output.includes('[INFO] agent: the agent is up'),
-  )
+  await monitor.untilOutput('[INFO] agent: the agent is up')
 })

@@ -106,10 +106,7 @@ test('the files and data of a Serf installation start Muster unchanged, and then
       ],
       env,
     )
-    await eventually(
-      () => started.output,
-      output => /agent running|the agent is up/.test(output),
-    )
+    await started.untilOutput(/agent running|the agent is up/)
     return started
   }
   const serf = (command: string, ...argv: string[]) =>
@@ -155,10 +152,7 @@ test('the files and data of a Serf installation start Muster unchanged, and then
       existsSync(join(root, 'syslog')) ? readFileSync(join(root, 'syslog'), 'utf8') : ''
     await eventually(logged, text => /^<156>.* serf\[\d+\]: agent: .*statsd_addr/m.test(text)) // 19 (LOCAL3) · 8 + 4 (warning)
     await namespace.exec('kill', '-s', 'USR1', readFileSync(join(root, 'pid'), 'utf8').trim()) // Serf prints metrics
-    await eventually(
-      () => ours.output,
-      output => output.includes('SIGUSR1 prints no metrics'),
-    )
+    await ours.untilOutput('SIGUSR1 prints no metrics')
     expect(ours.output).not.toContain('Debugger')
     expect(await end(ours, 'INT')).toBe(0)
 

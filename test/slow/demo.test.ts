@@ -12,7 +12,7 @@ import { until } from '../../lab/harness/wait.ts'
 
 test('the demo adds replicas, replaces a killed host, removes replicas, and loses no request', async () => {
   const { demo, leftovers } = startDemo()
-  await until(() => demo.output.includes('\n'))
+  await demo.untilOutput('\n')
   const [, origin, key = ''] = /^Dashboard +(http:\S+)\/#code=(\S+)\n/.exec(demo.output) ?? []
   expect(await send(`${origin}/v1/login`, { method: 'POST', key })).toMatchObject({ status: 200 })
 
@@ -32,14 +32,14 @@ test('the demo adds replicas, replaces a killed host, removes replicas, and lose
 
 test('Ctrl-C ends the demo and all that it has started', async () => {
   const { demo, leftovers } = startDemo()
-  await until(() => demo.output.includes('Sending'))
+  await demo.untilOutput('Sending')
   expect(await demo.end('SIGINT')).toBe(130)
   await until(() => leftovers().length === 0) // the demo's guard ends a moment later
 })
 
 test('the demo fails if a host dies that it has not killed', async () => {
   const { demo, directory } = startDemo()
-  await until(() => demo.output.includes('Sending'))
+  await demo.untilOutput('Sending')
   const [tier = ''] = readdirSync(directory)
   const pid = Number(readFileSync(join(directory, tier, 'host-1.pid'), 'utf8'))
   signalProcess(identify(pid) as ProcessIdentity, 'SIGKILL')

@@ -99,10 +99,7 @@ test('a stop waits for a Traefik that is late, and a dead host leaves its docume
 
   await tier.signal('traefik', 'STOP')
   await tier.signal('web-2', 'TERM')
-  await eventually(
-    () => stopping.process.output,
-    output => output.includes('waiting until Traefik has fetched'),
-  )
+  await stopping.process.untilOutput('waiting until Traefik has fetched')
   expect((await get(`http://${tier.ip(2)}:3000/`)).status).toBe(200)
   await tier.signal('traefik', 'CONT')
   await stopping.process.exited

@@ -36,10 +36,7 @@ async function startServers(site: Tier): Promise<void> {
   const script = join(import.meta.dirname, 'servers.mjs')
   const certificate = join(site.directory, 'certs/site.pem')
   const servers = site.spawn([process.execPath, script, certificate], {}, SERVERS_HOST)
-  await eventually(
-    () => servers.output,
-    output => output.includes('all listen'),
-  )
+  await servers.untilOutput('all listen')
 }
 
 /** Starts an agent with the imported files. @returns its settings */
