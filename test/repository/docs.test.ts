@@ -37,11 +37,17 @@ test('each page and heading of the manual that a file names by its path exists',
 })
 
 test('a reader gets from docs/README.md to each page of the manual', () => {
-  const manual = pages.filter(page => /^docs\/(?!decisions)/.test(page))
+  const manual = pages.filter(page => page.startsWith('docs/'))
   const reached = new Set(['docs/README.md'])
   for (const page of reached)
     if (manual.includes(page)) for (const link of linksOf(page)) reached.add(link.replace(/#.*/, ''))
   expect(manual.filter(page => !reached.has(page))).toEqual([])
+})
+
+test('the index of the decisions lists each of them', () => {
+  const index = 'docs/decisions/README.md'
+  const decisions = pages.filter(page => dirname(page) === dirname(index) && page !== index)
+  expect(linksOf(index).sort()).toEqual(decisions)
 })
 
 test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, format, text }) => {
