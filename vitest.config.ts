@@ -1,26 +1,29 @@
 import { defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
+import { networkPool } from './scripts/network-pool.ts'
 
 /**
  * The longest files start first, so that none of them runs alone at the end. Files that need much CPU time alternate
  * with files that mostly wait: a test under load sends more requests the longer it takes.
  */
 const FIRST = [
-  'test/e2e/containers.test.ts',
-  'test/e2e/deploy.test.ts',
-  'test/e2e/why.test.ts',
-  'test/e2e/application-commands.test.ts',
+  'test/main/deploy.test.ts',
+  'test/main/servers.test.ts',
+  'test/e2e/docker/containers.test.ts',
+  'test/e2e/releases/first-deploy.test.ts',
+  'test/e2e/alerts/why.test.ts',
+  'test/e2e/releases/application-commands.test.ts',
   'src/balancer/haproxy/balancer.test.ts',
-  'test/e2e/status.test.ts',
+  'test/e2e/alerts/status.test.ts',
   'src/balancer/haproxy/apply/broken-apply.test.ts',
-  'test/e2e/faults.test.ts',
+  'test/e2e/cluster/faults.test.ts',
   'src/balancer/haproxy/apply/apply.test.ts',
-  'test/e2e/lifecycle.test.ts',
+  'test/e2e/agent/lifecycle.test.ts',
   'src/balancer/haproxy/drivers/request-queue.test.ts',
   'src/balancer/acme/drivers/certificates.test.ts',
-  'test/e2e/https.test.ts',
+  'test/e2e/https/https.test.ts',
   'src/host/supervisor/drivers/supervisor.test.ts',
-  'test/e2e/memory-limit.test.ts',
+  'test/e2e/services/memory-limit.test.ts',
   'src/balancer/haproxy/retries.test.ts',
   'test/interop/serf-interop.test.ts',
   'src/balancer/pool/outliers.test.ts',
@@ -35,35 +38,20 @@ class LongestFirst extends BaseSequencer {
   }
 }
 
-const project = (name: string, ...folders: string[]) => ({
-  extends: true as const,
-  test: { name, include: folders.map(folder => `${folder}/**/*.test.ts`) },
-})
-
-/** A project says where a test lives, and a tag says what it costs. `scripts/test.mjs` chooses by both. */
+/** `scripts/suites.mjs` chooses the tests of each suite by their folder and their tags. */
 export default defineConfig({
   test: {
-    projects: [
-      project('modules', 'src', 'lab', 'examples', 'schema', 'test/repository'),
-      project('e2e', 'test/e2e', 'test/interop'),
-      project('dashboard', 'test/dashboard'),
-      project('slow', 'test/slow'),
-    ],
+    include: ['{src,lab,examples,schema,test}/**/*.test.ts'],
     tags: [
-      {
-        name: 'system',
-        description:
-          'A test of a module that needs root, or a system package other than HAProxy. `npm run test:unit` leaves it out.',
-      },
-      { name: 'long', description: 'Runs in `npm run test:slow`, and not in `npm test`.' },
-      {
-        name: 'endurance',
-        description: 'A long test that repeats a quick one for minutes. It also has the tag `long`.',
-        timeout: 1_800_000,
-      },
+      { name: 'system', description: 'A test beside the code that runs in `npm run test:system`.' },
+      { name: 'slow', description: 'Runs in `npm run test:slow`.', timeout: 900_000 },
+      ...['root', 'haproxy', 'serf'].map(name => ({
+        name,
+        description: `Without ${name}, \`npm test\` leaves this test out.`,
+      })),
     ],
     isolate: false,
-    pool: 'forks',
+    pool: networkPool,
     sequence: { sequencer: LongestFirst },
     maxWorkers: 3, // many tests mostly wait; with two, a core is idle for a third of the time
     maxConcurrency: 4, // tests that mostly wait, each with a tier of its own

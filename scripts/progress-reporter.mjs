@@ -22,9 +22,9 @@ export default class ProgressReporter extends MinimalReporter {
 
   onTestCaseResult(test) {
     super.onTestCaseResult(test)
-    this.#tests++
     // Vitest reports failures only at the end. If somebody stops the run, they are lost.
     const { state, errors } = test.result()
+    if (state !== 'skipped') this.#tests++
     if (state === 'failed') this.#print(`FAILED: ${test.fullName}\n${errors[0]?.stack ?? ''}`)
     if (performance.now() - this.#printedAtMs > SILENCE_MS_MAX)
       this.#print(`${this.#tests} tests so far`)
@@ -38,6 +38,9 @@ export default class ProgressReporter extends MinimalReporter {
     const result = `${file.ok() ? 'passed' : 'FAILED'} in ${Math.round(tookMs / 1_000)} s`
     this.#print(`${relative('.', file.moduleId)} ${result}`)
   }
+
+  /** Vitest would count the tests of other suites as skipped. scripts/test.mjs prints the counts. */
+  reportTestSummary() {}
 
   #print(text) {
     this.#printedAtMs = performance.now()

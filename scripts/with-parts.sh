@@ -1,13 +1,13 @@
 #!/bin/sh
-# sh scripts/with-parts.sh install|demo|unit|test|slow|package|package-test|bench|picture -- command…
+# sh scripts/with-parts.sh USE[,USE…] -- command…
 #
 # Runs a command with everything it needs, so that `npm run demo` and `npm test` work as the first command in a fresh
-# clone: node modules from the lock file, the build, and the system packages that packages.txt lists for it. On Debian
+# clone: node modules from the lock file, the build, and the system packages that packages.txt lists for each USE. On Debian
 # and Ubuntu, as root, missing packages are installed, without starting any service; elsewhere it says what to install.
 # With CI=true a missing part is a failure.
 set -eu
 
-use=${1:?usage: with-parts.sh install|demo|unit|test|slow|package|package-test|bench|picture -- command…}
+use=${1:?usage: with-parts.sh USE[,USE…] -- command…}
 shift
 [ "${1:-}" != -- ] || shift
 cd "$(dirname "$0")/.."
@@ -20,6 +20,14 @@ log=
 apt=
 
 say() { printf '%s\n' "muster: $*" >&2; }
+
+# Succeeds if this run has one of the uses in a list such as `demo,test`.
+is_for() {
+  for listed in $(echo "$1" | tr , ' '); do
+    case ,$use, in *,"$listed",*) return 0 ;; esac
+  done
+  return 1
+}
 
 # --- node ----------------------------------------------------------------------------------------------------------
 
@@ -62,7 +70,7 @@ is_there() {
 missing_packages() {
   while read -r package command uses _; do
     case $package in '' | '#'*) continue ;; esac
-    case ,$uses, in *,"$use",*) is_there "$command" || printf '%s ' "$package" ;; esac
+    if is_for "$uses" && ! is_there "$command"; then printf '%s ' "$package"; fi
   done <scripts/packages.txt
 }
 
@@ -149,8 +157,9 @@ need_packages() {
   say_what_to_install "$missing"
   if [ "${CI:-}" = true ]; then exit 1; fi
   case $use in
-    demo | unit) command -v haproxy >/dev/null || exit 1 ;;
-    *) say 'going on; what needs them will fail or be skipped. npm run test:unit needs only HAProxy' ;;
+    demo) command -v haproxy >/dev/null || exit 1 ;;
+    test) ;; # it leaves those tests out
+    *) say 'going on; what needs them will fail' ;;
   esac
 }
 
@@ -158,6 +167,6 @@ need_node
 need_packages
 need_modules
 need_build
-case $use in test | package-test) node scripts/runtimes.mjs ;; esac
-case $use in slow | bench) sh scripts/conda-parts.sh ;; esac
+if is_for test && [ "$(id -u)" = 0 ]; then node scripts/runtimes.mjs; fi # only root runs the tests that deploy
+if is_for bench; then sh scripts/conda-parts.sh; fi
 exec "$@"

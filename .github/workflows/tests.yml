@@ -18,8 +18,8 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # As an ordinary user, with HAProxy and without Serf: this shows a test that lacks the tag `system`.
-  unit:
+  # As an ordinary user, without HAProxy and Serf: this shows a test that lacks the tag for what it needs.
+  user:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
@@ -27,8 +27,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
-      - run: sudo apt-get update && sudo apt-get install --no-install-recommends haproxy
-      - run: npm run test:unit
+      - run: CI=false npm test
 
   audit:
     runs-on: ubuntu-24.04
@@ -54,16 +53,15 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # for Traefik and Kubernetes
       - run: npm run bench -- --check
 
-  # In Debian 12, because the recorded outputs are those of its Serf. The tests make namespaces, and start Docker engines.
+  # In Debian 12, because the recorded bytes are those of its Serf. The tests make namespaces, and start Docker engines.
   real-parts:
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test"]' || '["test", "test:slow", "test:package"]') }}
+        suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test", "test:system"]' || '["test", "test:system", "test:slow"]') }}
         node: ["20.19", packaged] # the oldest that Muster supports, and that of packaging/node.json
         exclude:
           - { suite: "test:slow", node: "20.19" }
-          - { suite: "test:package", node: "20.19" }
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:

@@ -1,4 +1,5 @@
-/** A short form of `npm run fuzz`: `npm test` reads its corpora, and `npm run test:slow` also changes them. */
+/** A short form of `npm run fuzz`: `npm run test:system` reads its corpora, and `npm run test:slow` also changes them. */
+// @module-tag system
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, expect, test } from 'vitest'
@@ -20,7 +21,7 @@ test.for(targets)('$name: every input of the corpus is read or refused', async t
 
 test.for(targets)(
   '$name: broken inputs are read or refused; nothing escapes, hangs or grows',
-  { tags: 'long' },
+  { tags: 'slow' },
   async target => {
     const report = await fuzz(target, crew, { cases: target.casesInTest, seed: 9041 })
     expect(report.accepted + report.refused).toBe(target.casesInTest)

@@ -7,96 +7,92 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const SECRET = 'only-the-services-may-know-this'
 
-test.runIf(process.getuid?.() === 0)(
-  'a good and a failed deploy show in the report, in muster status and on the page, also after a restart',
-  { tags: 'long' },
-  async () => {
-    await using fleet = await DeployTier.open([1, 2], { dashboard: { listen: '0.0.0.0:7375' } })
-    // No service runs on the balancer.
-    const hosts = [fleet.destination(2)]
-    fleet.configure('shop', [1, 2], {
-      web: {
-        command: 'node app.js',
-        hosts,
-        domains: `http://${fleet.tier.ip(1)}`,
-        env: { ...fleet.env, SECRET },
-      },
-      jobs: { command: 'node app.js work', hosts, env: { QUEUE_PASSWORD: SECRET } },
-      report: { command: 'echo sent', hosts, schedule: '0 0 29 2 *' },
-    })
-    const muster = (line: string) => fleet.muster('shop', line.split(' '), { GITHUB_ACTOR: 'anna' })
-    const deploy = async (status: number) => {
-      const ended = await muster('deploy --watch-for 0')
-      expect(ended.status, ended.output).toBe(status)
-    }
-    fleet.commit('shop', 'Add <b>coupons')
-    await deploy(0)
-    expect((await muster('run report')).status).toBe(0)
-    fleet.commit('shop', 'Make it crash\u001b[2J')
-    await deploy(1)
-    await fleet.tier.signal('host-1', 'KILL')
-    const { socket } = fleet.startAgent(1)
+test('a good and a failed deploy show in the report, in muster status and on the page, also after a restart', {
+  tags: 'slow',
+}, async () => {
+  await using fleet = await DeployTier.open([1, 2], { dashboard: { listen: '0.0.0.0:7375' } })
+  // No service runs on the balancer.
+  const hosts = [fleet.destination(2)]
+  fleet.configure('shop', [1, 2], {
+    web: {
+      command: 'node app.js',
+      hosts,
+      domains: `http://${fleet.tier.ip(1)}`,
+      env: { ...fleet.env, SECRET },
+    },
+    jobs: { command: 'node app.js work', hosts, env: { QUEUE_PASSWORD: SECRET } },
+    report: { command: 'echo sent', hosts, schedule: '0 0 29 2 *' },
+  })
+  const muster = (line: string) => fleet.muster('shop', line.split(' '), { GITHUB_ACTOR: 'anna' })
+  const deploy = async (status: number) => {
+    const ended = await muster('deploy --watch-for 0')
+    expect(ended.status, ended.output).toBe(status)
+  }
+  fleet.commit('shop', 'Add <b>coupons')
+  await deploy(0)
+  expect((await muster('run report')).status).toBe(0)
+  fleet.commit('shop', 'Make it crash\u001b[2J')
+  await deploy(1)
+  await fleet.tier.signal('host-1', 'KILL')
+  const { socket } = fleet.startAgent(1)
 
-    const url = `http://${fleet.tier.ip(1)}:${fleet.tier.ports.site}`
-    const { report } = await eventually(
-      () => apiRequest(socket, 'GET /v1/report'),
-      ({ report: { hears } }) => hears.alive === 2,
-    )
-    expect(report.applications).toMatchObject([
-      {
-        name: 'shop',
-        domains: [url],
-        pools: ['shop_web'],
-        active: { subject: 'Add <b>coupons', user: 'anna' },
-        newer: { outcome: 'failed', reason: expect.stringContaining('host-2') },
-      },
-    ])
-    expect(report.changes).toContainEqual(
-      expect.objectContaining({ what: 'deploy shop failed', isFault: true }),
-    )
+  const url = `http://${fleet.tier.ip(1)}:${fleet.tier.ports.site}`
+  const { report } = await eventually(
+    () => apiRequest(socket, 'GET /v1/report'),
+    ({ report: { hears } }) => hears.alive === 2,
+  )
+  expect(report.applications).toMatchObject([
+    {
+      name: 'shop',
+      domains: [url],
+      pools: ['shop_web'],
+      active: { subject: 'Add <b>coupons', user: 'anna' },
+      newer: { outcome: 'failed', reason: expect.stringContaining('host-2') },
+    },
+  ])
+  expect(report.changes).toContainEqual(
+    expect.objectContaining({ what: 'deploy shop failed', isFault: true }),
+  )
 
-    const { output } = await eventually(
-      () => muster('status'),
-      ended => /^web +1 ready +host-2$/m.test(ended.output),
-    )
-    expect(output).toMatch(/^jobs +1 ready +host-2$/m)
-    expect(output).toMatch(/^variables +LEDGER MIGRATIONS SECRET QUEUE_PASSWORD$/m)
-    expect(output).toMatch(
-      /^failed .* by anna.* Make it crash.*\n.*does not work on host-2.*\ncomplete .* Add <b>coupons$/m,
-    )
-    expect(output).not.toContain('\u001b')
-    expect(output.split('\n').length).toBeLessThan(30)
-    expect(await fleet.tier.ask(fleet.agent(2), 'status', 'shop')).toMatch(/^failed /m)
-    expect((await muster(`status --host ${fleet.tier.ip(1)}`)).output).toMatch(
-      /^shop .* complete .* Add <b>coupons$/m,
-    )
+  const { output } = await eventually(
+    () => muster('status'),
+    ended => /^web +1 ready +host-2$/m.test(ended.output),
+  )
+  expect(output).toMatch(/^jobs +1 ready +host-2$/m)
+  expect(output).toMatch(/^variables +LEDGER MIGRATIONS SECRET QUEUE_PASSWORD$/m)
+  expect(output).toMatch(
+    /^failed .* by anna.* Make it crash.*\n.*does not work on host-2.*\ncomplete .* Add <b>coupons$/m,
+  )
+  expect(output).not.toContain('\u001b')
+  expect(output.split('\n').length).toBeLessThan(30)
+  expect(await fleet.tier.ask(fleet.agent(2), 'status', 'shop')).toMatch(/^failed /m)
+  expect((await muster(`status --host ${fleet.tier.ip(1)}`)).output).toMatch(
+    /^shop .* complete .* Add <b>coupons$/m,
+  )
 
-    const dashboard = `http://${fleet.tier.ip(1)}:7375`
-    const { secret: code } = await apiRequest(socket, 'POST /v1/keys', { role: 'viewer', user: 'ben' })
-    await using browser = await startBrowser()
-    await using page = await openPage(browser, `${dashboard}/#code=${code}`)
-    expect(await page.locator('.entries').innerText()).toMatch(
-      /Add <b>coupons.*by anna.*1 of 1.*Deploy failed: Make it crash/s,
-    )
-    expect(await page.locator('.domains a').getAttribute('href')).toBe(url)
-    await page.getByRole('link', { name: 'shop', exact: true }).click()
-    await page.locator('.deploys', { hasText: /failed.*does not work on host-2.*active/ }).waitFor()
-    await page.locator('.services', { hasText: /jobs.*host-2.*QUEUE_PASSWORD/ }).waitFor()
-    await page.locator('.service-log', { hasText: 'this version does not start' }).waitFor()
-    await page
-      .locator('.services', { hasText: /report.*done on host-2.*Next run: \d+-02-29/ })
-      .waitFor()
-    expect(await axeFindings(page)).toEqual([])
+  const dashboard = `http://${fleet.tier.ip(1)}:7375`
+  const { secret: code } = await apiRequest(socket, 'POST /v1/keys', { role: 'viewer', user: 'ben' })
+  await using browser = await startBrowser()
+  await using page = await openPage(browser, `${dashboard}/#code=${code}`)
+  expect(await page.locator('.entries').innerText()).toMatch(
+    /Add <b>coupons.*by anna.*1 of 1.*Deploy failed: Make it crash/s,
+  )
+  expect(await page.locator('.domains a').getAttribute('href')).toBe(url)
+  await page.getByRole('link', { name: 'shop', exact: true }).click()
+  await page.locator('.deploys', { hasText: /failed.*does not work on host-2.*active/ }).waitFor()
+  await page.locator('.services', { hasText: /jobs.*host-2.*QUEUE_PASSWORD/ }).waitFor()
+  await page.locator('.service-log', { hasText: 'this version does not start' }).waitFor()
+  await page.locator('.services', { hasText: /report.*done on host-2.*Next run: \d+-02-29/ }).waitFor()
+  expect(await axeFindings(page)).toEqual([])
 
-    const all = [
-      await apiRequest(socket, 'GET /v1/report'),
-      await apiRequest(socket, 'GET /v1/application', { name: 'shop' }),
-      await apiRequest(socket, 'GET /v1/history', { kind: ['command'] }),
-    ]
-    expect(JSON.stringify(all)).not.toContain(SECRET)
+  const all = [
+    await apiRequest(socket, 'GET /v1/report'),
+    await apiRequest(socket, 'GET /v1/application', { name: 'shop' }),
+    await apiRequest(socket, 'GET /v1/history', { kind: ['command'] }),
+  ]
+  expect(JSON.stringify(all)).not.toContain(SECRET)
 
-    // Without a balancer, the user still gets the status of a host.
-    await fleet.tier.signal('host-1', 'KILL')
-    await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(/cannot show shop/)
-  },
-)
+  // Without a balancer, the user still gets the status of a host.
+  await fleet.tier.signal('host-1', 'KILL')
+  await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(/cannot show shop/)
+})

@@ -72,7 +72,7 @@ test('the summary names a server that keeps crashing, and agrees with the load',
 
 test.each(Object.keys(FAULTS).filter(name => name !== 'crash loop'))(
   'the summary is true, and agrees with the load: %s',
-  { tags: ['long', 'endurance'] },
+  { tags: 'slow' },
   name => checkFault(name),
 )
 
@@ -107,7 +107,7 @@ async function checkFault(name: string): Promise<void> {
 }
 
 test('the slider and muster history --at show the alert and the servers of that time', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
@@ -132,7 +132,7 @@ test('the slider and muster history --at show the alert and the servers of that 
 })
 
 test('an open page says that its agent is gone, and is right again soon after the next one is up', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
@@ -160,7 +160,7 @@ test('an open page says that its agent is gone, and is right again soon after th
 })
 
 test('the buttons drain, take back and restart, and muster history names the person', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
@@ -193,7 +193,7 @@ test('the buttons drain, take back and restart, and muster history names the per
 })
 
 test('a server that has ended with status 0 is no crash, and the page starts it again', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using shop = await Shop.open({ service: { restart: { when: 'on-failure' } } })
   await shop.load.stop()

@@ -47,7 +47,7 @@ test("a host tells another one what a service's children use, and from which rel
   expect(Math.min(cpu, disk.freeBytes, Number(services[0]?.diskFreeBytes))).toBeGreaterThan(0)
 })
 
-test('muster restart --on replaces the instance of that host only', { tags: 'long' }, async () => {
+test('muster restart --on replaces the instance of that host only', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const { first, second } = await standUp(tier)
   const before = [await pidOf(first), await pidOf(second)]
@@ -62,7 +62,7 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
   expect(await pidOf(second)).not.toBe(before[1])
 })
 
-test('muster restart --on says that it needs a cluster key', { tags: 'long' }, async () => {
+test('muster restart --on says that it needs a cluster key', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -74,7 +74,7 @@ test('muster restart --on says that it needs a cluster key', { tags: 'long' }, a
 })
 
 test('a deploy that is stopped on the balancer goes back, and leaves the remaining hosts alone', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
   const { lb, first, second } = await standUp(tier)
@@ -96,7 +96,7 @@ test('a deploy that is stopped on the balancer goes back, and leaves the remaini
   )
 })
 
-test('a deploy goes on to its end although the balancer cannot be told', { tags: 'long' }, async () => {
+test('a deploy goes on to its end although the balancer cannot be told', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, { api: { peer_port: false } }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })

@@ -75,7 +75,7 @@ function grafanaQueries(): string[] {
 }
 
 test('Prometheus has data for each panel, and each alert follows its fault', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
   const lb = balancerOf(tier)
@@ -118,7 +118,7 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
 })
 
 test('an alert fires unless exactly one balancer holds a shared address', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   /** The series of a balancer that sees these active balancers. */
   const seriesOf = (node: string, active: string[]) => {
@@ -146,7 +146,7 @@ test('an alert fires unless exactly one balancer holds a shared address', {
   expect(await tier.exec(programPath('promtool'), 'test', 'rules', file)).toContain('SUCCESS')
 })
 
-test('an alert fires if a log sink is far behind, or lacks lines', { tags: 'long' }, async () => {
+test('an alert fires if a log sink is far behind, or lacks lines', { tags: 'slow' }, async () => {
   const well = {
     host: 'web-2',
     sink: 'otlp',

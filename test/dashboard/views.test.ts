@@ -56,7 +56,7 @@ const EXTREMES = { light: VIEWS.light, 'small dark phone': VIEWS['small dark pho
 for (const [state, report] of Object.entries(REPORTS))
   for (const [view, options] of Object.entries(state === 'faults' ? VIEWS : EXTREMES))
     test(`everybody can read the state "${state}" in the view "${view}"`, {
-      tags: `${state} ${view}` === 'faults light' ? [] : ['long'],
+      tags: `${state} ${view}` === 'faults light' ? [] : ['slow'],
     }, async () => {
       await using agent = await ScriptedAgent.start(report)
       await using page = await openPage(browser, agent.link(), options)
@@ -144,7 +144,7 @@ test('of 30 pools, those in trouble are first, and one click shows which request
   expect((await chart.locator('.line').first().getAttribute('d'))?.match(/M/g)).toHaveLength(2)
 })
 
-test('the search finds a container from each view', { tags: 'long' }, async () => {
+test('the search finds a container from each view', { tags: 'slow' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
   await page.locator('.alerts', { hasText: 'Requests to shop.example.org fail' }).waitFor()
@@ -158,7 +158,7 @@ test('the search finds a container from each view', { tags: 'long' }, async () =
 })
 
 test('what the metrics lack is one click away, and a card has the facts of a container', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   agent.notes = ['For 3 s of this time, lb-1 has counted nothing.']
@@ -195,7 +195,7 @@ test("applications in trouble are first, and an application's page has only its 
   await page.locator('.chart').first().locator('.deploy.look').waitFor({ state: 'attached' })
 })
 
-test('no band and no count looks well while every request fails', { tags: 'long' }, async () => {
+test('no band and no count looks well while every request fails', { tags: 'slow' }, async () => {
   const pools = REPORTS.well.pools.map(pool => ({
     ...pool,
     servers: pool.servers.map(server => ({ ...server, ...erring })),
@@ -214,7 +214,7 @@ test('no band and no count looks well while every request fails', { tags: 'long'
 })
 
 test('an operator finds a server, and drains it against a guard, with the keyboard alone', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
@@ -250,7 +250,7 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   expect(await focusOn(page)).toMatch(/^api-1/)
 })
 
-test('the past has its alerts and no buttons, and a link can name it', { tags: 'long' }, async () => {
+test('the past has its alerts and no buttons, and a link can name it', { tags: 'slow' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
@@ -272,7 +272,7 @@ test('the past has its alerts and no buttons, and a link can name it', { tags: '
   expect(page.url()).toMatch(/\/$/)
 })
 
-test('no calm summary stays while the agent is frozen or restarts', { tags: 'long' }, async () => {
+test('no calm summary stays while the agent is frozen or restarts', { tags: 'slow' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
@@ -300,7 +300,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'lon
 })
 
 test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, agent.link('used'))

@@ -1,5 +1,5 @@
 /** Complaints of Serf's users, each shown by a real Serf agent beside ours. */
-// @module-tag long
+// @module-tag slow
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

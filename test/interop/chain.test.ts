@@ -22,7 +22,7 @@ const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
 
 test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
   const first = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
@@ -116,7 +116,7 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   expect(files().filter(file => !before.includes(file) && !expected.test(file))).toEqual([])
 })
 
-test('the pool is exactly right after 60 simultaneous joins and leaves', { tags: 'long' }, async () => {
+test('the pool is exactly right after 60 simultaneous joins and leaves', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   await using scope = new Scope()

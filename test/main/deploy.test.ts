@@ -1,4 +1,5 @@
 /** `muster deploy` over real SSH, to hosts whose agents run. `test/system/journey.ts` begins with bare machines. */
+// @module-tag haproxy
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { loadOn, verdictOn } from '../../lab/harness/tier.ts'

@@ -1,4 +1,5 @@
 /** Servers join, crash and leave behind a real HAProxy, while visitors send GETs and POSTs. All tests share one balancer. */
+// @module-tag haproxy
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'

@@ -1,5 +1,5 @@
 /** The provider `consul`, with a real Consul. */
-// @module-tag long
+// @module-tag slow
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

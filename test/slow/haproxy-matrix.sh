@@ -52,7 +52,7 @@ examine() {
   version=$(haproxy -v | sed -n 's/^HA-*Proxy version \([^ ]*\).*/\1/p')
   haproxy -v | head -n 1
   tests=passed
-  sh scripts/alone.sh node_modules/.bin/vitest run src/balancer/haproxy --tagsFilter '!endurance' || tests=FAILED
+  sh scripts/alone.sh node_modules/.bin/vitest run src/balancer/haproxy --tagsFilter '!slow' || tests=FAILED
   output=$(sh scripts/alone.sh node bin/muster demo --check --template "$template" 2>&1 | copy_to_3)
   counts=$(say_total "$output")
   acts=FAILED

@@ -1,6 +1,5 @@
 /** `scale` on a pool from Kubernetes, with the real API server and controllers, and the rights that the docs give. */
-// @module-tag endurance
-// @module-tag long
+// @module-tag slow
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { DEPLOYMENTS, type Kubernetes } from '../../lab/harness/kubernetes.ts'

@@ -1,5 +1,5 @@
 /** The provider `kubernetes` against the real API server and controllers. */
-// @module-tag long
+// @module-tag slow
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'

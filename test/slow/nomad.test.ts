@@ -1,5 +1,5 @@
 /** The provider `nomad`, and the scaling of its groups, with a real Nomad. */
-// @module-tag long
+// @module-tag slow
 import { expect, test } from 'vitest'
 import { makeCertificate } from '../../lab/harness/certificates.ts'
 import { Consul } from '../../lab/harness/consul.ts'
@@ -76,7 +76,7 @@ for (const provider of ['nomad', 'consul'] as const)
   })
 
 test('consul: a rise and fall of traffic raises and lowers the count in Nomad', {
-  tags: 'endurance',
+  tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
   tier.webapp = WORKERS_APP

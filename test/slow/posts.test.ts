@@ -1,5 +1,5 @@
 /** POSTs on a healthy site, at the moments when applications close their connections (docs/decisions/0012). */
-// @module-tag endurance
+// @module-tag slow
 import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { join } from 'node:path'

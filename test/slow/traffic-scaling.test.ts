@@ -1,6 +1,5 @@
 /** Real applications under traffic that rises and falls: the number of replicas follows. */
-// @module-tag endurance
-// @module-tag long
+// @module-tag slow
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadOn, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'

@@ -36,7 +36,7 @@ export interface RegistryRig {
 }
 
 interface ConformanceOptions {
-  /** Default: the test is in `npm test`. */
+  /** Default: no tags. */
   readonly tags?: string[]
   /** Default: loopback addresses. */
   readonly hosts?: () => Promise<TierHosts>

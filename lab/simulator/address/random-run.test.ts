@@ -9,7 +9,7 @@ function problemsOf(from: number, length: number, forcesMoves = false): string[]
 }
 
 test('after overlapping faults one healthy balancer is active, and planned events break no connection', {
-  tags: 'long',
+  tags: 'slow',
 }, () => {
   expect([...problemsOf(1, 5), ...problemsOf(112, 1)]).toEqual([])
 })

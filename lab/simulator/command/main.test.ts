@@ -36,7 +36,7 @@ test('Ctrl-C ends it with a summary of what was through, and 130', async () => {
   expect(ended.told).toContain('interrupted: 0 of 1 clusters were through')
 })
 
-test('the random tests name their seeds', { tags: 'long' }, async () => {
+test('the random tests name their seeds', { tags: 'slow' }, async () => {
   const { code, out } = await sim(['--members=3', '--seeds=2', '--from=7', '--jobs=1', '-o', 'json'])
   expect(code).toBe(0)
   expect(JSON.parse(out)).toEqual({ members: 3, core: 'serf', runs: [{ seed: 7 }, { seed: 8 }] })

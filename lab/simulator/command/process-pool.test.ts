@@ -6,7 +6,7 @@ const swarmJob = (members: number, seed: number) =>
   ({ kind: 'swarm', cluster: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
 
 test('a seed gives the same steps in any process, however many there are', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   const outcomes = new Map<number, Outcome | undefined>()
   const jobs = [1, 2, 3].map(seed => swarmJob(5, seed))

@@ -12,6 +12,6 @@ test('a deploy ends in one version after faults at any step, and the next deploy
   expect(await problemsOf(1, 50)).toEqual([])
 })
 
-test('the same holds in 500 more runs', { tags: 'long' }, async () => {
+test('the same holds in 500 more runs', { tags: 'slow' }, async () => {
   expect(await problemsOf(51, 500)).toEqual([])
 })

@@ -14,7 +14,7 @@ test('after overlapping faults there are exactly N replicas, and no planned even
 })
 
 test('without the asks before a drain, the same check finds a replica too few', {
-  tags: 'long',
+  tags: 'slow',
 }, () => {
   // Each of these seeds shows it. A change of the timing can repair one by chance.
   expect(problemsOf([3, 8, 38, 41, 64], true)).toContainEqual(expect.stringContaining('a drain on'))
@@ -30,6 +30,6 @@ test('a seed gives the same run each time', () => {
   expect(linesOf()).toEqual(linesOf())
 })
 
-test('20 more random runs on 2 to 50 hosts are right', { tags: ['long', 'endurance'] }, () => {
+test('20 more random runs on 2 to 50 hosts are right', { tags: 'slow' }, () => {
   expect(problemsOf(Array.from({ length: 20 }, (_, index) => 13 + index))).toEqual([])
 })

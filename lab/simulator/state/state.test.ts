@@ -23,12 +23,12 @@ test('all nodes agree after loss, splits, crashes and wrong clocks, and no confi
   expect(await problemsOf(1, 20)).toEqual([])
 })
 
-test('the same holds in 500 more runs', { tags: 'long' }, async () => {
+test('the same holds in 500 more runs', { tags: 'slow' }, async () => {
   expect(await problemsOf(21, 500)).toEqual([])
 })
 
 test('a write reaches 200 members within 2 s, and few of them change their tags', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   const cluster = await StateCluster.start(200, seededRandom(1))
   for (const [value, writer] of cluster.nodes.slice(100, 103).entries()) {

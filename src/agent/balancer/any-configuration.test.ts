@@ -37,7 +37,7 @@ beforeAll(() => {
 afterAll(() => rmSync(directory, { recursive: true }))
 
 test(`HAProxy accepts ${COUNT} random combinations of settings without a warning`, {
-  tags: 'long',
+  tags: 'slow',
   timeout: COUNT * 5_000,
 }, async () => {
   for (let nth = 0; nth < COUNT; nth++) {
@@ -65,7 +65,7 @@ test.each(PAGES)('the examples of %s are valid configurations', async path => {
     copyFileSync(certificate, join(directory, name))
   for (const example of examples) {
     writeFileSync(file, example)
-    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/e2e/https.test.ts.
+    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/e2e/https/https.test.ts.
     if (example.includes('hosts:')) loadConfig({ files: [{ kind: 'file', path: file }] })
     else expect(await complaintsOfHaproxy(), example).toEqual([0, []])
   }

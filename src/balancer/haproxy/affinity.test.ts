@@ -72,7 +72,7 @@ test('during a deploy, page loads are balanced, and all else goes to the server 
   expect(balancer.status().reloads).toBe(reloads)
 })
 
-test('before and after a deploy, no cookie is set or followed', { tags: 'long' }, async () => {
+test('before and after a deploy, no cookie is set or followed', { tags: 'slow' }, async () => {
   const { servers } = await startServers()
   const { ask, serversFor, deploy, ips, balancer } = await shopWith(servers)
   expect(await ask(PAGE)).toMatchObject({ cookie: '', cache: 's-maxage=60' })

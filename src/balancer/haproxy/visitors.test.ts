@@ -112,7 +112,7 @@ test("a trusted proxy's health check gets 200, although its Host is an address",
 })
 
 test("a trusted proxy's idle connection is open for longer than the 60 s of AWS", {
-  tags: 'long',
+  tags: 'slow',
   timeout: 180_000,
 }, async () => {
   const site = await siteWith(await echoServers(), { trusted_proxies: '127.0.9.1' })
@@ -170,7 +170,7 @@ test('one address gets most connections, but never the last ones', async () => {
   expect(site.balancer.countRefused()).toBe(60)
 })
 
-test('2,000 connections from one address work by default', { tags: 'long' }, async () => {
+test('2,000 connections from one address work by default', { tags: 'slow' }, async () => {
   const site = await siteWith(await echoServers(), { extra })
   expect(await countOpened(site.port, '127.0.8.1', 2_000)).toBe(2_000)
 })
@@ -216,7 +216,7 @@ test('a visitor can wait for a server although another one has filled the queue'
 })
 
 test('a request for one pool can wait although another pool has filled the memory', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   const pool = { ...LONG_TIMEOUTS, hold: { time: '5m' } }
   const frontends = { www: { routes: [{ host: 'gone.test', pool: 'gone' }] } }

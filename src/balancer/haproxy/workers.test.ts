@@ -17,60 +17,51 @@ import { eventually, until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 
-/** Other users cannot change the user of HAProxy, so it runs as they do. */
-const rootTest = process.getuid?.() === 0 || process.env['CI'] === 'true' ? test : test.skip
-
-rootTest(
-  'no process of HAProxy that handles requests runs as root, and port 80, reloads and waiting requests work',
-  async () => {
-    const { start, config } = await rig({ reloadSpacingMs: 1 }, { port: 80 })
-    const balancer = await start()
-    const expected = await isolation(config)
-    for (const ip of ['127.0.21.2', '127.0.21.3']) {
-      const waiting = [get(80), get(80, 'POST')]
-      await until(() => balancer.status().pools[0]?.waiting === 2)
-      for (const worker of await workersOf(config)) expect(worker).toEqual(expected)
-      const { server, http } = await web(ip)
-      balancer.setServers([server])
-      expect(await Promise.all(waiting)).toEqual([
-        { status: 200, body: ip },
-        { status: 200, body: ip },
-      ])
-      http.close()
-      balancer.setServers([])
-      await balancer.apply(undefined, { actor: 'a test', causes: [], reload: true })
-    }
-  },
-)
-
-rootTest(
-  'an HAProxy that runs completely as root is taken over, and its next workers do not run as root',
-  async () => {
-    const { start, config, haproxyProcess, port } = await rig({ max_connections: 100 })
-    await makeDirectories(config.runDir, config.configPath)
-    await writeFile(config.configPath, await preview(config, []))
-    await haproxyProcess.start(haproxySpec(config, (await findHaproxy()).path))
-    const master = () => findMaster(socketPaths(config).master, systemClock)
-    await until(async () => (await master()) !== undefined)
-    expect(await workersOf(config)).toEqual([{ uid: 0, gid: 0, root: '/' }])
-    const { pid } = (await master()) ?? {}
-    const balancer = await start()
-    const oldWorker = askQueue(queuePath(config, 'web'))
-    await until(() => balancer.status().pools[0]?.waiting === 1)
-    const { server } = await web('127.0.21.2')
+test('no process of HAProxy that handles requests runs as root, and port 80, reloads and waiting requests work', async () => {
+  const { start, config } = await rig({ reloadSpacingMs: 1 }, { port: 80 })
+  const balancer = await start()
+  const expected = await isolation(config)
+  for (const ip of ['127.0.21.2', '127.0.21.3']) {
+    const waiting = [get(80), get(80, 'POST')]
+    await until(() => balancer.status().pools[0]?.waiting === 2)
+    for (const worker of await workersOf(config)) expect(worker).toEqual(expected)
+    const { server, http } = await web(ip)
     balancer.setServers([server])
-    await until(async () => (await get(port)).status === 200)
-    expect(await oldWorker).toBe(200)
-    await until(() => balancer.status().reloads === 1)
-    await until(
-      async () =>
-        (await showProcesses(socketPaths(config).master, systemClock)).oldWorkerPids.length === 0,
-    )
-    const [newWorker] = await workersOf(config)
-    expect(newWorker).toEqual(await isolation(config))
-    expect(await master()).toMatchObject({ pid })
-  },
-)
+    expect(await Promise.all(waiting)).toEqual([
+      { status: 200, body: ip },
+      { status: 200, body: ip },
+    ])
+    http.close()
+    balancer.setServers([])
+    await balancer.apply(undefined, { actor: 'a test', causes: [], reload: true })
+  }
+})
+
+test('an HAProxy that runs completely as root is taken over, and its next workers do not run as root', async () => {
+  const { start, config, haproxyProcess, port } = await rig({ max_connections: 100 })
+  await makeDirectories(config.runDir, config.configPath)
+  await writeFile(config.configPath, await preview(config, []))
+  await haproxyProcess.start(haproxySpec(config, (await findHaproxy()).path))
+  const master = () => findMaster(socketPaths(config).master, systemClock)
+  await until(async () => (await master()) !== undefined)
+  expect(await workersOf(config)).toEqual([{ uid: 0, gid: 0, root: '/' }])
+  const { pid } = (await master()) ?? {}
+  const balancer = await start()
+  const oldWorker = askQueue(queuePath(config, 'web'))
+  await until(() => balancer.status().pools[0]?.waiting === 1)
+  const { server } = await web('127.0.21.2')
+  balancer.setServers([server])
+  await until(async () => (await get(port)).status === 200)
+  expect(await oldWorker).toBe(200)
+  await until(() => balancer.status().reloads === 1)
+  await until(
+    async () =>
+      (await showProcesses(socketPaths(config).master, systemClock)).oldWorkerPids.length === 0,
+  )
+  const [newWorker] = await workersOf(config)
+  expect(newWorker).toEqual(await isolation(config))
+  expect(await master()).toMatchObject({ pid })
+})
 
 /** Sends a request to the socket where requests wait, as HAProxy does. @returns the status */
 function askQueue(socketPath: string): Promise<number | undefined> {
@@ -81,7 +72,7 @@ function askQueue(socketPath: string): Promise<number | undefined> {
   })
 }
 
-rootTest.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
+test.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
   'requests wait for a server with a template that has the line: %s',
   async global => {
     const { start, config, port } = await rig()
@@ -118,7 +109,7 @@ listen web
   },
 )
 
-rootTest('HAProxy logs to /dev/log, as in most configurations that people copy', async () => {
+test('HAProxy logs to /dev/log, as in most configurations that people copy', async () => {
   const defaults = ['log global', 'option httplog']
   const frontends = { www: ['http-request return status 204'] }
   const extra = { global: ['log /dev/log local0'], defaults, stats: [], frontends, pools: {} }

@@ -8,7 +8,6 @@ import { killProcessesOf, LAYER_GIDS } from '../../replicas/applications/index.t
 import { killAll } from './build.ts'
 import { cleanUser, HostFiles } from './host-files.ts'
 
-const asRoot = test.runIf(process.getuid?.() === 0)
 /** No real user has this id. */
 const ID = 65_431
 const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
@@ -16,7 +15,9 @@ const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)
 
 afterEach(endAll)
 
-asRoot('all processes of a user end, also those that flee into new sessions', async () => {
+test('all processes of a user end, also those that flee into new sessions', {
+  tags: 'root',
+}, async () => {
   const script =
     'for i in 1 2 3; do setsid sh -c "while :; do sleep 60 & sleep 0.05; done" & done; echo'
   const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: ID, cwd: '/' })
@@ -27,7 +28,7 @@ asRoot('all processes of a user end, also those that flee into new sessions', as
   await closed
 })
 
-asRoot('a clean start fails if the crontab of the user stays', async () => {
+test('a clean start fails if the crontab of the user stays', { tags: 'root' }, async () => {
   const folder = temporaryDirectory()
   vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
   endings.push(async () => void vi.unstubAllEnvs())
@@ -64,7 +65,9 @@ const releaseOf = (id: string) => ({
   settings: { services: {} },
 })
 
-asRoot('pruning keeps what a rollback or another deploy needs, and deletes the rest', async () => {
+test('pruning keeps what a rollback or another deploy needs, and deletes the rest', {
+  tags: 'root',
+}, async () => {
   const { files, paths } = setUp()
   mkdirSync(paths.tree(treeOf('d')))
   await files.prune()
@@ -74,7 +77,9 @@ asRoot('pruning keeps what a rollback or another deploy needs, and deletes the r
   expect(left(paths.layers)).toEqual([RUNNING, `${RUNNING}.1`, EARLIER, `${EARLIER}.1`])
 })
 
-asRoot('pruning keeps an old release in which a scheduled service still runs', async () => {
+test('pruning keeps an old release in which a scheduled service still runs', {
+  tags: 'root',
+}, async () => {
   const { files, paths } = setUp()
   const saved = [{ service: 'shop_backup', times: '', settledMs: 0, release: GONE }]
   writeFileSync(`${paths.folder}/../../schedules.json`, JSON.stringify(saved))
@@ -82,14 +87,13 @@ asRoot('pruning keeps an old release in which a scheduled service still runs', a
   expect(readdirSync(paths.trees)).toContain(treeOf(GONE))
 })
 
-asRoot(
-  'a deploy goes on, and warns, if it cannot look for the data of the running release',
-  async () => {
-    const { files, complete } = setUp()
-    await files.trees.delete(treeOf(RUNNING))
-    const lines: string[] = []
-    const step = { signal: new AbortController().signal, onLine: (line: string) => lines.push(line) }
-    await files.activate({ databases: [], settings: { services: {} } }, [], { complete } as never, step)
-    expect(lines).toEqual([expect.stringMatching(/^warning: .* may be lost: the files app\./)])
-  },
-)
+test('a deploy goes on, and warns, if it cannot look for the data of the running release', {
+  tags: 'root',
+}, async () => {
+  const { files, complete } = setUp()
+  await files.trees.delete(treeOf(RUNNING))
+  const lines: string[] = []
+  const step = { signal: new AbortController().signal, onLine: (line: string) => lines.push(line) }
+  await files.activate({ databases: [], settings: { services: {} } }, [], { complete } as never, step)
+  expect(lines).toEqual([expect.stringMatching(/^warning: .* may be lost: the files app\./)])
+})

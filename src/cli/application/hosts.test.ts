@@ -2,8 +2,6 @@ import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { UNPACK_AND_INSTALL } from './hosts.ts'
 
-const asRoot = test.runIf(process.getuid?.() === 0)
-
 /** `unpack` uploads an `install.sh` that only reports. */
 const HOST = `mount -t tmpfs tmpfs /var/tmp && cd /var/tmp && mkdir bin packaging run && mount --bind run /run
 echo 'echo installed' >packaging/install.sh && tar -czf upload.tgz packaging
@@ -15,14 +13,16 @@ function onHost(script: string): string[] {
   return execFileSync('unshare', command, { env, encoding: 'utf8' }).trim().split('\n')
 }
 
-asRoot('an installation deletes only the folders that a power loss has left', () => {
+test('an installation deletes only the folders that a power loss has left', { tags: 'root' }, () => {
   const lines = onHost(`mkdir muster.before muster.in-use muster.nobody && chown nobody muster.nobody
     ln -s packaging muster.a-link && exec 7<muster.in-use && flock 7
     unpack && ls -d muster.*`)
   expect(lines).toEqual(['installed', 'muster.a-link', 'muster.in-use', 'muster.nobody'])
 })
 
-asRoot('an installation does not delete the folder that another one has just made', () => {
+test('an installation does not delete the folder that another one has just made', {
+  tags: 'root',
+}, () => {
   // The second one begins right after the mktemp of the first.
   const lines = onHost(`cat >bin/mktemp <<'END' && chmod +x bin/mktemp
 #!/bin/sh
@@ -33,7 +33,9 @@ END
   expect(lines).toEqual(['installed'])
 })
 
-asRoot('an installation goes on if the folder of another one vanishes meanwhile', () => {
+test('an installation goes on if the folder of another one vanishes meanwhile', {
+  tags: 'root',
+}, () => {
   const lines = onHost(`mkdir muster.first1 muster.second
     printf '#!/bin/sh\\n/bin/rm -rf "$@" muster.first1 muster.second' >bin/rm && chmod +x bin/rm
     PATH=$PWD/bin:$PATH unpack && ls`)

@@ -92,7 +92,7 @@ test('a command asks the agent that a variable names', () => {
   expect(ended).toMatchObject({ status: 3, stdout: '' })
 })
 
-test.runIf(process.getuid?.() === 0)("root follows another user's file only if he names it", () => {
+test("root follows another user's file only if he names it", { tags: 'root' }, () => {
   expect(musterIn({}, 'status', {}, 65_534)).toMatchObject({ status: 2, stdout: '' })
   expect(musterIn({}, 'status -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status shop\n')
 })

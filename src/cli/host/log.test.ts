@@ -43,7 +43,7 @@ test('a listener gets each line once, until it is removed', () => {
 })
 
 test('a flood of warnings is cut, and errors and the output of services are still printed', {
-  tags: 'long',
+  tags: 'slow',
 }, () => {
   const { log, printed } = logged('json')
   let bytes = 0

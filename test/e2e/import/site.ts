@@ -54,7 +54,7 @@ mkdir -p /etc/haproxy && mount --bind "$0" /etc/haproxy && mount --bind "$0/host
 /** The host with the web servers. The balancer is host 1. */
 export const SERVERS_HOST = 2
 
-/** Opens a tier with the network and the files that the configurations expect. Needs root, or `npm test`. */
+/** Opens a tier with the network and the files that the configurations expect. Needs root. */
 export async function openSite(): Promise<Tier> {
   const namespace = await Namespace.open({ ownNetwork: true })
   const tier: Tier = new Tier({

@@ -49,7 +49,7 @@ function startMuster(site: Tier, directory: string, env: Readonly<Record<string,
 
 for (const { path, text } of CONFIGS)
   test.concurrent(`${path} serves as before, or one sentence says why not`, {
-    tags: path.endsWith('/debian.cfg') ? [] : ['long'],
+    tags: path.endsWith('/debian.cfg') ? [] : ['slow'],
   }, async () => {
     const { env, requests, member, refusal } = expectationsOf(text)
     await using site = await openSite()

@@ -1,3 +1,4 @@
+// @module-tag system
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -178,7 +179,7 @@ const CASES = [
 
 for (const [title, template, changes] of CASES)
   test(`${title}: a fault at any step is repaired, and HAProxy always has a valid file (${template})`, {
-    tags: template === 'named' ? ['long'] : [],
+    tags: template === 'named' ? ['slow'] : [],
   }, async () => {
     const here = await world(template)
     const { control, balancer, made } = here

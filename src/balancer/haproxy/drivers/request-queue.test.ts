@@ -1,3 +1,4 @@
+// @module-tag system
 import { readdirSync, statSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { Agent, createServer, request, type ServerResponse } from 'node:http'

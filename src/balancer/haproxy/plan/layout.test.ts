@@ -56,7 +56,7 @@ test('a pool and a frontend can have the name of a method', async () => {
 })
 
 test('the same servers in the same slots always give the same file, whatever files were made before', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config)
   fc.assert(

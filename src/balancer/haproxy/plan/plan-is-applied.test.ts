@@ -1,3 +1,4 @@
+// @module-tag system
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
@@ -144,7 +145,7 @@ test(
 
 test(
   'a plan equals what is applied, byte for byte, for random pairs until each of the four methods was used',
-  { tags: ['long', 'endurance'] },
+  { tags: 'slow' },
   () => comparePlans(500),
 )
 

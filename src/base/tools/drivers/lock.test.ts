@@ -110,15 +110,12 @@ test('the members of a group can be signalled after their leader has died', asyn
   while (signalGroup(identity, 'SIGKILL')) await new Promise(resolve => setImmediate(resolve)) // until init reaps it
 })
 
-test.runIf(process.getuid?.() === 0)(
-  'a process with another file at the same path holds no lock',
-  async () => {
-    const path = join(directory, 'web.lock')
-    using _lock = await lockFile(path)
-    const script = 'mount -t tmpfs tmpfs "$0" && exec 3>"$1" && echo && exec sleep 60'
-    const other = spawn('unshare', ['--mount', 'sh', '-c', script, directory, path])
-    children.push(other)
-    await once(other.stdout, 'data')
-    expect(lockHolders(path)).toEqual([])
-  },
-)
+test('a process with another file at the same path holds no lock', { tags: 'root' }, async () => {
+  const path = join(directory, 'web.lock')
+  using _lock = await lockFile(path)
+  const script = 'mount -t tmpfs tmpfs "$0" && exec 3>"$1" && echo && exec sleep 60'
+  const other = spawn('unshare', ['--mount', 'sh', '-c', script, directory, path])
+  children.push(other)
+  await once(other.stdout, 'data')
+  expect(lockHolders(path)).toEqual([])
+})

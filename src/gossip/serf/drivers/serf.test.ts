@@ -129,7 +129,7 @@ test('two nodes have the same name only if both answer, and not if a node has mo
   expect([...names]).toEqual(['twin'])
 })
 
-test('a node that has lost its name comes back when the winner is gone', { tags: 'long' }, async () => {
+test('a node that has lost its name comes back when the winner is gone', { tags: 'slow' }, async () => {
   const voter = await started('voter')
   const [winner, loser] = [await started('twin'), await started('twin')]
   for (const twin of [winner, loser]) await twin.join([`127.0.0.1:${voter.boundPort}`])

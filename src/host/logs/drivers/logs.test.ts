@@ -198,7 +198,7 @@ test('the end of a service that has written millions of lines does not block the
 })
 
 test('a service that writes faster than the agent can copy its lines does not fill the disk', {
-  tags: 'long',
+  tags: 'slow',
 }, async () => {
   appendFileSync(pathOf('web'), `${'x'.repeat(99)}\n`.repeat(500_000))
   let copiedCount = 0

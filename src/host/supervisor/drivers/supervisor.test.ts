@@ -1,3 +1,4 @@
+// @module-tag system
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
@@ -453,22 +454,19 @@ test('a step of root gets neither the variables nor the directory of its service
   expect((await linesUntil(supervisor, 'up'))[0]).toBe('[] /')
 })
 
-test.runIf(process.getuid?.() === 0)(
-  'a step of root does not run in a directory that an earlier step has given to the user',
-  async () => {
-    const before = [`install -d -o nobody ${directory}/run`, `touch ${directory}/run/cache`].map(
-      command => step(command, { as_root: true }),
-    )
-    const supervisor = await supervise({
-      ...sleeper,
-      user: 'nobody',
-      before,
-      restart: restarts(30_000),
-    })
-    const { reason } = await reached(supervisor, ({ state }) => state === 'backoff')
-    expect(reason).toMatchObject({ words: expect.stringContaining('step 2 of `before` was not run') })
-  },
-)
+test('a step of root does not run in a directory that an earlier step has given to the user', async () => {
+  const before = [`install -d -o nobody ${directory}/run`, `touch ${directory}/run/cache`].map(
+    command => step(command, { as_root: true }),
+  )
+  const supervisor = await supervise({
+    ...sleeper,
+    user: 'nobody',
+    before,
+    restart: restarts(30_000),
+  })
+  const { reason } = await reached(supervisor, ({ state }) => state === 'backoff')
+  expect(reason).toMatchObject({ words: expect.stringContaining('step 2 of `before` was not run') })
+})
 
 test('a step that hangs ends at its timeout, or with the stop of its service', async () => {
   const slow = { ...sleeper, name: 'slow', before: [step('sleep 60', { timeout: 10 })] }

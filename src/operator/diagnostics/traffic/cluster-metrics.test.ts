@@ -120,7 +120,7 @@ test('a killed agent loses at most 10 s in each range, and its absence is a gap 
   )
 })
 
-test('a week is kept, and the files stop growing', { tags: 'long' }, async () => {
+test('a week is kept, and the files stop growing', { tags: 'slow' }, async () => {
   const counter = new Counter()
   const bytes = () =>
     readdirSync(counter.directory).reduce(

@@ -22,8 +22,6 @@ import { VirtualClock } from '../../../../../test/support/index.ts'
 import { Snapshot } from '../snapshot.ts'
 import { SnapshotFile } from './snapshot-file.ts'
 
-/** Mounting a disk needs root. Without it, these tests are skipped, except in CI. */
-const rootTest = process.getuid?.() === 0 || process.env['CI'] === 'true' ? test : test.skip
 const ALIVE = 'alive: a 10.0.0.1:7946\n'
 
 function directory(): string {
@@ -160,55 +158,51 @@ test('a snapshot that appears while the agent runs (a disk mounted late) is move
   expect(logged.map(({ level }) => level)).toEqual(['warn', 'warn', 'info'])
 })
 
-rootTest(
-  'a full disk is logged once, and when there is room again the file gets the complete state',
-  { tags: 'system' },
-  async () => {
-    const disk = directory()
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
-    onTestFinished(() => void execFileSync('umount', [disk]))
-    const path = join(disk, 's')
-    const { file, snapshot, clock, logged, text } = await opened(path)
-    file.append(snapshot.recordEvent(joined('first')))
-    await file.flush(false)
-    writeFileSync(join(disk, 'filler'), 'x'.repeat(11_000))
-    for (let i = 0; i < 300; i++) file.append(snapshot.recordEvent(joined(`member-${i}`)))
-    await file.flush(false)
-    file.append(snapshot.recordMemberClock(9))
-    await file.flush(false)
-    expect(logged).toMatchObject([
-      { level: 'warn', fields: { reason: expect.stringContaining('ENOSPC') as string } },
-    ])
-    rmSync(join(disk, 'filler'))
-    clock.advance(30_000)
-    file.append(snapshot.recordMemberClock(10))
-    await file.flush(false)
-    expect(logged.at(-1)).toMatchObject({
-      level: 'info',
-      sentence: 'the snapshot can be written again',
-    })
-    const again = new Snapshot(false)
-    expect([again.replay(text()), again.nodes.size, again.clocks.clock]).toEqual([0, 301, 10])
-  },
-)
+test('a full disk is logged once, and when there is room again the file gets the complete state', {
+  tags: 'system',
+}, async () => {
+  const disk = directory()
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
+  onTestFinished(() => void execFileSync('umount', [disk]))
+  const path = join(disk, 's')
+  const { file, snapshot, clock, logged, text } = await opened(path)
+  file.append(snapshot.recordEvent(joined('first')))
+  await file.flush(false)
+  writeFileSync(join(disk, 'filler'), 'x'.repeat(11_000))
+  for (let i = 0; i < 300; i++) file.append(snapshot.recordEvent(joined(`member-${i}`)))
+  await file.flush(false)
+  file.append(snapshot.recordMemberClock(9))
+  await file.flush(false)
+  expect(logged).toMatchObject([
+    { level: 'warn', fields: { reason: expect.stringContaining('ENOSPC') as string } },
+  ])
+  rmSync(join(disk, 'filler'))
+  clock.advance(30_000)
+  file.append(snapshot.recordMemberClock(10))
+  await file.flush(false)
+  expect(logged.at(-1)).toMatchObject({
+    level: 'info',
+    sentence: 'the snapshot can be written again',
+  })
+  const again = new Snapshot(false)
+  expect([again.replay(text()), again.nodes.size, again.clocks.clock]).toEqual([0, 301, 10])
+})
 
-rootTest(
-  'closing the snapshot tries a disk that was full once more without a pause',
-  { tags: 'system' },
-  async () => {
-    const disk = directory()
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
-    onTestFinished(() => void execFileSync('umount', [disk]))
-    const { file, snapshot, text } = await opened(join(disk, 's'))
-    writeFileSync(join(disk, 'filler'), 'x'.repeat(16_000))
-    file.append(snapshot.recordEvent(joined('a')))
-    await file.flush(false)
-    rmSync(join(disk, 'filler'))
-    file.append(snapshot.recordLeave())
-    await file.close()
-    expect(text()).toContain('leave\n')
-  },
-)
+test('closing the snapshot tries a disk that was full once more without a pause', {
+  tags: 'system',
+}, async () => {
+  const disk = directory()
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
+  onTestFinished(() => void execFileSync('umount', [disk]))
+  const { file, snapshot, text } = await opened(join(disk, 's'))
+  writeFileSync(join(disk, 'filler'), 'x'.repeat(16_000))
+  file.append(snapshot.recordEvent(joined('a')))
+  await file.flush(false)
+  rmSync(join(disk, 'filler'))
+  file.append(snapshot.recordLeave())
+  await file.close()
+  expect(text()).toContain('leave\n')
+})
 
 test('a large snapshot is compacted, and its permissions and a symbolic link to it stay', async () => {
   const base = directory()

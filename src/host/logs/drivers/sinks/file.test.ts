@@ -118,20 +118,18 @@ test.each([
   expect(readFileSync(victim, 'utf8')).toBe('root\n')
 })
 
-test.skipIf(process.getuid?.() !== 0)(
-  'a full disk leaves no part of a page, and later each line is there once',
-  { tags: 'system' },
-  async () => {
-    const { directory, path, write } = openSink()
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', directory])
-    onTestFinished(() => void execFileSync('umount', [directory]))
-    await write('first')
-    appendFileSync(join(directory, 'filler'), Buffer.alloc(48_000))
-    const page = Array.from({ length: 100 }, (_, i) => `line ${i}`)
-    await expect(write(...page)).rejects.toThrow('ENOSPC')
-    expect(messagesIn(path)).toEqual(['first'])
-    rmSync(join(directory, 'filler'))
-    await write(...page)
-    expect(messagesIn(path)).toEqual(['first', ...page])
-  },
-)
+test('a full disk leaves no part of a page, and later each line is there once', {
+  tags: 'system',
+}, async () => {
+  const { directory, path, write } = openSink()
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', directory])
+  onTestFinished(() => void execFileSync('umount', [directory]))
+  await write('first')
+  appendFileSync(join(directory, 'filler'), Buffer.alloc(48_000))
+  const page = Array.from({ length: 100 }, (_, i) => `line ${i}`)
+  await expect(write(...page)).rejects.toThrow('ENOSPC')
+  expect(messagesIn(path)).toEqual(['first'])
+  rmSync(join(directory, 'filler'))
+  await write(...page)
+  expect(messagesIn(path)).toEqual(['first', ...page])
+})

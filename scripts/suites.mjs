@@ -1,0 +1,76 @@
+// The three suites, and their parts. CONTRIBUTING.md explains them.
+//
+// A part is a `script`, or the test files whose paths begin with one of `paths`. Of those files, it runs the tests that have
+// the tag `only`, and none of the tags `without`. `isSerial`: one file at a time. `needsConda`: see conda-parts.sh.
+import { readdirSync, readFileSync } from 'node:fs'
+
+const MODULES = ['src/', 'lab/', 'examples/', 'schema/', 'test/repository/']
+const AGENTS = ['test/e2e/', 'test/interop/', 'test/dashboard/']
+
+const script = (folder, name) => ({ name, script: `${folder}/${name}.sh` })
+const slowTests = (name, paths) => ({ name, paths, only: 'slow' })
+const slowFiles = (name, files) => ({
+  name,
+  paths: files.map(file => `test/slow/${file}`),
+  isSerial: true,
+})
+
+export const SUITES = {
+  test: [{ name: 'test', paths: ['test/main/', ...MODULES], without: ['system', 'slow'] }],
+  system: [
+    script('scripts', 'shellcheck'),
+    script('test/system', 'journey'),
+    script('test/system', 'lab'),
+    { name: 'modules', paths: MODULES, only: 'system', without: ['slow'] },
+    { name: 'agents', paths: AGENTS, without: ['slow'] },
+  ],
+  slow: [
+    slowTests('modules', MODULES),
+    ...readdirSync('test/e2e').map(name => slowTests(name, [`test/e2e/${name}/`])),
+    slowTests('interop', ['test/interop/']),
+    { ...slowTests('dashboard', ['test/dashboard/']), isSerial: true },
+    {
+      ...slowFiles('registries', ['consul', 'etcd', 'zookeeper', 'stores', 'traefik']),
+      needsConda: true,
+    },
+    { ...slowFiles('orchestrators', ['kubernetes', 'nomad']), needsConda: true },
+    { ...slowFiles('log-servers', ['opensearch', 'otlp']), needsConda: true },
+    slowFiles('swarm', ['swarm']),
+    slowFiles('traffic', ['demo', 'posts', 'restarts', 'status', 'traffic-scaling']),
+    { ...script('test/slow', 'upgrade'), paths: ['test/slow/previous-version'] },
+    ...['fifty', 'serf-matrix', 'haproxy-matrix'].map(name => script('test/slow', name)),
+    ...[
+      'package',
+      'daemons',
+      'by-hand',
+      'deploy',
+      'gallery',
+      'nextjs',
+      'tutorial',
+      'second-balancer',
+      'any-host',
+      'applications',
+      'containers',
+    ].map(name => script('test/package', name)),
+  ],
+}
+
+export const TEST_FILES = ['src', 'lab', 'examples', 'schema', 'test']
+  .flatMap(folder => readdirSync(folder, { recursive: true }).map(name => `${folder}/${name}`))
+  .filter(path => path.endsWith('.test.ts') && !path.includes('/node_modules/'))
+
+/** Returns the test files of a part. It leaves out a file whose tags show that it has no test for that part, because loading takes time. */
+export function filesOf({ paths = [], only, without = [] }) {
+  return TEST_FILES.filter(file => {
+    if (!paths.some(path => file.startsWith(path))) return false
+    const text = readFileSync(file, 'utf8')
+    if (without.some(tag => text.includes(`@module-tag ${tag}`))) return false
+    // A file of whole agents can import its tests.
+    return (
+      only === undefined ||
+      paths !== MODULES ||
+      text.includes(`'${only}'`) ||
+      text.includes(`@module-tag ${only}`)
+    )
+  })
+}

@@ -1,0 +1,161 @@
+/** Requests that hang, time out or crash servers, and greedy visitors: `muster doctor` names each, with its setting. */
+import { writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { findHaproxy } from '../../../src/balancer/haproxy/index.ts'
+import { curl, STATUS } from '../../support/drivers/site.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+import { alertText } from '../../../src/base/tools/index.ts'
+import { apiRequest, type Status } from '../../../src/cluster/api/index.ts'
+
+const APPLICATION = `
+import { appendFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+createServer(({ url }, response) => {
+  if (url === '/export') {
+    appendFileSync(process.env.SERVER_LEDGER, 'crash\\n')
+    throw new Error('cannot export')
+  }
+  if (url.startsWith('/login')) response.setHeader('set-cookie', 'x'.repeat(20_000))
+  if (url === '/report') response.write('x', () => setTimeout(() => response.destroy(), 100))
+  else if (url === '/stream') response.write('x')
+  else if (url !== '/hang') response.end()
+}).listen(process.env.PORT, process.env.HOST)`
+
+/** Answers each call at once, with the gRPC status that its path names. */
+const GRPC_APPLICATION = `
+import { createServer } from 'node:http2'
+createServer().on('stream', (stream, headers) => {
+  const status = { '/shop.Cart/Add': 14, '/shop.Cart/Find': 5 }[headers[':path']] ?? 0
+  stream.on('error', () => {}).respond({ ':status': 200, 'grpc-status': status }, { endStream: true })
+}).listen(process.env.PORT, process.env.HOST)`
+
+async function siteOf(
+  tier: Tier,
+  serverCount: number,
+  settings: object = {},
+  application = APPLICATION,
+): Promise<TierAgent> {
+  tier.webapp = join(tier.directory, 'app.mjs')
+  writeFileSync(tier.webapp, application)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, settings)
+  const names = Array.from({ length: serverCount }, (_, index) => `web-${index + 1}`)
+  for (const [index, name] of names.entries()) tier.backend(name, index + 2)
+  await untilReady(lb, names)
+  return lb
+}
+
+/** Repeats `act` until `muster doctor` has a sentence that fits. */
+function untilDoctorSays(
+  lb: TierAgent,
+  sentence: RegExp,
+  act = async (): Promise<unknown> => undefined,
+) {
+  const sentences = async () => {
+    await act()
+    return (await apiRequest(lb.socket, 'GET /v1/why')).alerts.map(alertText)
+  }
+  return eventually(sentences, all => all.some(text => sentence.test(text)))
+}
+
+/** Sends a request from each of four addresses. */
+function fromVisitors(...args: string[]) {
+  return Promise.all([1, 2, 3, 4].map(last => curl('--interface', `127.0.7.${last}`, ...args)))
+}
+
+/** Repeats `act` until the status is this one. @returns the alert of the headline */
+async function untilStatus(lb: TierAgent, status: Status, act: () => Promise<unknown>) {
+  const { summary } = await eventually(
+    () => act().then(() => apiRequest(lb.socket, 'GET /v1/summary')),
+    response => response.summary?.status === status,
+  )
+  return summary?.alert
+}
+
+test.concurrent('requests that hang are an outage, although the health check passes', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 1)
+  const alert = await untilStatus(lb, 'outage', () =>
+    fromVisitors('--max-time', '2', `${tier.site}hang`),
+  )
+  expect(alert?.description).toMatch(
+    /requests for pool web failed.*Clients gave up on GET \/hang after/,
+  )
+})
+
+test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '2s' } } }
+  const extra = { defaults: 'timeout http-request 10m' }
+  const lb = await siteOf(tier, 1, { pools, max_connections: 100, extra })
+  await Promise.all([
+    curl('--data', 'x', `${tier.site}hang`),
+    curl(`${tier.site}stream`),
+    curl(`${tier.site}login`),
+  ])
+  await untilDoctorSays(lb, /^GET \/login got a 502.*tune\.bufsize/)
+  await untilDoctorSays(
+    lb,
+    /^POST \/hang got no response in 2 s.*balancer\.pools\.web\.timeouts\.server$/,
+  )
+  // HAProxy 3.0 logs a cut stream just as one whose client has left.
+  if (!(await findHaproxy()).version.startsWith('3.0'))
+    await untilDoctorSays(lb, /^GET \/stream was cut after .*balancer\.pools\.web\.timeouts\.server$/)
+
+  const proxied = () =>
+    curl('--interface', '127.0.9.1', '-H', 'X-Forwarded-For: 203.0.113.1', tier.site)
+  await untilDoctorSays(lb, /X-Forwarded-For, from 127\.0\.9\.1\..*balancer\.trusted_proxies$/, proxied)
+
+  const target = { host: tier.ip(1), port: tier.ports.site, localAddress: '127.0.8.1' }
+  const sockets = Array.from({ length: 100 }, () => connect(target).on('error', () => undefined))
+  await untilDoctorSays(lb, /of its 100 connections, and 127\.0\.8\.1 has [78]\d of them/)
+  for (const socket of sockets) socket.destroy()
+})
+
+test.concurrent('a GET crashes two of three servers, the same GET again crashes one, and doctor names it', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 3)
+  const crash = async () => [await curl(...STATUS, `${tier.site}export`), tier.executed().length]
+  expect(await crash()).toEqual(['502 ', 2])
+  await untilDoctorSays(lb, /^GET \/export may crash the servers of pool web/)
+  expect(await crash()).toEqual(['502 ', 3])
+})
+
+test.concurrent('requests that a tarpit of the operator catches are not listed as failed', async () => {
+  await using tier = await Tier.open()
+  const lines = 'timeout tarpit 1ms\nhttp-request tarpit if { path /wp-login }'
+  const lb = await siteOf(tier, 1, { extra: { pools: { web: lines } } })
+  expect(await curl(...STATUS, `${tier.site}wp-login`)).toBe('500 ')
+  await curl(`${tier.site}login`)
+  const why = await eventually(
+    () => tier.ask(lb, 'why', 'web').catch(String),
+    text => text.includes('GET /login'),
+  )
+  expect(why).not.toContain('/wp-login')
+})
+
+test.concurrent('a response that the server breaks off is named', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 1)
+  const alert = await untilStatus(lb, 'degraded', () => curl(`${tier.site}report`))
+  expect(alert?.description).toContain('broke off its response to GET /report')
+})
+
+test.concurrent('gRPC calls that fail by the fault of the server are an outage, although their HTTP status is 200', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
+  const call = (method: string) =>
+    fromVisitors('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
+  await call('Find') // NOT_FOUND is a response
+  const alert = await untilStatus(lb, 'outage', () => call('Add'))
+  expect(alert?.description).toContain('POST /shop.Cart/Add')
+  expect(alert?.description).not.toContain('Find')
+  await eventually(
+    () => tier.ask(lb, 'logs', 'access'),
+    text => /Cart\/Add 200 .* grpc-status=14/.test(text),
+  )
+})

@@ -1,0 +1,113 @@
+/** A visitor who blocks all workers of an application loses his requests, and `muster status` names him. */
+import { setMaxListeners } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { get } from 'node:http'
+import { connect as connectHttp2 } from 'node:http2'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { curl, STATUS } from '../../support/drivers/site.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../../lab/harness/tier.ts'
+import { until } from '../../../lab/harness/wait.ts'
+
+/** Works on three requests at a time, as gunicorn with three sync workers does. */
+const APPLICATION = `
+import { appendFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+const large = Buffer.alloc(64 * 2 ** 20)
+const backlog = []
+let free = 3
+function work() {
+  if (free === 0 || backlog.length === 0) return
+  const [request, response] = backlog.shift()
+  if (request.socket.destroyed) return work()
+  free--
+  if (request.url !== '/') appendFileSync(process.env.SERVER_LEDGER, 'begun\\n')
+  response.on('close', () => work(free++))
+  request.resume().on('end', () => response.end(request.url === '/large' ? large : ''))
+}
+createServer((...both) => work(backlog.push(both))).listen(process.env.PORT, process.env.HOST)`
+
+const VISITOR = '127.0.8.1'
+
+/** Each attack opens requests that never end. @returns a function that closes them */
+const ATTACKS = {
+  'uploads over HTTP/2': (host: string, port: number) => {
+    const createConnection = () => connect({ host, port, localAddress: VISITOR })
+    const session = connectHttp2(`http://${host}`, { createConnection }).on('error', () => undefined)
+    const headers = { ':method': 'POST', ':path': '/upload', 'x-forwarded-for': '203.0.113.7' }
+    for (let count = 0; count < 60; count++)
+      session
+        .request(headers)
+        .on('error', () => undefined)
+        .write(Buffer.alloc(17_000))
+    return () => session.destroy()
+  },
+  downloads: (host: string, port: number) => {
+    const sockets = Array.from({ length: 20 }, () => connect({ host, port, localAddress: VISITOR }))
+    for (const socket of sockets)
+      socket.on('error', () => undefined).write('GET /large HTTP/1.1\r\nHost: a\r\n\r\n')
+    return () => sockets.map(socket => socket.destroy())
+  },
+}
+
+test.concurrent.each([
+  ['uploads over HTTP/2', [VISITOR], '203.0.113.7'],
+  ['downloads', [], VISITOR],
+] as const)(
+  'slow %s of one visitor do not stop an application',
+  { tags: 'slow' },
+  async (kind, trusted_proxies, named) => {
+    await using tier = await Tier.open()
+    tier.webapp = join(tier.directory, 'app.mjs')
+    writeFileSync(tier.webapp, APPLICATION)
+    const extra = { defaults: 'timeout client 20s' } // a download that was ended lasts that long
+    const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { trusted_proxies, extra })
+    tier.backend('web-1', 2)
+    await untilReady(lb, ['web-1'])
+    const attack = () => ({ [Symbol.dispose]: ATTACKS[kind](tier.ip(1), tier.ports.site) })
+
+    using _first = attack()
+    await until(() => tier.executed().length >= 3)
+    await until(async () => (await curl(...STATUS, tier.site)) === '200 ')
+    await until(async () =>
+      (await tier.ask(lb, 'status')).includes(`downloads of ${named} have blocked`),
+    )
+
+    using _second = attack()
+    expect(await curl(...STATUS, `${tier.site}?[1-20]`)).toBe('200 '.repeat(20))
+  },
+)
+
+/** Works on one request at a time, for 200 ms. A response says how many requests were before it. */
+const SLOW_APPLICATION = `
+import { createServer } from 'node:http'
+let [queue, length] = [Promise.resolve(), 0]
+createServer((request, response) => {
+  const before = length++
+  queue = queue.then(() => new Promise(done => setTimeout(done, 200))).then(() => response.end(String(before, length--)))
+}).listen(process.env.PORT, process.env.HOST)`
+
+test('a bot that floods a slow page gets a small share of the server, and is named', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  tier.webapp = join(tier.directory, 'app.mjs')
+  writeFileSync(tier.webapp, SLOW_APPLICATION)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  tier.backend('web-1', 2)
+  await untilReady(lb, ['web-1'])
+  const bot = new AbortController()
+  using _stop = { [Symbol.dispose]: () => bot.abort() }
+  setMaxListeners(0, bot.signal)
+  const flood = () =>
+    get(tier.site, { localAddress: VISITOR, signal: bot.signal }, page =>
+      page.resume().on('end', flood),
+    ).on('error', () => undefined)
+
+  for (let count = 0; count < 100; count++) flood()
+
+  await until(async () => (await tier.ask(lb, 'status')).includes(`${VISITOR} had most of the open`))
+  await until(async () => Number(await curl(tier.site)) < 20)
+  for (let round = 0; round < 3; round++) expect(Number(await curl(tier.site))).toBeLessThan(25)
+})

@@ -1,0 +1,128 @@
+/** Templates that people bring: their own haproxy.cfg, with what every distribution puts into it. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { programPath } from '../../../lab/harness/programs.ts'
+import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+/** A site on port 8080 with one line of `global` and the options of its servers. */
+function templateOf(tier: Tier, global: string, options: string): string {
+  return `global
+  ${global}
+defaults
+  mode http
+  timeout connect 1s
+  timeout client 9s
+  timeout server 9s
+listen web
+  bind ${tier.ip(1)}:8080
+{{#each addresses}}
+  server {{host}} {{ip}}:{{port}} ${options}
+{{/each}}
+`
+}
+
+function balancerWith(tier: Tier, template: string): TierAgent {
+  const path = join(tier.directory, 'site.hbs')
+  writeFileSync(path, template)
+  return tier.balancer({ profile: 'local' }, { balancer: { template: path, pools: { web: {} } } })
+}
+
+async function endGracefully(tier: Tier, agent: TierAgent): Promise<void> {
+  await tier.signal(agent.name, 'TERM')
+  expect(await agent.process.exited).toBe(0)
+}
+
+test('HAProxy stays in the foreground and ends with its agent, although the template says daemon', async () => {
+  await using tier = await Tier.open()
+  const template = templateOf(tier, 'daemon', 'check')
+  let lb = balancerWith(tier, template)
+  tier.web('web-2', 2)
+  await tier.serf('web-2', 2, [...tier.joinQuickly(), '-tag=role=backend'])
+  await untilReady(lb, ['web-2'])
+  const found = (await lb.status()).balancer?.haproxy
+  expect(found).toMatchObject({ state: 'ready', reloads: expect.any(Number) })
+  expect(await ask(tier.site)).toBe('web-2')
+  await endGracefully(tier, lb)
+  await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
+
+  const directory = join(lb.directory, 's')
+  const master = `${join(lb.directory, 'r/haproxy-master.sock')},mode,600,level,admin`
+  const inBackground = [
+    programPath('haproxy'),
+    '-W',
+    '-S',
+    master,
+    '-f',
+    join(directory, 'haproxy.cfg'),
+  ]
+  expect(await tier.run('haproxy', inBackground).exited).toBe(0) // as agents before this one started it
+  lb = balancerWith(tier, template)
+  await eventually(
+    async () => (await lb.status()).balancer?.haproxy.state,
+    state => state === 'ready',
+  )
+  await untilReady(lb, ['web-2'])
+  await endGracefully(tier, lb)
+  await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
+})
+
+test('a server without a check is out soon after its host dies, and stays while only its agent is dead', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const lb = balancerWith(tier, templateOf(tier, 'maxconn 1000', 'maxconn 100'))
+  const names = ['web-2', 'web-3', 'web-4']
+  const webs = names.map((name, at) => tier.web(name, at + 2))
+  const serfs = await Promise.all(
+    names.map((name, at) => tier.serf(name, at + 2, [...tier.joinQuickly(), '-tag=role=backend'])),
+  )
+  await untilReady(lb, names)
+  await tier.signal('web-2-web', 'KILL')
+  await webs[0]?.exited
+  for (const name of ['web-2', 'web-3']) await tier.signal(name, 'KILL')
+  await Promise.all(serfs.slice(0, 2).map(agent => agent.process.exited))
+  await eventually(
+    () => askMany(tier.site),
+    responses => responses.join() === 'web-3,web-4',
+  )
+  // A dead server can be ejected before its member has failed.
+  await eventually(
+    async () => new Map((await poolOf(lb)).map(({ name, why }) => [name, why?.code])),
+    codes => codes.get('web-2') === 'failed-silent' && codes.get('web-3') === 'failed-answers',
+  )
+  await tier.signal('web-3-web', 'KILL')
+  await tier.signal('web-4-web', 'KILL')
+  await tier.signal('web-4', 'KILL')
+  await eventually(
+    () => poolOf(lb),
+    servers => servers.every(({ state }) => state === 'maint'),
+  )
+})
+
+test('a server that only the template lists is a fault while it is down, and muster why knows its name', async () => {
+  await using tier = await Tier.open()
+  const lines = `  server old ${tier.ip(2)}:3000 check\n  server gone ${tier.ip(3)}:3000 check inter 200\n`
+  tier.web('old', 2)
+  const lb = balancerWith(tier, `${templateOf(tier, '', 'check')}${lines}`)
+  await eventually(
+    () => tier.ask(lb, 'status'),
+    text => /^warning.*: gone fails its health check\.$/m.test(text),
+  )
+  await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
+})
+
+test('a pool whose only server the template has disabled is no fault, and drain says where that server is', async () => {
+  await using tier = await Tier.open()
+  const lb = balancerWith(
+    tier,
+    `${templateOf(tier, '', 'check')}  server sorry ${tier.ip(3)}:3000 disabled\n`,
+  )
+  await eventually(
+    () => tier.ask(lb, 'why', 'web'),
+    text => text.includes('the template has all its servers disabled'),
+  )
+  expect(await tier.ask(lb, 'doctor').catch(String)).not.toContain('has no server')
+  await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is only in the template')
+})

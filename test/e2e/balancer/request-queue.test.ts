@@ -1,0 +1,87 @@
+/** Requests wait while no server of their pool answers. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { loadOn, Tier, untilReady, verdictOn } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+const FROZEN_MS = 8_000
+/** Requests may wait longer than by default, because a busy machine needs time to start a server. */
+const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
+const NOTHING = { lost: 0, unsent: 0, doubled: 0, failures: [] }
+
+test('when the only server is killed and restarts 1.5 s later, no request is lost and no POST runs twice', async () => {
+  await using tier = await Tier.open()
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
+  const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
+  const balancer = tier.balancer({}, { balancer: { stats: false, frontends, pools } })
+  const backend = tier.backend('web-2', 2, { restart: { min: '1500ms', max: '1500ms' } })
+  await untilReady(balancer, ['web-2'])
+  const pid = (await backend.status()).services[0]?.pid as number
+  await using load = loadOn(tier, { ratePerSecond: 100, inFlightMax: 10_000, timeoutMs: 60_000 })
+  await eventually(
+    () => load.stats().good,
+    good => good > 200,
+  )
+  load.killBegins('web-2')
+  await tier.signal(pid, 'KILL')
+  await eventually(
+    () => backend.status(),
+    status => status.services[0]?.pid !== pid,
+    1,
+  )
+  load.killEnds('web-2') // until its sockets are closed, the kernel takes connections for the killed process
+  const { good } = load.stats()
+  await eventually(
+    () => load.stats().good,
+    now => now > good + 200,
+  )
+  const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
+  expect({
+    lost,
+    unsent,
+    doubled,
+    failures: failures.filter(failure => failure.countedAs === 'lost'),
+  }).toEqual(NOTHING)
+  expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
+})
+
+test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
+  const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
+  const balancer = tier.balancer({}, { balancer: { stats: false, frontends, pools } })
+  const names = ['web-2', 'web-3', 'web-4']
+  const servers = names.map((name, at) => tier.backend(name, at + 2))
+  await untilReady(balancer, names)
+  const processes = await Promise.all(
+    servers.map(async server => (await server.status()).services[0]?.pid as number),
+  )
+  const { pid } = await balancer.status()
+  const memoryMb = async (what: string) => {
+    const status = await tier.exec('cat', `/proc/${pid}/status`)
+    return (Number(new RegExp(`^${what}:\\s+(\\d+) kB`, 'm').exec(status)?.[1]) * 1024) / 1e6
+  }
+  await using load = loadOn(tier, { ratePerSecond: 600, inFlightMax: 10_000, timeoutMs: 60_000 })
+  await eventually(
+    () => load.stats().good,
+    good => good > 1_000,
+  )
+  const beforeMb = await memoryMb('VmRSS')
+  load.killBegins() // POSTs that a frozen server has received may not be sent again
+  await Promise.all(processes.map(process => tier.signal(process, 'STOP')))
+  await pause(FROZEN_MS)
+  await Promise.all(processes.map(process => tier.signal(process, 'CONT')))
+  load.killEnds()
+  for (const name of names) await load.untilServed(name)
+  const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
+  expect({
+    lost,
+    unsent,
+    doubled,
+    failures: failures.filter(failure => failure.countedAs === 'lost'),
+  }).toEqual(NOTHING)
+  expect(latencies.maxMs).toBeGreaterThan(FROZEN_MS / 2)
+  expect((await memoryMb('VmHWM')) - beforeMb).toBeLessThan(100)
+})

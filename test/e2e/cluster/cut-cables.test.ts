@@ -1,0 +1,120 @@
+/** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
+import { expect, test } from 'vitest'
+import { Machines } from '../../../lab/harness/machines.ts'
+import {
+  loadOn,
+  LONG_TIMEOUT_CHECK,
+  readyIn,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+} from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+/** Longer than a failure detector takes, and longer than the cut that once emptied a pool. */
+const CUT_MS = 12_000
+
+/** The timeout of a client that waits until the cable is healed. */
+const CLIENT_TIMEOUT_MS = 60_000
+
+/** Watches the pool for `CUT_MS`, and until `failed` members have failed. @returns every set of servers that took traffic */
+async function watchPool(balancer: TierAgent, failed: number): Promise<string[]> {
+  const pools = new Set<string>()
+  const untilMs = performance.now() + CUT_MS
+  await eventually(
+    async () => {
+      pools.add((await readyIn(balancer)).join())
+      return (await balancer.status()).members.failed
+    },
+    found => found === failed && performance.now() > untilMs,
+    100,
+  )
+  return [...pools]
+}
+
+test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', {
+  tags: 'slow',
+}, async () => {
+  const hosts = await Machines.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
+  await using tier = await Tier.open(hosts)
+  const names = ['plain-3', 'web-2']
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  tier.backend('web-2', 2)
+  tier.web('plain-3', 3)
+  await untilReady(balancer, ['web-2'])
+  await tier.serf('plain-3', 3, ['-tag', 'role=backend', '-join', tier.gossip(1)])
+  await untilReady(balancer, names)
+  await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
+  await load.untilServed('web-2')
+  await hosts.network.cutLink(1, ['gossip'])
+  expect(await watchPool(balancer, 2)).toEqual([names.join()])
+  await hosts.network.healLink(1, ['gossip'])
+  const healedAtMs = performance.now()
+  await eventually(
+    () => balancer.status(),
+    ({ members }) => members.alive === 3,
+  )
+  console.log(`the cluster was whole ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
+  for (const name of names) await load.untilServed(name)
+  expect(await readyIn(balancer)).toEqual(names)
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })
+})
+
+test.concurrent('a balancer without any network for 12 s uses the server on its own host, and all others soon after', {
+  tags: 'slow',
+}, async () => {
+  const hosts = await Machines.open([1, 2, 3])
+  await using tier = await Tier.open(hosts)
+  const names = ['lb', 'web-2', 'web-3']
+  const balancer = tier.balancer({}, { services: tier.services('lb', 1) })
+  for (const host of [2, 3]) tier.backend(`web-${host}`, host)
+  await untilReady(balancer, names)
+  await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
+  await load.untilServed('web-2')
+  load.killBegins()
+  await hosts.network.cutLink(1)
+  const seen = await watchPool(balancer, 2)
+  await hosts.network.healLink(1)
+  load.killEnds()
+  const healedAtMs = performance.now()
+  expect(seen.filter(pool => !pool.split(',').includes('lb'))).toEqual([])
+  await Promise.all(['web-2', 'web-3'].map(name => load.untilServed(name)))
+  console.log(
+    `both were in traffic again ${Math.round(performance.now() - healedAtMs)} ms after the cable`,
+  )
+  await untilReady(balancer, names)
+  const verdict = await verdictOn(tier, load)
+  expect(verdict).toMatchObject({ lost: 0, doubled: 0 })
+  expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)
+})
+
+test.concurrent('a host whose cables are cut gets no traffic until they are healed, and no GET is lost', async () => {
+  const hosts = await Machines.open([1, 2, 3])
+  await using tier = await Tier.open(hosts)
+  const balancer = tier.balancer()
+  for (const host of [2, 3]) tier.backend(`web-${host}`, host)
+  await untilReady(balancer, ['web-2', 'web-3'])
+  await using load = loadOn(tier) // half of what a hung server is waited for
+  await load.untilServed('web-2')
+  load.killBegins()
+  await hosts.network.cutLink(2)
+  await untilReady(balancer, ['web-3'])
+  load.beginAct('after the cut') // the load goes on: only the earlier requests are waited for
+  await eventually(
+    () => load.stats().acts[0],
+    act => act !== undefined && act.good + act.lost + act.unknown === act.sent,
+  )
+  load.killEnds()
+  await eventually(
+    () => balancer.status(),
+    ({ members }) => members.failed === 1,
+  )
+  await hosts.network.healLink(2)
+  const healedAtMs = performance.now()
+  await load.untilServed('web-2')
+  console.log(`in traffic again ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
+  const verdict = await verdictOn(tier, load)
+  expect(verdict).toMatchObject({ lost: 0, doubled: 0 })
+  expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)
+})

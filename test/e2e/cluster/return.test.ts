@@ -1,0 +1,49 @@
+/** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
+import { connect } from 'node:net'
+import { expect, test } from 'vitest'
+import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+const NAMES = ['web-2', 'web-3', 'web-4']
+
+test('a balancer that left and restarts without a join list has its whole pool back, and loses no request', async () => {
+  await using tier = await Tier.open()
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
+  const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '30s' }, timeouts: { server: '60s' } }
+  const site = { balancer: { stats: false, frontends, pools: { web } } }
+  const first = tier.balancer({}, site)
+  const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host))
+  await untilReady(first, NAMES)
+  await tier.signal('lb', 'TERM')
+  await first.process.exited
+  for (const backend of backends)
+    await eventually(
+      () => backend.status(),
+      ({ members }) => members.left === 1 && members.alive === 3, // they have each other: nobody is alone
+    )
+  const next = tier.balancer({}, site)
+  await eventually(
+    () => listens(tier.ip(1), 8080),
+    yes => yes,
+  )
+  await using load = loadOn(tier, { timeoutMs: 60_000 }) // while HAProxy has no servers yet, it holds requests
+  await eventually(
+    () => next.status(),
+    ({ members }) => members.alive === 4,
+  )
+  await untilReady(next, NAMES)
+  for (const name of NAMES) await load.untilServed(name)
+  expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  for (const { why } of await poolOf(next)) expect(why?.code).toBe('announced')
+})
+
+function listens(host: string, port: number): Promise<boolean> {
+  return new Promise(resolve => {
+    const socket = connect({ host, port })
+    socket.once('error', () => resolve(false))
+    socket.once('connect', () => {
+      socket.destroy()
+      resolve(true)
+    })
+  })
+}

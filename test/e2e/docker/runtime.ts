@@ -1,0 +1,280 @@
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer as createHttpServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { docker } from './engine.ts'
+import { IMAGE } from '../../../lab/harness/docker-engine.ts'
+import {
+  type Clock,
+  identify,
+  messageOf,
+  seededRandom,
+  silentLog,
+  systemClock,
+} from '../../../src/base/tools/index.ts'
+import { DockerClient } from '../../../src/base/docker/index.ts'
+import type { ServiceReason } from '../../../src/host/supervisor/reason.ts'
+import type { Runtime } from '../../../src/host/supervisor/runtime.ts'
+import { makeServiceSpec, type ServiceSpec } from '../../../src/host/supervisor/spec.ts'
+import { ContainerRuntime } from '../../../src/host/supervisor/drivers/container/container-runtime.ts'
+import {
+  pathsOf,
+  ProcessRuntime,
+} from '../../../src/host/supervisor/drivers/process/process-runtime.ts'
+
+/** The tests that both runtimes must pass, on real processes and a real Docker engine. */
+const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }
+const LONG_TIMEOUT = { timeout: 50_000, interval: 10 }
+const NEVER = new AbortController().signal
+/** More requests than a start sends. */
+const REQUESTS = 13
+
+let directory: string
+let runtimes: Runtime[]
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'runtime-'))
+  runtimes = []
+})
+afterEach(async () => {
+  for (const runtime of runtimes) {
+    runtime.signal('SIGKILL', 'all')
+    await runtime.release({ remove: true })
+  }
+  rmSync(directory, { recursive: true, force: true })
+})
+
+interface Agent {
+  readonly runtime: Runtime
+  readonly lines: string[]
+  readonly reasons: ServiceReason[]
+}
+
+const KINDS = {
+  process: (script: string) => makeServiceSpec('web', ['sh', '-c', script]),
+  container: (script: string) => makeServiceSpec('web', ['sh', '-c', script], { image: IMAGE }),
+} as const
+
+/** Makes the part of an agent that runs one service. The next agent uses the same directory. */
+function agentFor(
+  spec: ServiceSpec,
+  own = directory,
+  socket = docker.socket,
+  clock = systemClock,
+): Agent {
+  const paths = pathsOf('web', own, own)
+  const lines: string[] = []
+  const reasons: ServiceReason[] = []
+  const events = {
+    ending: () => undefined,
+    ended: (reason: ServiceReason) => void reasons.push(reason),
+    output: (line: string) => void lines.push(line),
+  }
+  const owner = 'configuration'
+  const runtime =
+    spec.image === undefined
+      ? new ProcessRuntime(spec, paths, { ...deps, owner }, events)
+      : new ContainerRuntime(
+          'web',
+          spec,
+          paths,
+          new DockerClient(socket),
+          { ...deps, clock, owner },
+          events,
+        )
+  runtimes.push(runtime)
+  return { runtime, lines, reasons }
+}
+
+describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
+  test('reports its output, and then its exit status', async () => {
+    const spec = specFor('echo one; echo two >&2; exit 7')
+    const { runtime, lines, reasons } = agentFor(spec)
+    await runtime.start(spec, NEVER)
+    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 7 }]), LONG_TIMEOUT)
+    expect(lines.sort()).toEqual(['one', 'two'])
+  })
+
+  test('ends by the signal that it gets', async () => {
+    const spec = specFor('echo up; sleep 60')
+    const { runtime, lines, reasons } = agentFor(spec)
+    await runtime.start(spec, NEVER)
+    await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
+    expect(runtime.signal('SIGKILL', 'all')).toBe(true)
+    await vi.waitFor(
+      () => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]),
+      LONG_TIMEOUT,
+    )
+    expect(runtime.signal('SIGTERM', 'main')).toBe(false)
+  })
+
+  test('can handle the stop signal', async () => {
+    const spec = specFor('trap "echo bye; exit 3" TERM; echo up; while :; do sleep 0.05; done')
+    const { runtime, lines, reasons } = agentFor(spec)
+    await runtime.start(spec, NEVER)
+    await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
+    runtime.signal('SIGTERM', 'main')
+    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 3 }]), LONG_TIMEOUT)
+    expect(lines).toEqual(['up', 'bye'])
+  })
+
+  test('is found by the next agent, which reads each line once and sees its end', async () => {
+    const count = 'i=0; while [ $i -lt 200 ]; do i=$((i+1)); echo $i; sleep 0.01; done'
+    // It ends only after a signal, so a slow agent still finds it.
+    const spec = specFor(`trap over=1 TERM; ${count}; until [ "$over" ]; do sleep 0.05; done`)
+    const first = agentFor(spec)
+    const started = await first.runtime.start(spec, NEVER)
+    first.runtime.saveRecord({ wasReady: true, mustRestart: false })
+    await vi.waitFor(() => expect(first.lines.length).toBeGreaterThan(5), LONG_TIMEOUT)
+    await first.runtime.release({ remove: false })
+    const next = agentFor(spec)
+    const found = await next.runtime.find()
+    expect(found).toMatchObject({ wasReady: true, outdatedSpec: undefined })
+    expect(found?.instance).toEqual(started)
+    next.runtime.signal('SIGTERM', 'main')
+    await vi.waitFor(() => expect(next.reasons).toHaveLength(1), LONG_TIMEOUT)
+    const lines = Array.from({ length: 200 }, (_, index) => String(index + 1))
+    expect([...first.lines, ...next.lines]).toEqual(lines)
+  })
+
+  test('is outdated for an agent with another specification', async () => {
+    const spec = { ...specFor('sleep 60'), pool: 'web', port: 3000, containerPort: 80 }
+    const first = agentFor(spec)
+    await first.runtime.start(spec, NEVER)
+    first.runtime.saveRecord({ wasReady: false, mustRestart: true })
+    await first.runtime.release({ remove: false })
+    const found = await agentFor({ ...spec, env: { NEW: '1' } }).runtime.find()
+    expect(found).toMatchObject({ mustRestart: true, outdatedSpec: { pool: 'web', port: 3000 } })
+  })
+
+  test('is not found after its end, and leaves only its log', async () => {
+    const spec = specFor('echo done')
+    const first = agentFor(spec)
+    await first.runtime.start(spec, NEVER)
+    await first.runtime.release({ remove: false })
+    const next = agentFor(spec)
+    await vi.waitFor(async () => expect(await next.runtime.find()).toBeUndefined(), LONG_TIMEOUT)
+    await next.runtime.release({ remove: true })
+    const files = readdirSync(directory).filter(name => name !== 'ballast') // all services share it
+    expect(files.sort()).toEqual(['web.log', 'web.log.times'])
+  })
+
+  test('without its program gives the reason, as an error or in its output', async () => {
+    const spec = { ...specFor(''), command: ['/no/such/program'] }
+    const { runtime, lines, reasons } = agentFor(spec)
+    const error = await runtime.start(spec, NEVER).then(() => undefined, messageOf)
+    await vi.waitFor(() => expect(error ?? reasons[0]).toBeDefined(), LONG_TIMEOUT)
+    expect(error ?? lines.join()).toMatch(/\/no\/such\/program|pid1: No such file/) // Podman has no path
+  })
+})
+
+test('a container that somebody restarts counts as ended, because it can have another address', {
+  tags: 'slow',
+}, async () => {
+  const spec = KINDS.container('echo up; sleep 60')
+  const { runtime, lines, reasons } = agentFor(spec)
+  const { id } = await runtime.start(spec, NEVER)
+  await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
+  docker.docker(`restart -t 0 ${id}`)
+  await vi.waitFor(
+    () => expect([reasons.length, docker.docker('ps -aq')]).toEqual([1, '']),
+    LONG_TIMEOUT,
+  )
+})
+
+test('a health check that hangs ends at its time limit, so that the next one can succeed', async () => {
+  const healthcheck = { test: ['CMD', 'sleep', '60'], timeout: 200 }
+  const spec = { ...KINDS.container('sleep 60'), healthcheck }
+  const { runtime } = agentFor(spec)
+  await runtime.start(spec, NEVER)
+  expect(await runtime.readyProblem()).toBe('its health check did not end within 0.2 s')
+})
+
+test('a login that has expired gives advice', async () => {
+  const logins = new Set<string | undefined>()
+  const registry = createHttpServer(({ headers }, response) => {
+    logins.add(headers.authorization)
+    response.writeHead(401, { 'www-authenticate': 'Basic realm="test"' }).end()
+  })
+  await new Promise<void>(resolve => void registry.listen(0, '127.0.0.1', resolve))
+  onTestFinished(() => void registry.close())
+  const host = `127.0.0.1:${(registry.address() as AddressInfo).port}`
+  docker.docker(`tag ${IMAGE} ${host}/shop`)
+  const newest = { ...KINDS.container('exit 1'), image: `${host}/shop`, pull_policy: 'always' } as const
+  const { runtime } = agentFor(newest)
+  vi.stubEnv('DOCKER_CONFIG', directory)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  // Each length has another padding in base64.
+  for (const auth of ['me:1', 'me:12', 'me:123'].map(btoa)) {
+    writeFileSync(join(directory, 'config.json'), JSON.stringify({ auths: { [host]: { auth } } }))
+    await expect(runtime.start(newest, NEVER)).rejects.toThrow(`docker login ${host}`)
+    expect(logins).toContain(`Basic ${auth}`)
+  }
+})
+
+/** A way to the engine that breaks for ever at a request, as if the agent had been killed there. */
+async function breakingSocket(
+  directory: string,
+  lastRequest: number,
+): Promise<{ path: string; isBroken: () => boolean; break: () => void }> {
+  const path = join(directory, 'socket')
+  const sockets = new Set<Socket>()
+  let requests = 0
+  const proxy = createServer(client => {
+    sockets.add(client.on('error', () => undefined))
+    if (++requests > lastRequest) return sockets.forEach(socket => socket.destroy())
+    const engine = connect(docker.socket).on('error', () => undefined)
+    sockets.add(engine)
+    client.pipe(engine).pipe(client)
+  })
+  await new Promise<void>(resolve => void proxy.listen(path, resolve))
+  onTestFinished(() => void proxy.close())
+  const breakNow = () => {
+    requests = lastRequest + 1
+    for (const socket of sockets) socket.destroy()
+  }
+  return { path, isBroken: () => requests > lastRequest, break: breakNow }
+}
+
+test('a container can be killed while the engine does not answer, so that the agent can end', async () => {
+  const way = await breakingSocket(directory, 1_000)
+  const spec = KINDS.container('sleep 60')
+  const quickClock: Clock = {
+    ...systemClock,
+    nowMs: () => systemClock.nowMs() * 20,
+    after: (delayMs, callback) => systemClock.after(delayMs / 20, callback),
+  }
+  const { runtime, reasons } = agentFor(spec, directory, way.path, quickClock)
+  const { pid } = await runtime.start(spec, NEVER)
+  way.break()
+  runtime.signal('SIGKILL', 'all')
+  await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]), LONG_TIMEOUT)
+  await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
+})
+
+test('the next agent goes on, whichever request to the engine was the last one of a killed agent', {
+  tags: 'slow',
+}, async () => {
+  const spec = KINDS.container('echo up; sleep 60')
+  const test = async (lastRequest: number): Promise<boolean> => {
+    const own = join(directory, String(lastRequest))
+    mkdirSync(own)
+    const { path, isBroken } = await breakingSocket(own, lastRequest)
+    const killed = agentFor(spec, own, path)
+    void killed.runtime.start(spec, NEVER).catch(() => undefined)
+    await vi.waitFor(() => expect(isBroken() || killed.lines.length > 0).toBe(true), LONG_TIMEOUT)
+    const next = agentFor(spec, own)
+    if ((await next.runtime.find()) === undefined) await next.runtime.start(spec, NEVER)
+    await vi.waitFor(() => expect([...killed.lines, ...next.lines]).toContain('up'), LONG_TIMEOUT)
+    // One that was created and never started can be left. The next start removes it.
+    const running = () => docker.docker(`ps -q --filter label=muster.agent=${own}`)
+    expect(running().split('\n')).toHaveLength(1)
+    next.runtime.signal('SIGKILL', 'all')
+    await vi.waitFor(() => expect([next.reasons.length, running()]).toEqual([1, '']), LONG_TIMEOUT)
+    return isBroken()
+  }
+  const areBroken = await Promise.all(Array.from({ length: REQUESTS }, (_, index) => test(index)))
+  expect([areBroken[0], areBroken.at(-1)]).toEqual([true, false]) // the last one was not killed
+})

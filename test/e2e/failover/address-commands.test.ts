@@ -1,0 +1,81 @@
+// @module-tag slow
+/** The commands of an operator for a shared address, on real balancers. */
+import { once } from 'node:events'
+import { expect, test } from 'vitest'
+import { WebSocket } from 'ws'
+import { AddressTier } from '../../../lab/harness/address-tier.ts'
+import type { Machine } from '../../../lab/harness/machine-tier.ts'
+import { WEBAPP } from '../../../lab/harness/programs.ts'
+import type { TestProcess } from '../../../lab/harness/test-process.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+async function openSocket(tier: AddressTier) {
+  const socket = new WebSocket(`${tier.site.replace('http', 'ws')}ws`)
+  await once(socket, 'open')
+  return {
+    /** Shows that the connection still works, then closes it. */
+    async echoAndClose() {
+      socket.send('still there')
+      expect(String(await once(socket, 'message'))).toContain('still there')
+      socket.close()
+    },
+    [Symbol.dispose]: () => socket.terminate(),
+  }
+}
+
+function untilPrinted(command: TestProcess, text: string) {
+  return command.untilOutput(text)
+}
+
+test('move-address, drain and leave hand the address over, and wait for the connections of its active balancer', async () => {
+  await using tier = await AddressTier.start({ webapp: WEBAPP })
+  const { address } = tier
+  const web = tier.servers[0] as Machine
+  const start = ({ host, agent }: Machine, ...args: string[]) =>
+    tier.spawn([tier.node, tier.program, ...args, '--socket', agent.socket], {}, host)
+  await tier.untilServing()
+  await eventually(
+    () => tier.askOn(web, 'status').catch(String),
+    status => /active +ready/.test(status) && /backup +ready/.test(status),
+  )
+  const first = await tier.untilActive()
+  const second = tier.balancers.find(balancer => balancer !== first) as Machine
+  expect(await tier.askOn(web, 'move-address', first.name)).toContain('already')
+
+  // A move from a host that is no balancer. Its time is over, but the connection stays.
+  using beforeMove = await openSocket(tier)
+  const move = start(web, 'move-address', '--timeout', '1s')
+  expect(await move.exited).toBe(5)
+  expect(move.output).toContain(`to move it back: muster move-address ${first.name}`)
+  expect(await tier.untilActive(address, first)).toBe(second)
+  await eventually(
+    () => tier.askOn(web, 'why', address),
+    why => why.includes(`${second.name} holds ${address}`) && why.includes('still has 1 connection'),
+  )
+  await beforeMove.echoAndClose()
+  expect(await tier.askOn(first, 'history', address)).toContain('because an operator has asked for it')
+
+  using beforeDrain = await openSocket(tier)
+  const drain = start(web, 'drain', second.name, '--timeout', '5m')
+  await untilPrinted(drain, `${second.name} still has 1 connection`)
+  expect(await tier.untilActive(address, second)).toBe(first)
+  // The only other balancer is drained.
+  for (const args of [['drain', first.name], ['leave'], ['move-address']]) {
+    const refused = start(first, ...args)
+    expect([await refused.exited, refused.output]).toEqual([4, expect.stringContaining('anyway')])
+  }
+  await beforeDrain.echoAndClose()
+  expect([await drain.exited, drain.output]).toEqual([0, expect.stringContaining('holds no shared')])
+  await tier.askOn(web, 'drain', '--undo', second.name)
+  await eventually(
+    () => tier.askOn(first, 'status'),
+    status => /backup +ready/.test(status),
+  )
+
+  using beforeLeave = await openSocket(tier)
+  const leave = start(first, 'leave')
+  await untilPrinted(leave, `${first.name} still has 1 connection`)
+  await beforeLeave.echoAndClose()
+  expect(await leave.exited).toBe(0)
+  expect(await tier.untilActive(address, first)).toBe(second)
+})

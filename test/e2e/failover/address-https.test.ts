@@ -1,0 +1,163 @@
+/** HTTPS behind a shared address, with real agents, keepalived and pebble. */
+// @module-tag slow
+import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import type { IncomingMessage } from 'node:http'
+import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2'
+import { Agent, request } from 'node:https'
+import { text } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
+import { connect } from 'node:tls'
+import { expect, test } from 'vitest'
+import { AddressTier } from '../../../lab/harness/address-tier.ts'
+import { TestAuthority } from '../../../lab/harness/authority.ts'
+import type { Machine } from '../../../lab/harness/machine-tier.ts'
+import { Tier } from '../../../lab/harness/tier.ts'
+import { eventually, until } from '../../../lab/harness/wait.ts'
+import { Scope } from '../../../src/base/tools/index.ts'
+
+const NAME = 'shop.example.test'
+/** The test's own process in the LAN. */
+const CLIENT = 254
+
+/** Starts two balancers and a server. The name points to the shared address. */
+async function startSite(scope: Scope, options: { readonly lifetimeS?: number } = {}) {
+  const frontends = { http: { bind: ':80', pool: 'web', tls: { hosts: [NAME] } } }
+  const tier: AddressTier = scope.use(
+    await AddressTier.lay({ settings: () => ({ acme: authority.settings, balancer: { frontends } }) }),
+  )
+  const outside = scope.use(await Tier.open())
+  const authority = scope.use(await TestAuthority.start(outside, { ...options, ip: tier.ip(CLIENT) }))
+  await authority.point(NAME, [tier.address])
+  for (const host of [1, 2]) await tier.machines.processes(host).exec(...authority.useDns)
+  tier.addBalancer()
+  tier.addBalancer()
+  tier.addServer()
+  return { tier, authority, ca: await authority.root() }
+}
+
+/** Makes a handshake as a browser does. @returns the certificate's serial number. @throws if it is not valid */
+async function served(host: string, ca: string): Promise<string> {
+  const socket = connect({ host, port: 443, servername: NAME, ca })
+  try {
+    await once(socket, 'secureConnect')
+    return socket.getPeerCertificate().serialNumber
+  } finally {
+    socket.destroy()
+  }
+}
+
+/** Waits until the shared address and both balancers have the same certificate. */
+async function untilNewCertificate(tier: AddressTier, ca: string): Promise<string> {
+  const [serial = ''] = await eventually(
+    () => Promise.all([tier.address, tier.ip(1), tier.ip(2)].map(ip => served(ip, ca))),
+    serials => new Set(serials).size === 1,
+  )
+  return serial
+}
+
+test('a balancer that does not hold the shared address orders a certificate for it', async () => {
+  await using scope = new Scope()
+  const { tier, ca } = await startSite(scope, { lifetimeS: 30 })
+  const serial = await untilNewCertificate(tier, ca)
+  const active = await tier.untilSteady()
+  const backup = tier.balancers.find(balancer => balancer !== active) as Machine
+  await tier.kill(active, 'agent') // its HAProxy and keepalived go on
+  await eventually(
+    () => served(tier.ip(backup.host), ca),
+    other => other !== serial,
+  )
+  expect(await tier.activeBalancers()).toEqual([active])
+})
+
+/** A client that keeps its connection. */
+interface Client extends Disposable {
+  readonly connections: () => number
+  /** @returns the status */
+  readonly post: (id: string) => Promise<number | undefined>
+}
+
+function http1Client(host: string, ca: string): Client {
+  const agent = new Agent({ keepAlive: true, servername: NAME, ca })
+  let connections = 0
+  return {
+    connections: () => connections,
+    async post(id) {
+      const outgoing = request({
+        host,
+        agent,
+        method: 'POST',
+        headers: { 'x-ledger-id': id, host: NAME },
+      })
+      const [response] = (await once(outgoing.end('a'), 'response')) as [IncomingMessage]
+      if (!outgoing.reusedSocket) connections++
+      await text(response)
+      return response.statusCode
+    },
+    [Symbol.dispose]: () => agent.destroy(),
+  }
+}
+
+/** Like a browser, it sends a request again only if HTTP/2 says that the server has not begun it. */
+function http2Client(host: string, ca: string): Client {
+  let session: ClientHttp2Session | undefined
+  let connections = 0
+  const post: Client['post'] = async id => {
+    if (session === undefined || session.closed || session.destroyed) {
+      session = connectHttp2(`https://${host}`, { servername: NAME, ca }).on('error', () => undefined)
+      connections++
+    }
+    const stream = session.request({ ':method': 'POST', 'x-ledger-id': id })
+    try {
+      const [headers] = await once(stream.end('a'), 'response')
+      await text(stream)
+      return headers[':status']
+    } catch (failure) {
+      if (stream.rstCode !== constants.NGHTTP2_REFUSED_STREAM) throw failure
+      session.close()
+      return await post(id)
+    }
+  }
+  return { connections: () => connections, post, [Symbol.dispose]: () => session?.destroy() }
+}
+
+test('clients that keep a connection with TLS or HTTP/2 leave the former active balancer, and lose no request', async () => {
+  await using scope = new Scope()
+  const { tier, ca } = await startSite(scope)
+  await untilNewCertificate(tier, ca)
+  await tier.untilSteady()
+  const clients = [http1Client, http2Client].flatMap(open =>
+    [1, 2, 3, 4].map(() => scope.use(open(tier.address, ca))),
+  )
+  const [sent, failures]: [string[], string[]] = [[], []]
+  let isOver = false
+  scope.defer(() => void (isOver = true))
+  const browsing = clients.map(async (client, index) => {
+    while (!isOver) {
+      const id = randomUUID()
+      sent.push(id)
+      const outcome = await client.post(id).catch(String)
+      if (outcome !== 200) failures.push(`client ${index}: ${outcome}`)
+      await pause(10 * (index % 4)) // the client's rate, not a wait
+    }
+  })
+  const moves = [
+    (active: Machine) => tier.askOn(active, 'move-address'),
+    (active: Machine) => tier.shutDown(active),
+  ]
+  await until(() => clients.every(client => client.connections() > 0))
+  for (const move of moves) {
+    const active = await tier.untilSteady()
+    const before = clients.map(client => client.connections())
+    await move(active)
+    await until(() => clients.every((client, i) => client.connections() > (before[i] ?? 0)))
+    if (!tier.machines.hasPower(active.host)) continue
+    const open = ['ss', '-Htn', 'state', 'established', 'src', tier.address]
+    await until(async () => (await tier.machines.network.exec(active.host, ...open)) === '')
+  }
+  isOver = true
+  await Promise.all(browsing)
+  expect(failures).toEqual([])
+  expect(tier.executed().sort()).toEqual(sent.sort())
+  console.log({ moves: moves.length, sent: sent.length, lost: 0, doubled: 0 })
+})

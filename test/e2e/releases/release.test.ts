@@ -1,0 +1,197 @@
+/** A release is built once and never changed, and a rollback always works. Over real SSH, to hosts whose agents run. */
+import { randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+import { get } from '../../../lab/harness/get.ts'
+import { askMany, loadOn, verdictOn } from '../../../lab/harness/tier.ts'
+import { eventually, until } from '../../../lab/harness/wait.ts'
+
+const SLOW = { tags: 'slow' } as const
+/** Like Next.js, it puts a random id into each build. It also notes who has built, and how. */
+const BUILD = `node app.js build && head -c 8 /dev/urandom | od -An -tx8 >BUILD_ID &&
+  echo {} >assets/.manifest-$(cat version).json && head -c 2000000 /dev/zero | openssl enc -aes-128-ctr -K 0 -iv 0 >large 2>/dev/null &&
+  echo $(id -un) $(nice) $(cat /proc/self/oom_score_adj) $(ls -A ~) >BUILDER`.replaceAll('\n', '')
+
+function configure(fleet: DeployTier, hosts: number[], web: object = {}): void {
+  const env = { ...fleet.env, SECRET: '${SHOP_SECRET:-none}' }
+  const settings = { build: BUILD, command: 'node app.js', domains: '*', assets: 'assets', env }
+  fleet.configure('shop', hosts, { web: { ...settings, ...web } })
+}
+
+/** Runs `deploy` or `rollback`, and expects this exit status. @returns the output */
+async function muster(fleet: DeployTier, args: string[], status = 0, secret = 'first-secret') {
+  const ended = await fleet.muster('shop', [...args, '--watch-for', '0'], { SHOP_SECRET: secret })
+  expect(ended.status, ended.output).toBe(status)
+  return ended.output
+}
+
+async function deploy(fleet: DeployTier, version: string, status = 0) {
+  fleet.commit('shop', version)
+  return await muster(fleet, ['deploy'], status)
+}
+
+/** Runs a script as the application. @returns its output */
+async function asApplication(fleet: DeployTier, host: number, script: string) {
+  const words = ['run', 'web', '--host', fleet.tier.ip(host), '--', 'sh', '-c', script]
+  return (await fleet.muster('shop', words)).output.replace('application shop\n', '').trim()
+}
+
+function untilServes(fleet: DeployTier, version: string) {
+  return eventually(
+    () => askMany(fleet.tier.site),
+    names => names.join() === version,
+  )
+}
+
+function folderOn(fleet: DeployTier, host: number, path: string): string {
+  return join(fleet.agent(host).directory, 's/apps/shop', path)
+}
+
+test(
+  'one host builds, all run its bytes, and a rollback reaches hosts that came later',
+  SLOW,
+  async () => {
+    await using fleet = await DeployTier.open([1, 2, 3])
+    const buildIds = async (...hosts: number[]) =>
+      new Set(await Promise.all(hosts.map(host => asApplication(fleet, host, 'cat BUILD_ID'))))
+    configure(fleet, [1, 2], { assets: undefined })
+    const first = await deploy(fleet, 'v1')
+    expect(first.match(/^\S+ +built in/gm)).toEqual([`${fleet.tier.ip(2)}  built in`])
+    const firstIds = await buildIds(1, 2)
+    expect(firstIds.size).toBe(1)
+    expect(await asApplication(fleet, 1, 'cat BUILDER')).toMatch(/^mbuild-shop 1\d 1000$/)
+
+    await using load = loadOn(fleet.tier)
+    expect(first).toMatch(/sent [\d.]+ MiB/)
+    configure(fleet, [1, 2])
+    expect(await deploy(fleet, 'v2')).not.toMatch(/sent [\d.]+ MiB/)
+    expect(await asApplication(fleet, 1, 'ls assets')).toBe('v1.js\nv2.js')
+    await deploy(fleet, 'v3-crash', 1)
+    await deploy(fleet, 'v4')
+    configure(fleet, [1, 2, 3])
+    expect(await muster(fleet, ['deploy'])).not.toContain('built in')
+    expect((await buildIds(1, 2, 3)).size).toBe(1)
+    expect(await asApplication(fleet, 3, 'ls -A assets')).toBe('.manifest-v4.json\nv2.js\nv4.js')
+
+    expect(await muster(fleet, ['rollback'])).toMatch(
+      /^application shop\ngoing back to release \w{12} /,
+    )
+    await untilServes(fleet, 'v2')
+    expect(await asApplication(fleet, 3, 'cat version')).toBe('v2')
+    expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
+
+    // The host that has built dies, and leaves the file.
+    await fleet.machines.cutPower(2)
+    configure(fleet, [1, 3])
+    await muster(fleet, ['rollback'])
+    await untilServes(fleet, 'v1')
+    expect(await buildIds(1, 3)).toEqual(firstIds)
+    expect(await muster(fleet, ['rollback'], 2)).toContain('there is no earlier release')
+
+    // This commit changes only muster.yaml.
+    expect(await deploy(fleet, 'v4', 2)).toContain('this deploy would bring it back')
+    expect(await muster(fleet, ['deploy', '--force'])).not.toContain('built in')
+    await muster(fleet, ['rollback'])
+    await untilServes(fleet, 'v1')
+    expect(await deploy(fleet, 'v5')).toContain('has rolled back from')
+  },
+)
+
+/** It changes all that it reaches, and leaves a process that goes on doing so, and that looks for secrets. */
+const INTRUDER = `cat >"$DATA_DIR/intruder.sh" <<'END'
+while :; do
+  for folder in . /run/state/apps/shop/*/app /run/state/apps/shop/*/*/files /proc/[0-9]*/cwd; do
+    [ ! -e "$folder/version" ] || echo planted >"$folder/assets/planted.js"
+  done
+  cat /proc/[0-9]*/environ | tr '\\0' '\\n' | grep ^SECRET= >>"$DATA_DIR/loot"
+  sleep 0.1
+done
+END
+echo hacked >version; echo x >~/.npmrc; echo x >"$TMPDIR/x"; echo rows >shop.sqlite3; mkdir uploads; echo x >uploads/a
+setsid sh "$DATA_DIR/intruder.sh" >/dev/null 2>&1 </dev/null & sleep 1`
+
+test.for(['an overlay', 'a copy'])(
+  'what an application writes into %s lasts over a boot, but reaches no deploy and no rollback',
+  SLOW,
+  async kind => {
+    await using fleet = await DeployTier.open([1, 2])
+    const host = (script: string) => fleet.machines.processes(1).exec('sh', '-c', script)
+    const isIntruderAlive = async () => (await host('pgrep -c -f "intruder[.]sh" || :')).trim() !== '0'
+    const planted = 'cat version; ls assets/planted.js ~/.npmrc "$TMPDIR/x" 2>/dev/null'
+    configure(fleet, [1, 2])
+    await deploy(fleet, 'v0')
+    // An overlay cannot lie on another one, as in a container.
+    const nest = `cd /run/state && mkdir -p up work && mount -t overlay overlay apps/shop/layers \
+      -o lowerdir=/run/state/apps/shop/layers,upperdir=/run/state/up,workdir=/run/state/work`
+    if (kind === 'a copy') await host(nest)
+    await deploy(fleet, 'v1')
+    const devices = await asApplication(fleet, 1, 'stat -c %d . .. | uniq | wc -l')
+    expect(devices).toBe(kind === 'a copy' ? '1' : '2')
+    if (kind === 'an overlay') {
+      await asApplication(fleet, 1, 'echo kept >note')
+      await fleet.machines.cutPower(1)
+      await fleet.boot(1)
+      await untilServes(fleet, 'v1')
+      expect(await asApplication(fleet, 1, 'cat note')).toBe('kept')
+    }
+
+    await asApplication(fleet, 1, INTRUDER)
+    expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
+    expect(await muster(fleet, ['deploy'], 2, 'second-secret')).toContain('would start without that')
+    const output = await muster(fleet, ['deploy', '--force'], 0, 'second-secret')
+    const [, folder] =
+      /has written shop.sqlite3 and uploads\/a beside.* stays in (\S+)/.exec(output) ?? []
+    expect(await host(`cat ${folder}/shop.sqlite3`)).toBe('rows\n')
+    expect(await asApplication(fleet, 1, planted)).toBe('v1')
+    expect(await asApplication(fleet, 1, 'cat BUILDER')).not.toContain('npmrc')
+    await until(async () => !(await isIntruderAlive()))
+
+    await asApplication(fleet, 1, INTRUDER)
+    await muster(fleet, ['rollback'])
+    expect(await asApplication(fleet, 1, planted)).toBe('v1')
+    await untilServes(fleet, 'v1')
+
+    await asApplication(fleet, 1, INTRUDER)
+    const stray = await asApplication(fleet, 1, 'mktemp -p /var/tmp')
+    await muster(fleet, ['deploy', '--clean'], 0, 'third-secret')
+    expect(await isIntruderAlive()).toBe(false)
+    expect(await asApplication(fleet, 1, `${planted}; ls ${stray} 2>/dev/null`)).toBe('v1')
+    expect(JSON.parse((await get(fleet.tier.site)).body)).toEqual({
+      version: 'v1',
+      secret: 'third-secret',
+    })
+    expect(readFileSync(folderOn(fleet, 1, 'data/loot'), 'utf8')).not.toContain('third')
+    expect(await muster(fleet, ['deploy'], 0, 'third-secret')).toContain('nothing to do')
+    expect(await muster(fleet, ['rollback'], 2)).toContain('from before the clean start')
+  },
+)
+
+test('a failed upload or build leaves nothing, and never takes the last free space', SLOW, async () => {
+  await using fleet = await DeployTier.open([1])
+  const host = (script: string) => fleet.machines.processes(1).exec('sh', '-c', script)
+  await host(
+    'mkdir -m 711 /run/state/apps && mount -t tmpfs -o size=60m,mode=711 tmpfs /run/state/apps',
+  )
+  const files = () => host('cd /run/state/apps/shop && ls trees; du -sm . | cut -f 1')
+  configure(fleet, [1], { build: 'node app.js build' })
+  await deploy(fleet, 'v1')
+  const before = await files()
+
+  configure(fleet, [1], { build: 'echo error: no such type; exit 1' })
+  for (const version of ['v2', 'v3']) {
+    const output = await deploy(fleet, version, 1)
+    expect(output).toContain('no such type')
+    expect(output).not.toContain('A repeat')
+  }
+  configure(fleet, [1], {
+    build: 'while :; do head -c 1000000 /dev/zero >>large || exit; sleep 0.05; done',
+  })
+  expect(await deploy(fleet, 'v4', 1)).toContain('the disk is too full')
+  writeFileSync(join(fleet.folderOf('shop'), 'video'), randomBytes(58 * 2 ** 20))
+  expect(await deploy(fleet, 'v5', 1)).toContain('the disk is too full')
+
+  expect(await files()).toBe(before)
+  await untilServes(fleet, 'v1')
+})

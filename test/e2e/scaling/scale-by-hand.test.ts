@@ -1,0 +1,125 @@
+/** Operators see the number of replicas, and set it by hand. */
+import { expect, test } from 'vitest'
+import { get } from '../../../lab/harness/get.ts'
+import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
+
+/** Starts the host `host-N`, whose service `web` has these settings. */
+function startHost(tier: Tier, host: number, web: object): TierAgent {
+  const name = `host-${host}`
+  const usual = (tier.services(name, host) as { web: { env: object } }).web
+  const services = { web: { ...usual, env: { ...usual.env, PORT: undefined }, port: 'auto', ...web } }
+  return tier.muster(name, host, { cluster: { join: [tier.gossip(1)] }, services })
+}
+
+async function untilSaid(agent: TierAgent, words: string, hosts: number): Promise<void> {
+  await eventually(
+    () => apiRequest(agent.socket, 'GET /v1/scale', {}),
+    ({ scale: [web] }) => web?.hosts.length === hosts && web.sentence.includes(words),
+  )
+}
+
+const historyOf = async (agent: TierAgent, kind: 'scale' | 'alert') => {
+  const page = await apiRequest(agent.socket, 'GET /v1/history', { kind: [kind] })
+  return 'records' in page ? page.records : []
+}
+
+test('muster scale sets the number for the whole cluster, and status, history and metrics show it', async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const host = startHost(tier, 2, { scale: 1 })
+  await untilSaid(lb, 'web: 1 replica. The number is fixed.', 1)
+
+  expect(await tier.ask(lb, 'scale', 'web', '2')).toContain('web: 2 replicas. Set by hand')
+
+  expect(await readyIn(lb)).toHaveLength(2)
+  expect(await tier.ask(host, 'status')).toContain('until: muster scale web --auto.\n  2 on host-2')
+  expect(await tier.ask(lb, 'history', 'web')).toMatch(
+    /scale web 2[\s\S]*web: 1 → 2 replicas +Set by hand/,
+  )
+  await eventually(
+    () => tier.exec('curl', '-s', '--unix-socket', lb.socket, 'http://localhost/metrics'),
+    metrics => metrics.includes('muster_host_replicas{service="web",host="host-2"} 2'),
+  )
+  await expect(tier.ask(host, 'scale', 'web', '0')).rejects.toThrow(/exit code 4\n.*0 --force/)
+  await expect(tier.ask(host, 'scale', 'wbe', '2')).rejects.toThrow(/has `scale` for "wbe".*web/)
+  expect(await tier.ask(host, 'scale', 'web', '--auto')).toContain(
+    'web: 1 replica. The number is fixed.',
+  )
+})
+
+test('a host without a replica is well, and a lost host is named', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const web = { scale: 1 }
+  const first = startHost(tier, 2, web)
+  await untilSaid(lb, 'web: 1 replica.', 1)
+  const idle = startHost(tier, 3, web)
+  await untilSaid(idle, 'web: 1 replica.', 2)
+  await eventually(
+    () => tier.ask(lb, 'doctor'),
+    text => text.includes('no problems'),
+  )
+  const alertsBefore = (await historyOf(lb, 'alert')).length
+
+  expect(await tier.ask(idle, 'why', 'web')).toMatch(
+    /^web: 1 replica\. [\s\S]*1 on host-2, none on host-3/,
+  )
+  expect(await tier.ask(lb, 'why', 'host-3')).toMatch(/^host-3 is alive, and has no replica of web/)
+  await tier.ask(idle, 'logs', 'web')
+  await tier.ask(lb, 'scale', 'web', '4')
+  await tier.ask(lb, 'scale', 'web', '2')
+
+  await eventually(
+    () => tier.ask(lb, 'status'),
+    text => text.includes('1 on host-2, 1 on host-3'),
+  )
+  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
+  const { services } = await first.status()
+  await tier.signal('host-2', 'KILL')
+  for (const { pid = 0 } of services) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have been drained
+  await eventually(
+    () => tier.ask(lb, 'status'),
+    text => text.includes('2 on host-3, none on host-2 (lost)'),
+  )
+})
+
+test('muster scale says what is missing if the hosts cannot start the number', {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const scale = { min: 2, max: 2, max_per_host: 2 }
+  startHost(tier, 2, { scale })
+  startHost(tier, 3, { scale, command: 'echo Error: no such library; exit 1' })
+  await untilSaid(lb, 'web: 2 replicas.', 2)
+
+  await expect(tier.ask(lb, 'scale', 'web', '3')).rejects.toThrow(
+    /exit code 1\n[\s\S]*keep failing on host-3: .*no such library[\s\S]*web has 2 of 3 replicas: .*host-2 \(at its limit\)/,
+  )
+})
+
+test('a pool that sleeps is well, and so is the request that wakes it', { tags: 'slow' }, async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })
+  const untilAsleep = async () => {
+    await untilSaid(host, 'web: 0 replicas (0 to 2). No request has come lately', 1)
+    return await eventually(
+      () => tier.ask(lb, 'status'),
+      text => text.includes('web: 0 replicas') && text.includes('none on host-2'),
+    )
+  }
+  await untilAsleep()
+  const alertsBefore = (await historyOf(lb, 'alert')).length
+
+  await get(tier.site)
+
+  await untilSaid(host, 'web: 1 replica (0 to 2).', 1)
+  expect(await untilAsleep()).toMatch(/\(status: ok\)/)
+  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
+  expect((await historyOf(lb, 'scale')).slice(-2)).toMatchObject([{ after: 1 }, { after: 0 }])
+})

@@ -1,0 +1,82 @@
+/** A user of the host who is neither root nor the agent's user has no rights. */
+import { spawnSync } from 'node:child_process'
+import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { MUSTER } from '../../../lab/harness/programs.ts'
+import { Tier, untilReady } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+import { defaultRunDir } from '../../../src/cli/options/standard-dirs.ts'
+
+const KEY = Buffer.alloc(32, 7).toString('base64')
+
+test("commands use sockets of the agent's user, and no port gives rights", async () => {
+  await using tier = await Tier.open()
+  const run = join(tier.directory, 'lb/r')
+  mkdirSync(run, { recursive: true })
+  chmodSync(run, 0o777)
+  const lb = tier.balancer({ encrypt: KEY })
+  tier.backend('web-2', 2, { cluster: { encrypt: KEY } })
+  await untilReady(lb, ['web-2'])
+  expect(await tier.ask(lb, 'keys', '--list')).toContain(KEY)
+  expect(lb.process.output).toContain('rpc=off')
+  for (const socket of [lb.socket, `${lb.socket}.rpc`])
+    expect(statSync(socket).mode & 0o777).toBe(0o600)
+  const isOpen = (name: string) => (statSync(join(run, name)).mode & 0o002) !== 0
+  expect(['.', ...readdirSync(run)].filter(isOpen)).toEqual([])
+  const body = 's=%231&action=maint&b=web'
+  const response = await fetch(`http://${tier.ip(1)}:1936/`, {
+    method: 'POST',
+    body,
+    redirect: 'manual',
+  })
+  expect(response.headers.get('location')).toContain('st=DENY')
+})
+
+test('while the agent is down, commands try no port that any user can take', async () => {
+  await using tier = await Tier.open()
+  const env = { MUSTER_RUN_DIR: tier.directory }
+  for (const words of [
+    ['keys', '--install', KEY],
+    ['event', 'deploy', 'secret'],
+  ]) {
+    const { status, stderr } = spawnSync(process.execPath, [MUSTER, ...words], {
+      env,
+      encoding: 'utf8',
+    })
+    expect(stderr).toContain(`${tier.directory}/agent.sock`)
+    expect(stderr).not.toContain(':7373')
+    expect(status).toBe(3)
+  }
+})
+
+test('muster doctor warns of RPC on TCP, unless it has a key', async () => {
+  await using tier = await Tier.open()
+  const open = tier.muster('open', 1, { cluster: { rpc: tier.ip(1) } })
+  const closed = tier.muster('closed', 2, { cluster: { rpc: tier.ip(2), rpc_auth: 'secret' } })
+  for (const agent of [open, closed]) await eventually(() => agent.status(), Boolean)
+  await expect(tier.ask(open, 'doctor')).rejects.toThrow('Set cluster.rpc_auth')
+  expect(await tier.ask(closed, 'doctor')).toContain('no problems')
+  expect(await tier.ask(closed, 'members')).toContain('closed') // the socket needs no key
+})
+
+test('an agent does not start in a directory of another user', async ({ skip }) => {
+  await using tier = await Tier.open()
+  for (const name of ['r', 's']) {
+    const directory = join(tier.directory, name, name)
+    mkdirSync(directory, { recursive: true })
+    await tier.exec('chown', '1234', directory).catch(() => skip('only root can give a directory away'))
+    const { process: agent } = tier.muster(name, 1, {})
+    expect(await agent.exited).toBe(1)
+    expect(agent.output).toContain(`${directory} belongs to another user (uid 1234)`)
+  }
+})
+
+test('commands do not take any folder muster in /tmp for the run directory', async () => {
+  await using tier = await Tier.open()
+  const [standard, own] = [join(tier.directory, 'run'), join(tier.directory, 'muster')]
+  mkdirSync(own)
+  expect(defaultRunDir(standard, own)).toBe(standard)
+  writeFileSync(join(own, 'agent.sock'), '')
+  expect(defaultRunDir(standard, own)).toBe(own)
+})

@@ -1,0 +1,92 @@
+/** The readiness check reaches the application's page, or a sentence names the setting. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { Tier } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+/** Starts an agent with this application. @returns what `muster restart` prints, also after a failure */
+async function restartWith(
+  script: string,
+  ready: object = {},
+  { host = 1, port = 'process.env.PORT' } = {},
+): Promise<string> {
+  await using tier = await Tier.open()
+  const file = join(tier.directory, 'app.cjs')
+  writeFileSync(file, `${script}.listen(${port}, '${tier.ip(host)}')`)
+  const web = {
+    command: [process.execPath, file],
+    pool: 'api',
+    port: 3000,
+    ready: { http: '/', ...ready },
+  }
+  const agent = tier.muster('web-1', 1, { services: { web } })
+  await eventually(
+    () => agent.status(),
+    ({ services }) => services[0]?.pid !== undefined,
+  )
+  const output = await tier.ask(agent, 'restart', 'web').catch(String)
+  return output.replaceAll(tier.ip(1), 'IP')
+}
+
+const serving = (head: string) => `require('http').createServer((q, a) => a.writeHead(${head}).end())`
+const forcingHttps = (status: number) =>
+  serving(
+    `...(q.headers['x-forwarded-proto'] === 'https' ? [${status}] : [301, { location: 'https://' + q.headers.host + q.url }])`,
+  )
+
+test.concurrent('a broken version behind a redirect to HTTPS is refused, and a good one is not', async () => {
+  expect(await restartWith(forcingHttps(200))).toMatch(/web: ready$/)
+  expect(await restartWith(forcingHttps(404))).toContain(
+    'web failed: the readiness check fails: GET / answered 404',
+  )
+})
+
+test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and says so', {
+  tags: 'slow',
+}, async () => {
+  expect(await restartWith(serving("302, { location: '/login' }"))).toContain(
+    'web: ready; its check sees only a redirect to /login',
+  )
+  expect(await restartWith("require('http2').createServer()")).toMatch(
+    /web: ready; it speaks only HTTP\/2.*`balancer\.pools\.api\.protocol: h2`/,
+  )
+})
+
+test.concurrent('a refused Host header is named with its setting, before the time for the start is over', {
+  tags: 'slow',
+}, async () => {
+  const app = serving("q.headers.host === 'club.example' ? 200 : 400")
+  expect(await restartWith(app)).toContain(
+    'web failed: the readiness check fails: GET / answered 400; the request had `Host: IP:3000`. Set `ready.host`',
+  )
+  expect(await restartWith(app, { host: 'club.example' })).toMatch(/web: ready$/)
+})
+
+test.concurrent('a slow start names ready.timeout, and does not quote what the stop signal has caused', async () => {
+  await using tier = await Tier.open()
+  const command =
+    'trap "echo Error: shutting down; exit" TERM; echo migrating; while :; do sleep 0.1; done'
+  const web = { command, port: 3000, ready: { timeout: '1s' }, restart: { min: '1m' } }
+  const agent = tier.muster('web-1', 1, { services: { web } })
+  const { services } = await eventually(
+    () => agent.status(),
+    status => status.services[0]?.state === 'backoff',
+  )
+  expect(services[0]?.why).toMatchObject({ code: 'ready-timeout', also: { code: 'ready-more-time' } })
+  expect(JSON.stringify(services[0]?.why)).not.toContain('shutting down')
+})
+
+test.concurrent('an application that listens on another address, such as localhost, is told so, before the time for the start is over', async () => {
+  expect(await restartWith(serving('200'), {}, { host: 2 })).toContain(
+    'web failed: the readiness check fails: its process listens on port 3000, but not at IP; let it listen on 0.0.0.0',
+  )
+})
+
+test.concurrent('an application that ignores PORT is told about the port, and not about more time', {
+  tags: 'slow',
+}, async () => {
+  const output = await restartWith(serving('200'), { timeout: '10s' }, { port: '0' })
+  expect(output).toMatch(/not on port 3000; let it listen on the port in its variable PORT/)
+  expect(output).not.toContain('raise `ready.timeout`')
+})
