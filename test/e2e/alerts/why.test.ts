@@ -280,7 +280,6 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   })
 })
 
-// Muster sees a change as foreign only while it changes nothing itself (decision 11). So this pool is at rest.
 test.concurrent('muster why says that somebody has changed a server in HAProxy by hand', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, { services: tier.services('lb', 1) }, LONG_TIMEOUT_CHECK)

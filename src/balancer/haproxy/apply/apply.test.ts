@@ -362,6 +362,22 @@ test('the status names each foreign change that is kept, until an apply undoes i
   expect(balancer.status().drifts.map(({ outcome }) => outcome)).toEqual(['restored'])
 })
 
+test('with adopt, a server stays in the maintenance that somebody has set while another server joins', async () => {
+  const made = await rig({ drift: 'adopt' })
+  const balancer = await started(made)
+  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const states = () => balancer.status().pools[0]?.servers.map(({ state }) => state) ?? []
+  balancer.setServers([a.server])
+  await until(() => states()[0] === 'ready')
+  balancer.wake()
+  await balancer.whenIdle()
+  await poke(made, 'set server web/slot1 state maint')
+  balancer.setServers([a.server, b.server])
+  await until(() => states()[1] === 'ready')
+  for (let i = 0; i < 4; i++) expect((await get(made.port)).body).toBe('127.0.21.3')
+  expect(balancer.status().drifts.map(({ outcome }) => outcome)).toEqual(['kept'])
+})
+
 test('a drain takes effect even if somebody else has changed the weight of the server', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)

@@ -11,7 +11,7 @@ test('a log line recommends muster drain to somebody who has taken a server out 
   const layout = { config: { drift: 'restore' }, memberInSlot } as Layout
   const letsIn = { kind: 'state', server: 'web/slot1', to: 'ready' }
   const change = { plan: { kind: 'runtime', out: [], after: [letsIn] } } as unknown as Change
-  drift.review(change, { inHaproxy: true, inFile: true }, layout, 0)
+  drift.review(change, { inHaproxy: () => true, inFile: true }, layout, 0)
   expect(logged).toEqual([
     expect.stringContaining('use muster drain'),
     expect.stringContaining('muster apply'),
@@ -30,7 +30,12 @@ test('the pauses between restores double up to 30 minutes, and stay so long whil
   } as unknown as Change
   const pauses: number[] = []
   for (let nowMs = 0; pauses.length < 9; nowMs += 1_000) {
-    const { recheckAtMs } = drift.review(change, { inHaproxy: true, inFile: false }, layout, nowMs)
+    const { recheckAtMs } = drift.review(
+      change,
+      { inHaproxy: () => true, inFile: false },
+      layout,
+      nowMs,
+    )
     if (recheckAtMs === Number.POSITIVE_INFINITY) continue
     pauses.push((recheckAtMs - nowMs) / 60_000)
     nowMs = recheckAtMs

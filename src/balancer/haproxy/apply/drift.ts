@@ -91,14 +91,14 @@ export class Drift {
 
   review(
     planned: Change,
-    foreign: { readonly inHaproxy: boolean; readonly inFile: boolean },
+    foreign: { readonly inHaproxy: (subject: string) => boolean; readonly inFile: boolean },
     layout: Pick<Layout, 'config' | 'memberInSlot'>,
     nowMs: number,
   ): ReviewedChange {
     const { drift: policy } = layout.config
     this.#forgetOldTargets(planned, policy)
     const change = withoutCommandsFor(planned, new Set(this.#kept.keys()))
-    const subjects = foreign.inHaproxy ? subjectsOf(change.plan) : []
+    const subjects = subjectsOf(change.plan).filter(foreign.inHaproxy)
     if (foreign.inFile) subjects.push(FILE)
     const urgent = urgentSubjects(change.plan)
     const outcomeIfItStays = policy === 'adopt' ? 'kept' : 'left' // left alone for a while

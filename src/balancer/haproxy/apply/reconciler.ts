@@ -129,6 +129,8 @@ export class Reconciler {
   readonly #certificates: OrderedCertificates
   readonly #floods: FloodWatch
   #lastObserved: Observation | undefined
+  /** The servers that Muster itself may have changed since `#lastObserved`. */
+  #commanded = new Set<string>()
   /**
    * True if all decisions have been applied to HAProxy. If nothing changes, the next pass only observes.
    */
@@ -229,7 +231,9 @@ export class Reconciler {
   async run(signal: AbortSignal): Promise<number> {
     const observed = await this.#observe()
     const previous = this.#lastObserved
+    const commanded = this.#commanded
     this.#lastObserved = observed
+    this.#commanded = new Set()
     await this.#sendLimits(observed)
     this.#hasNewProgram = await this.#deps.control.hasNewProgram()
     const isDue = this.decisions.isDue || this.#hasNewProgram
@@ -244,7 +248,7 @@ export class Reconciler {
       this.#hasNewProgram ? [NEW_PROGRAM.what] : [],
     )
     const countBefore = this.commandCount
-    const postponedUntilMs = await this.#apply(planned, observed, previous, signal)
+    const postponedUntilMs = await this.#apply(planned, observed, previous, commanded, signal)
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
     const hasSent = this.commandCount > countBefore
     this.#isAllApplied = !hasSent && nextPassMs === NEVER && this.problem === undefined
@@ -314,12 +318,15 @@ export class Reconciler {
     planned: Change,
     observed: Observation,
     previous: Observation | undefined,
+    commanded: ReadonlySet<string>,
     signal: AbortSignal,
   ): Promise<number> {
     const { clock } = this.#deps
     const hasNewWorker = previous !== undefined && previous.workerPid !== observed.workerPid
     const { author, isAltered } = this.#originOf(planned, hasNewWorker)
-    const foreign = { inHaproxy: isAltered, inFile: this.#isEdited(observed) }
+    const inHaproxy = (subject: string) =>
+      isAltered || (!hasNewWorker && !commanded.has(subject) && wasSet(subject, previous, observed))
+    const foreign = { inHaproxy, inFile: this.#isEdited(observed) }
     try {
       // A new worker takes every server for UP until its own checks fail.
       if (hasNewWorker) await this.#send(healthDownCommands(previous, observed))
@@ -433,6 +440,7 @@ export class Reconciler {
     this.decisions.retries.clear()
     this.#refused = undefined
     this.#lastObserved = { ...observed, workerPid } // so that the next pass expects this worker
+    this.#commanded = new Set(observed.servers.keys())
     await this.files.readLoaded(change.wanted.config)
     const tookMs = Math.round(clock.nowMs() - startedAtMs)
     log.info({ reasons: plan.reasons, tookMs }, 'haproxy reloaded')
@@ -472,6 +480,7 @@ export class Reconciler {
 
   /** @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands */
   async #send(commands: readonly RuntimeCommand[]): Promise<void> {
+    for (const command of commands) if ('server' in command) this.#commanded.add(command.server)
     await this.#deps.control.send(commands)
     this.commandCount += commands.length
   }
@@ -645,6 +654,13 @@ const NO_HAPROXY: Omit<Observation, 'file'> = {
   servers: new Map(),
   loaded: [],
   wantedAttachments: new Map(),
+}
+
+/** True if a server has got another administrative state or weight between two observations. */
+function wasSet(key: string, before: Observation | undefined, now: Observation): boolean {
+  const [old, server] = [before?.servers.get(key), now.servers.get(key)]
+  if (old === undefined || server === undefined) return false
+  return old.admin !== server.admin || old.weight !== server.weight
 }
 
 function problemOfWrite(write: Promise<void>, file: string, consequence = '') {
