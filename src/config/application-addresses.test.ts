@@ -26,10 +26,9 @@ function specOf(services: object, more: object = {}) {
   return withSecrets(readApplication([{ path: 'muster.yaml', text }], {}), { TOKEN: 'hunter2' }, String)
 }
 
-/** Makes a host's part from the origin that `source` has kept. */
-function releaseOn(host: PlacedHost, services: object, more: object = {}, source = host) {
+function releaseOn(host: PlacedHost, services: object, more: object = {}) {
   const { application } = specOf(services, more)
-  const origin = originFor(originOf(application, 'salt', 'code'), source)
+  const origin = originFor(originOf(application, 'salt', 'code'), host)
   const placed = withAddresses(
     applicationFrom(origin, application),
     { db: 30_123 },
@@ -58,7 +57,7 @@ test("a database keeps its host's port, and a new one avoids those of other appl
   expect(hostPortsFor(specOf({ db: { ...DB, ports: ['5433:5432'] } }).application, {}, [])).toEqual({})
 })
 
-test("a plain host keeps the routes without the balancer's secrets, and a site with a password stays closed", () => {
+test("a plain host gets none of the balancer's settings and secrets", () => {
   const services = {
     web: { command: 'x', domains: 'shop.example.org', hsts: '1d' },
     admin: { command: 'x', domains: 'admin.example.org', basic_auth: { ada: '${TOKEN}' } },
@@ -73,16 +72,7 @@ test("a plain host keeps the routes without the balancer's secrets, and a site w
   })
   const plain = releaseOn(B, services, more)
   expect(JSON.stringify(plain)).not.toMatch(/hunter2|dns\.sh/)
-  expect([plain.origin.withheld, plain.settings['notify']]).toEqual([
-    ['balancer.failover', 'basic_auth'],
-    'true',
-  ])
-  const { pools } = releaseOn({ ...B, isBalancer: true }, services, more, B).settings.balancer ?? {}
-  expect(pools?.['shop_web']).toMatchObject({ domains: ['shop.example.org'], hsts: '1d' })
-  expect([pools?.['shop_web']?.['ip_allow_list'], pools?.['shop_admin']?.['ip_allow_list']]).toEqual([
-    undefined,
-    ['0.0.0.0'],
-  ])
+  expect([plain.origin.sections, plain.settings.balancer]).toEqual([{ notify: 'true' }, undefined])
 })
 
 test('each single point of failure has one line', () => {

@@ -6,11 +6,9 @@ import {
   type ApplicationSpec,
   hasData,
   labelOf,
-  poolOf,
   writableVolumesOf,
 } from './application-file.ts'
 import { BALANCER_SECTIONS, type PlacedHost, secretsPartOf } from './application-release.ts'
-import { isRecord } from './settings.ts'
 
 /** Returns 32 hexadecimal digits. With the salt, nobody else can test guesses of the secrets in `value`. */
 export function saltedHash(salt: string, value: unknown): string {
@@ -53,56 +51,12 @@ export function originFor(origin: Origin, { destination, isBalancer }: PlacedHos
     const { pool, port, ports, scale } = service.written['settings'] as Record<string, unknown>
     return { ...service, written: { ...service.written, settings: { pool, port, ports, scale } } }
   })
-  return { ...(isBalancer ? origin : withoutBalancerSecrets(origin)), services }
+  return { ...(isBalancer ? origin : withoutBalancerSections(origin)), services }
 }
 
-/**
- * The settings of a pool that have no secret, no command and no path. Each host keeps them, so that it can become a
- * balancer after the last one has died.
- */
-const OPEN_POOL_KEYS = new Set(
-  `domains redirect_from allow_servers ip_allow_list rate_limit max_request_body hsts compress check port slots
-  balance mode protocol send_proxy reuse_unsafe retries hold slow_start min_servers`.split(/\s+/),
-)
-/** These settings of a balancer can keep visitors out of any pool. */
-const GUARDING_KEYS = ['extra', 'template']
-/** No visitor has this address. */
-const NOBODY = ['0.0.0.0']
-
-/**
- * Leaves out all of the balancer's sections that may be secret, or that root would run. A pool that loses its
- * password is closed for all visitors.
- */
-export function withoutBalancerSecrets(origin: Origin): Origin {
-  const entriesOf = (value: unknown) => Object.entries(isRecord(value) ? value : {})
-  const { pools: written, ...others } = Object.fromEntries(entriesOf(origin.sections['balancer']))
-  const withheld = new Set([
-    ...(origin.withheld ?? []),
-    ...Object.keys(others).map(key => `balancer.${key}`),
-  ])
-  if (origin.sections['acme'] !== undefined) withheld.add('acme')
-  const isGuarded = GUARDING_KEYS.some(key => key in others)
-  const ofServices = origin.services.flatMap(({ written: service }) => poolOf(service as never) ?? [])
-  const all = {
-    ...Object.fromEntries(ofServices.map(pool => [pool, {}])),
-    ...(isRecord(written) && written),
-  }
-  const pools = entriesOf(all).map(([name, pool]) => {
-    const secret = entriesOf(pool).flatMap(([key]) => (OPEN_POOL_KEYS.has(key) ? [] : key))
-    for (const key of secret) withheld.add(key)
-    const open = Object.fromEntries(entriesOf(pool).filter(([key]) => OPEN_POOL_KEYS.has(key)))
-    return [
-      name,
-      isGuarded || secret.includes('basic_auth') ? { ...open, ip_allow_list: NOBODY } : open,
-    ]
-  })
-  const sections = entriesOf(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
+function withoutBalancerSections(origin: Origin): Origin {
+  const sections = Object.entries(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
   // The digest of a file with a short password tells that password.
   const { [secretsPartOf('balancer')]: _, ...trees } = origin.trees
-  return {
-    ...origin,
-    sections: { ...Object.fromEntries(sections), balancer: { pools: Object.fromEntries(pools) } },
-    withheld: [...withheld],
-    trees,
-  }
+  return { ...origin, sections: Object.fromEntries(sections), trees }
 }

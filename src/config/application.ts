@@ -35,5 +35,4 @@ export {
   originFor,
   originOf,
   saltedHash,
-  withoutBalancerSecrets,
 } from './application-origin.ts'

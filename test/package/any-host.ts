@@ -300,12 +300,18 @@ async function loseOnlyBalancer(): Promise<void> {
     all => all.includes('No balancer is left'),
   )
   await writeShop({ hosts: [second.ip] })
-  assert.match(await type('shop', 'deploy'), /wiki needs a deploy of its own, for basic_auth/)
-  await expectSites(second, { shop: 200, blog: 200, wiki: 403 })
+  const afterLoss = await type('shop', 'deploy')
+  await expectSites(second, { shop: 200 })
   assert.equal(await activeIp(), second.ip)
+  await write('blog', {}, { hosts: [second.ip] })
   await write('wiki', { basic_auth: { ada: 'hunter2' } }, { hosts: [second.ip] })
-  await type('wiki', 'deploy')
-  await expectSites(second, { wiki: 401 })
+  for (const name of ['blog', 'wiki']) {
+    assert.match(afterLoss, new RegExp(`no balancer here has the routes of ${name}`))
+    assert.doesNotMatch(await visit(`${name}.example.org`, second.ip).catch(String), /^200/)
+    await second.sh(`pgrep -u muster-${name} perl`)
+    await type(name, 'deploy')
+  }
+  await expectSites(second, { shop: 200, blog: 200, wiki: 401 })
   await eventually(() => second.sh('muster doctor'), Boolean)
 }
 

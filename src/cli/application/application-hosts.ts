@@ -121,7 +121,7 @@ export class ApplicationHosts {
 
   /** True if this deploy has made the host a balancer, or an earlier one that has stopped soon after that. */
   isNewBalancer({ destination, agent }: Member): boolean {
-    const hasNoRelease = agent.applications.every(({ hasAllSettings }) => !hasAllSettings)
+    const hasNoRelease = agent.applications.every(({ hasRoutes }) => !hasRoutes)
     return agent.isBalancer && (hasNoRelease || this.#wasPlain.includes(destination))
   }
 

@@ -15,7 +15,11 @@ function applicationOn(...hosts: string[]) {
 const SHOP = applicationOn('lb', 'web', 'db')
 
 /** @param numbers those of its deploys, newest first. Each digit is also the name of the release */
-function hostWith(label: string, numbers: number[], { isBalancer = label === 'lb', as = SHOP } = {}) {
+function hostWith(
+  label: string,
+  numbers: number[],
+  { isBalancer = label === 'lb', wasBalancer = label === 'lb', as = SHOP } = {},
+) {
   const place = { destination: label.replace('2', ''), ip: IPS[label], stateDir: '', isBalancer }
   const complete = numbers.map(number => ({
     number,
@@ -24,18 +28,29 @@ function hostWith(label: string, numbers: number[], { isBalancer = label === 'lb
   }))
   const releases = numbers.map(number => {
     const origin = { ...originOf(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
-    return { hosts: IPS, origin: originFor(origin, place) }
+    const settings = wasBalancer ? { balancer: { pools: {} } } : {}
+    return { hosts: IPS, origin: originFor(origin, { ...place, isBalancer: wasBalancer }), settings }
   })
   return { label, agent: { ...place, application: { complete }, releases } } as unknown as Member
 }
 
 test('a rollback takes a release that another host has invented only by its whole name', () => {
-  const liar = hostWith('web', [3, 2, 1])
+  const liar = hostWith('web', [3, 2, 1], { wasBalancer: true })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
   expect(history.target(undefined).deploy.number).toBe(1)
   expect(() => history.target('c2')).toThrow('no balancer confirms it')
   expect(history.target('2'.repeat(12)).host).toBe(liar)
   expect(history.trees()).toEqual(['app.3', 'app.1'])
+})
+
+test('a rollback gives a balancer no release that only plain hosts got, because its passwords are lost', () => {
+  const [lb, db] = [hostWith('lb', [3, 1]), hostWith('db', [3, 1])]
+  const promoted = hostWith('web', [3, 1], { isBalancer: true })
+  const sourceAmong = (...hosts: Member[]) => new History(hosts, SHOP).target('1'.repeat(12)).host
+  expect(() => sourceAmong(promoted, db)).toThrow('no balancer has its routes')
+  expect(() => sourceAmong(hostWith('lb', [3]), db)).toThrow('no balancer has its routes')
+  expect(sourceAmong(promoted, lb, db)).toBe(lb)
+  expect(sourceAmong(db)).toBe(db) // the balancer is skipped
 })
 
 test('a host cannot move a service, and so its secrets, to itself', () => {

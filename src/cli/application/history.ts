@@ -1,8 +1,8 @@
 /** Reads the hosts' earlier releases, and chooses the target of a rollback. */
 import { joinNames, shell } from '../../base/tools/index.ts'
 import type { ApplicationReport } from '../../cluster/api/index.ts'
-import { type ApplicationSpec, labelOf, saltedHash, secretsPartOf } from '../../config/application.ts'
-import { type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type ApplicationSpec, labelOf, saltedHash } from '../../config/application.ts'
+import { hasRoutes, type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { UsageError } from '../output/usage-error.ts'
 import type { Member } from './application-hosts.ts'
 import type { PastService } from './data-hosts.ts'
@@ -19,6 +19,8 @@ export interface PastRelease {
   readonly balancers: string[]
   readonly host: Member
   readonly isTrusted: boolean
+  /** False if the host was no balancer when it got the release. */
+  readonly hasRoutes: boolean
 }
 
 /**
@@ -38,13 +40,13 @@ export class History {
     this.#application = application
     const all = members.flatMap(host =>
       host.agent.application.complete.map((deploy, index) => {
-        const { origin, hosts: ips = {}, balancers = [] } = host.agent.releases[index] ?? {}
-        const isTrusted = host.agent.isBalancer
-        return { name: releaseNameOf(deploy.release), deploy, origin, ips, balancers, host, isTrusted }
+        const release = host.agent.releases[index]
+        const { origin, hosts: ips = {}, balancers = [] } = release ?? {}
+        const [name, isTrusted] = [releaseNameOf(deploy.release), host.agent.isBalancer]
+        return { name, deploy, origin, ips, balancers, host, isTrusted, hasRoutes: hasRoutes(release) }
       }),
     )
-    const isWhole = ({ origin }: (typeof all)[number]) => Number(origin?.withheld === undefined)
-    all.sort((a, b) => b.deploy.number - a.deploy.number || isWhole(b) - isWhole(a))
+    all.sort((a, b) => b.deploy.number - a.deploy.number || Number(b.hasRoutes) - Number(a.hasRoutes))
     const current = all.find(({ isTrusted, host }) => isTrusted && !host.agent.application.isOutdated)
     this.#running = (current ?? all[0])?.name
     this.#all = all
@@ -88,6 +90,8 @@ export class History {
       throw new UsageError(
         `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list && `. The hosts have ${list}`}`,
       )
+    if (!found.hasRoutes && this.#members.some(({ agent }) => agent.isBalancer))
+      throw this.lacking(found, 'no balancer has its routes, with their passwords and protections')
     if (!found.isTrusted && wanted !== found.name)
       throw new UsageError(
         `${found.host.label} has ${describe(found)}, but no balancer confirms it. If you trust that host: ${shell`muster rollback ${found.name}`}${fileOptionOf(this.#application)}`,
@@ -134,25 +138,7 @@ export class History {
       return { ...service, hosts, written: written ?? service.written }
     })
     // The databases stay as they are, at their ports.
-    const placed = { ...origin, services, ports: { ...origin.ports, ...today?.origin.ports } }
-    if (origin.withheld === undefined || today === undefined) return placed
-    // A host that was no balancer has not kept the balancer's sections.
-    const {
-      withheld,
-      trees,
-      sections: { balancer, acme },
-    } = today.origin
-    return {
-      ...placed,
-      withheld,
-      sections: { ...origin.sections, balancer, acme },
-      trees: {
-        ...Object.fromEntries(
-          Object.entries(trees).filter(([part]) => part === secretsPartOf('balancer')),
-        ),
-        ...origin.trees,
-      },
-    }
+    return { ...origin, services, ports: { ...origin.ports, ...today?.origin.ports } }
   }
 
   /** Lists the services of all releases, newest first. */

@@ -16,15 +16,22 @@ type Neighbour = Member['agent']['applications'][number]
 export async function bringNeighbours(hosts: ApplicationHosts, work: HostWork): Promise<void> {
   const { application, terminal, signal } = work
   const { members } = hosts
-  const balancers = members.filter(({ agent }) => agent.isBalancer)
-  // A plain host could invent an application, and so claim names. Its word counts only if no balancer has survived.
-  const areAllNew = balancers.every(host => hosts.isNewBalancer(host))
-  const known = [...balancers, ...(areAllNew ? members : [])].flatMap(({ agent }) => agent.applications)
+  // A plain host could invent an application, and so claim names. So its applications are named, but never copied.
+  const routed = members
+    .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
+    .filter(({ hasRoutes }) => hasRoutes)
+  const known = [...routed, ...members.flatMap(({ agent }) => agent.applications)]
   for (const name of new Set(
     known.map(other => other.name).filter(other => other !== application.name),
   )) {
     const neighbour = known.find(other => other.name === name) as Neighbour
     const lacking = members.filter(host => lacks(host, neighbour, hosts))
+    if (lacking.length > 0 && !routed.includes(neighbour)) {
+      terminal.say(
+        `warning: no balancer here has the routes of ${name}. Run muster deploy in its folder. Its services and data stay as they are`,
+      )
+      continue
+    }
     const left = members
       .filter(host => !lacking.includes(host))
       .flatMap(host => copyOn(host, name)?.lacks ?? [])
@@ -44,12 +51,7 @@ export async function bringNeighbours(hosts: ApplicationHosts, work: HostWork): 
 function lacks(host: Member, neighbour: Neighbour, hosts: ApplicationHosts): boolean {
   const { name, balancers } = neighbour
   const own = copyOn(host, name)
-  const isWhole = (other: Member) =>
-    other.agent.isBalancer && copyOn(other, name)?.hasAllSettings === true
-  if (own !== undefined)
-    return (
-      host.agent.isBalancer && !own.hasAllSettings && (!own.hasRoutes || hosts.members.some(isWhole))
-    )
+  if (own !== undefined) return host.agent.isBalancer && !own.hasRoutes
   if (labelIn(neighbour, host) !== undefined) return true
   // A new balancer stands in for one that the application has lost.
   const isAlive = (ip: string) =>

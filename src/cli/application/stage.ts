@@ -23,7 +23,13 @@ import type { DeployReport } from '../../replicas/deploy/responses.ts'
 import { applicationOf, isBalancer } from '../../cluster/tags/tags.ts'
 import type { AssetsPlan, BuildCommand } from '../../config/application.ts'
 import { applicationsIn, readRelease, readSaved } from '../../replicas/applications/index.ts'
-import { EMPTY_RELEASE, Id, isPartial, type Release } from '../../replicas/applications/schema.ts'
+import {
+  EMPTY_RELEASE,
+  hasRoutes,
+  Id,
+  isPartial,
+  type Release,
+} from '../../replicas/applications/schema.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { releasesOfRuns } from '../../replicas/schedules/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
@@ -109,7 +115,7 @@ export const OPERATIONS = {
       salt: existsSync(paths.salt) ? readFileSync(paths.salt, 'utf8') : undefined,
       trees: trees.names(),
       hasDatabase: applicationsIn(stateDir).some(name => hasDatabase(stateDir, name)),
-      applications: applicationsIn(stateDir).flatMap(name => summaryOf(name, host)),
+      applications: applicationsIn(stateDir).flatMap(name => summaryOf(name, stateDir)),
       /** This host's part of each release in `application.complete`. Null if its file is damaged. */
       releases: releases.map(release => release ?? null),
       members: members.map(({ name, address, status, tags }) => ({
@@ -415,17 +421,13 @@ function hookInputsOf(release: Release | undefined, node: string) {
 }
 
 /** Says where an application runs, and what this host has of it. Empty if it is removed, or its files are damaged. */
-function summaryOf(
-  name: string,
-  { stateDir, isBalancer: isOnBalancer }: Awaited<ReturnType<typeof hostOf>>,
-) {
+function summaryOf(name: string, stateDir: string) {
   try {
     const [deploy] = readSaved(stateDir, name).complete
     if (deploy === undefined || deploy.release.startsWith(EMPTY_RELEASE)) return []
     const release = readRelease(stateDir, name, deploy.release)
     const { hosts = {}, balancers = [], lacks = [], origin, settings } = release
     const ports = Object.values(origin?.ports ?? {})
-    const hasAllSettings = origin !== undefined && origin.withheld === undefined
     return {
       name,
       hosts,
@@ -433,8 +435,7 @@ function summaryOf(
       domains: hostNamesOf(settings.balancer?.pools ?? {}),
       ports,
       lacks,
-      hasAllSettings,
-      hasRoutes: isOnBalancer && settings.balancer !== undefined,
+      hasRoutes: hasRoutes(release),
     }
   } catch {
     return []

@@ -15,7 +15,6 @@ import {
   releaseFor,
   saltedHash,
   withAddresses,
-  withoutBalancerSecrets,
 } from '../../config/application.ts'
 import {
   type Deploy,
@@ -109,24 +108,22 @@ export class Targets {
 
   /**
    * Returns the active release as the hosts have it, for a host that lacks it. That host gets no service whose
-   * settings or files are lost, and none with volumes. If no balancer has the release, it gets only the routes.
-   * @throws if no host has it
+   * settings or files are lost, and none with volumes.
+   * @throws if no balancer has it with its routes
    */
   running(): Target & { readonly application: ApplicationSpec; readonly deploy: Deploy } {
     const { history } = this
     const isActive = ({ deploy, host }: PastRelease) =>
       deploy.number === host.agent.application.inCluster?.number
     const past = history.releases.find(isActive)
-    if (past === undefined) throw new Error('no host that answers has its active release')
+    if (!past?.isTrusted || !past.hasRoutes)
+      throw new Error('no balancer that answers has its active release')
     const services = past.origin.services.map(service => ({
       ...service,
       hosts: service.hosts ?? Object.keys(past.ips), // a balancer that stands in runs none
       written: history.settingsOf(past, service) ?? service.written,
     }))
-    const origin = (past.isTrusted ? (same: Origin) => same : withoutBalancerSecrets)({
-      ...past.origin,
-      services,
-    })
+    const origin = { ...past.origin, services }
     const application = applicationFrom(origin, this.#work.application)
     const needs = this.#needsOf(application)
     const omittedOn = (host: Member) => {
@@ -139,10 +136,7 @@ export class Targets {
           ({ name, hosts }) =>
             hosts.includes(host.label) && !present.includes(fullNameOf(application.name, name)),
         )
-        .filter(
-          service =>
-            !past.isTrusted || !hasFiles || service.hasVolumes || !history.settingsOf(past, service),
-        )
+        .filter(service => !hasFiles || service.hasVolumes || !history.settingsOf(past, service))
         .map(({ name }) => name)
     }
     const target = this.#targetOf(past.name, past.deploy, origin, omittedOn)
@@ -150,28 +144,15 @@ export class Targets {
       const whole = target.releaseOf(host)
       const hasMoved = ![undefined, host.agent.ip].includes(past.ips[host.label])
       const lacks = [...(whole.lacks ?? []), ...(hasMoved ? [`the new address of ${host.label}`] : [])]
-      const place = { hosts: past.ips, balancers: past.balancers }
-      const part = { ...whole, ...place, ...(lacks.length > 0 && { lacks }) }
-      if (past.isTrusted) return part
-      // Without an origin, the word of a plain host does not become that of a balancer.
-      const { balancer } = whole.settings
       return {
-        ...place,
-        lacks: [...lacks, 'all but its routes'],
-        databases: [],
-        settings: { services: {}, ...(balancer && { balancer }) },
+        ...whole,
+        hosts: past.ips,
+        balancers: past.balancers,
+        ...(lacks.length > 0 && { lacks }),
       }
     }
-    const bring = past.isTrusted ? target.bring : this.empty().bring
-    this.#salt = past.isTrusted ? origin.salt : undefined
-    return {
-      ...target,
-      id: past.deploy.release,
-      releaseOf,
-      bring,
-      application: past.isTrusted ? application : { ...application, packages: [], services: [] },
-      deploy: past.deploy,
-    }
+    this.#salt = origin.salt
+    return { ...target, id: past.deploy.release, releaseOf, application, deploy: past.deploy }
   }
 
   /** Returns a release without services and pools. */
@@ -246,14 +227,11 @@ export class Targets {
         releaseFor(spec, place, placed, part => treeIn(origin.trees, part, host) ?? '')
       const [whole, own] = [partOf(application), partOf(applicationOn(host))]
       const { balancer } = whole.settings
-      const lacks = [...omittedOn(host), ...((place.isBalancer && origin.withheld) || [])]
-      // A balancer whose source had nothing to withhold has it all.
-      const kept =
-        place.isBalancer && !origin.withheld?.length ? { ...origin, withheld: undefined } : origin
+      const lacks = [...omittedOn(host)]
       return {
         ...own,
         settings: { ...own.settings, ...(balancer && { balancer }) },
-        origin: originFor(kept, place),
+        origin: originFor(origin, place),
         ...(lacks.length > 0 && { lacks }),
       }
     }

@@ -62,8 +62,6 @@ export const Origin = z.object({
   trees: z.record(z.string(), TreeName),
   /** The sections that this host gets, as they were written. */
   sections: Settings,
-  /** Only where the balancer's sections are not complete: the settings that were left out, because they may be secret. */
-  withheld: z.array(z.string().max(100)).max(100).optional(),
   /** The port of its host for each container that other services reach by name. */
   ports: z.record(z.string(), z.int().min(1).max(65_535)).optional(),
   services: z.array(
@@ -110,7 +108,14 @@ export type Release = z.output<typeof Release>
 
 /** True if a host's part of a release must be replaced by a complete one. */
 export function isPartial(release: Release | null | undefined, isBalancer: boolean): boolean {
-  return release?.lacks !== undefined || (isBalancer && release?.origin?.withheld !== undefined)
+  return (
+    release?.lacks !== undefined || (isBalancer && release?.origin !== undefined && !hasRoutes(release))
+  )
+}
+
+/** True if a host was a balancer when it got this part. No other part has the passwords and protections of the pools. */
+export function hasRoutes(release: Release | null | undefined): boolean {
+  return release?.settings.balancer !== undefined
 }
 
 /** Returns the paths of an application's files. */
