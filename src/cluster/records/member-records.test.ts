@@ -9,8 +9,8 @@ import { type OwnRecord, RecordCopy, recordOf } from '../tags/index.ts'
 import { RECORD_TAG } from '../tags/tags.ts'
 import { MemberRecords } from './member-records.ts'
 
-const poolsFrom = (firstPort: number) =>
-  new Map(Array.from({ length: 50 }, (_, i) => [`app${i}_web`, String(firstPort + i)]))
+const poolsFrom = (firstPort: number, length = 50) =>
+  new Map(Array.from({ length }, (_, i) => [`app${i}_web`, String(firstPort + i)]))
 
 /** The balancer `lb`, which follows the large record of `big`. `other` is a third member. */
 function cluster(scope: Scope) {
@@ -44,9 +44,9 @@ function cluster(scope: Scope) {
     big,
     sources,
     asked,
-    seen: () => recordOf(serf.members()[1] as SerfMember),
-    gossip: () => {
-      members[1] = memberWith('big', { [RECORD_TAG]: big.tag(400) })
+    seen: (index = 1) => recordOf(serf.members()[index] as SerfMember),
+    gossip: (index = 1, name = 'big') => {
+      members[index] = memberWith(name, { [RECORD_TAG]: big.tag(400) })
       changes.notify()
     },
     settle: async () => {
@@ -111,4 +111,17 @@ test('a copy becomes equal to the record, whichever changes gossip has lost', as
       expect([seen().pools, seen().isStale]).toEqual([pools, false])
     }),
   )
+})
+
+test('of two huge records that arrive at once, the second is read after a pause', async () => {
+  await using scope = new Scope()
+  const { big, sources, seen, gossip, settle } = cluster(scope)
+  big.set('pools', poolsFrom(20_000, 1_000))
+  sources['other'] = big
+  gossip()
+  gossip(2, 'other')
+  await new Promise(resolve => setImmediate(resolve))
+  expect([seen(1).isStale, seen(2).isStale]).toEqual([false, true])
+  await settle()
+  expect(seen(2).isStale).toBe(false)
 })

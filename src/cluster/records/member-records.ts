@@ -2,9 +2,11 @@ import {
   backoffMs,
   type Clock,
   crowdPauseMs,
+  JobQueue,
   type Random,
   type Scope,
   shuffle,
+  sleep,
   sumOf,
   TickTimer,
 } from '../../base/tools/index.ts'
@@ -23,6 +25,11 @@ const BACKOFF = { minMs: 20, maxMs: 10_000 }
  * others, and each entry costs time in each pass.
  */
 const TOTAL_MAX = { bytes: 16 * 1024 * 1024, entries: 40_000 }
+/**
+ * The pause after reading a record with more entries than this. A member can answer all fetches at once with
+ * the largest record, and the agent must answer others in between.
+ */
+const LARGE_RECORD = { entries: 256, pauseMs: 100 }
 
 /** A large document that belongs to a record. The record has only its version. */
 export interface Attachment {
@@ -61,6 +68,7 @@ export class MemberRecords {
   readonly #self: string
   readonly #known = new Map<string, Known>()
   readonly #fetching = new Set<string>()
+  readonly #largeReads = new JobQueue()
   readonly #offered = new Map<string, () => Attachment | undefined>()
   readonly #timer: TickTimer
   readonly #reportChange: () => void
@@ -180,7 +188,16 @@ export class MemberRecords {
       { timeoutMs: FETCH_TIMEOUT_MS, purpose: isOwner ? 'record' : undefined },
     )
     const response = responses.get(source)
-    if (response === undefined || this.#isStopped) return
+    if (response === undefined) return
+    if (response.lines.length <= LARGE_RECORD.entries) return this.#read(known, response, isOwner)
+    await this.#largeReads.run(async () => {
+      this.#read(known, response, isOwner)
+      if (!this.#isStopped) await sleep(this.#deps.clock, LARGE_RECORD.pauseMs)
+    })
+  }
+
+  #read(known: Known, response: ResponseOf<typeof FETCH>, isOwner: boolean): void {
+    if (this.#isStopped) return
     if (isOwner) known.attachment = response.attachment ?? known.attachment
     if (known.copy.record.isStale && this.#hasRoomFor(known, response.lines.length)) {
       const fetched = RecordCopy.EMPTY.with(response.lines)
