@@ -2,7 +2,7 @@
  * Finds the cause of an alert among the others. A cause that is at least as severe inhibits the alert, as
  * in Alertmanager: `muster status`, the page and `notify` leave it out. `why` and `doctor` still show it.
  */
-import { bySeverity, isFault } from '../../../base/tools/index.ts'
+import { bySeverity, groupBy, isFault } from '../../../base/tools/index.ts'
 import type { ActiveAlert } from './alert.ts'
 
 /** A rule: an alert in `source` explains the alerts in `target`. Both lists hold codes and topics of faults, or `info CODE`. */
@@ -52,22 +52,38 @@ export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   const newestFirst = alerts.toSorted((a, b) => bySeverity(a, b) || (b.sinceMs ?? 0) - (a.sinceMs ?? 0))
   const rules = INHIBITIONS.map(rule => ({
     ...rule,
-    sources: newestFirst.filter(alert => isIn(rule.source, alert)),
+    causeOf: causeFinder(
+      rule,
+      newestFirst.filter(alert => isIn(rule.source, alert)),
+    ),
   }))
   return alerts.map(alert => {
     const [cause] = rules
       .filter(({ target }) => isIn(target, alert))
-      .flatMap(rule => rule.sources.find(source => explains(source, alert, rule)) ?? [])
+      .flatMap(({ causeOf }) => causeOf(alert) ?? [])
     if (cause === undefined) return alert
     return { ...alert, cause: cause.id, isInhibited: bySeverity(cause, alert) <= 0 || undefined }
   })
 }
 
+/**
+ * Returns a function that finds the first source that explains an alert. A member can invent thousands of services
+ * and members, so no alert looks at all sources.
+ */
+function causeFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
+  const keysOf = ({ labels }: ActiveAlert) =>
+    rule.equal === 'pool' ? labels.pools : [rule.equal && labels.subject]
+  const entries = sources.flatMap((source, rank) => keysOf(source).map(key => ({ key, source, rank })))
+  const byKey = groupBy(entries, ({ key }) => key)
+  return (target: ActiveAlert) =>
+    keysOf(target)
+      .flatMap(key => byKey.get(key)?.find(({ source }) => explains(source, target, rule)) ?? [])
+      .sort((a, b) => a.rank - b.rank)[0]?.source
+}
+
 function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): boolean {
-  const { equal, withinMs = Number.POSITIVE_INFINITY } = rule
+  const { withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false
-  if (BLINDING.includes(source.code)) return source.topic !== undefined // it blinds only its own agent
-  if (equal === 'subject') return source.labels.subject === target.labels.subject
-  return equal === undefined || source.labels.pools.some(pool => target.labels.pools.includes(pool))
+  return !BLINDING.includes(source.code) || source.topic !== undefined // it blinds only its own agent
 }
