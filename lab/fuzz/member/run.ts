@@ -19,8 +19,8 @@ import {
 import { eventually } from '../../harness/wait.ts'
 import type { Attack } from './hostile-member.ts'
 import type { AttackOrder } from './process.ts'
+import { SILENCE_MS_MAX, timeSilence } from './silence.ts'
 
-const SILENCE_MS_MAX = 1_000
 const MEMORY_GROWTH_MAX = 2
 const NAMES = ['lb', 'web-2', 'web-3']
 
@@ -48,9 +48,9 @@ export async function runHostileMember(
   for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a cluster in use has loaded
   const watches = await attack(tier, agents, config)
   await load.stop()
-  const limits = watches.flatMap(({ name, silenceMs, firstMib, mibMax }) => {
+  const limits = watches.flatMap(({ name, silenceMs, wallMsMax, firstMib, mibMax }) => {
     config.say(
-      `${name}: silent for at most ${silenceMs} ms; memory from ${firstMib} to at most ${mibMax} MiB`,
+      `${name}: silent for at most ${silenceMs} ms (${wallMsMax} ms with the waits for a CPU); memory from ${firstMib} to at most ${mibMax} MiB`,
     )
     return [
       ...(silenceMs > SILENCE_MS_MAX ? [`${name} did not answer for ${silenceMs} ms`] : []),
@@ -113,11 +113,15 @@ async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   void agent.process.exited.then(() => (hasEnded = true))
   const pid = pidOf(agent)
   const firstMib = await memoryMibOf(pid)
-  let [silenceMs, mibMax] = [0, firstMib]
+  let [silenceMs, wallMsMax, mibMax] = [0, 0, firstMib]
+  let readSilence: ReturnType<typeof timeSilence> | undefined
   const look = async () => {
-    const askedMs = performance.now()
-    await apiRequest(agent.socket, 'GET /v1/version').catch(() => undefined)
-    silenceMs = Math.max(silenceMs, Math.round(performance.now() - askedMs))
+    readSilence ??= timeSilence(pid)
+    const response = await apiRequest(agent.socket, 'GET /v1/version').catch(() => undefined)
+    const { ownMs, wallMs } = readSilence()
+    if (response !== undefined) readSilence = undefined // a timeout or an error ends no silence
+    silenceMs = Math.max(silenceMs, ownMs)
+    wallMsMax = Math.max(wallMsMax, wallMs)
     mibMax = Math.max(mibMax, await memoryMibOf(pid).catch(() => 0))
     return hasEnded
   }
@@ -125,6 +129,7 @@ async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   return {
     name: agent.name,
     silenceMs,
+    wallMsMax,
     firstMib,
     mibMax,
     hasEnded,
