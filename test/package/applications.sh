@@ -1,13 +1,13 @@
 #!/bin/sh
-# sh test/package/applications.sh [express django rack grpc intruder]        (npm run test:package -- applications)
+# sh test/package/applications.sh [express django rack grpc intruder]        (npm run test:slow -- applications)
 #
 # Sets up each program of test/package/applications on bare Debian 12 machines, by hand, and deploys a new version
 # under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:package downloads='nodejs gunicorn python3-django puma ruby-rack python3-grpcio curl iproute2'
-. test/package/machines.sh
+script=test:slow with_package=yes downloads='nodejs gunicorn python3-django puma ruby-rack python3-grpcio curl iproute2'
+. lab/booted/site.sh
 
 fail() {
   for machine in lb-1 web-1 web-2; do
@@ -16,7 +16,7 @@ fail() {
   say "$*" && exit 1
 }
 
-root_of() { echo "/proc/$(pgrep -fx "sleep 100000$1")/root"; } # root_of NUMBER: the files of the machine 10.0.0.NUMBER
+root_of() { echo "/proc/$(sh lab/booted/host.sh pid "$1")/root"; } # root_of NAME: the files of a machine
 
 init() { # init NAME COMMAND
   type_on "$1" "$2 --force && echo done"
@@ -39,13 +39,13 @@ new_site() { # new_site PROGRAM SERVERS BALANCER_YAML SERVER_YAML
 
 deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and the arguments of visitor.py
   for server in web-1 web-2; do "$on" $server 'printf 2 >/srv/app/version'; done
-  first=$(root_of 2)/srv/app/executed second=$(root_of 3)/srv/app/executed
+  first=$(root_of web-1)/srv/app/executed second=$(root_of web-2)/srv/app/executed
   prove="node bin/muster prove --url http://10.0.0.1/ --kinds $1 --rate 20 --ledger $first --ledger $second --"
   [ -n "$1" ] || prove=
   printf '\nunder load: root@lb-1:~# muster restart web --all-hosts\n'
   $prove "$on" lb-1 "python3 /mnt/applications/visitor.py $2 muster restart web --all-hosts" ||
     fail 'the deploy failed, or requests were LOST'
-  sort "$(root_of 1)/root/sent" >"$SITE_FILES/sent"
+  sort "$(root_of lb-1)/root/sent" >"$SITE_FILES/sent"
   grep -h ^visitor- "$first" "$second" | sort | diff "$SITE_FILES/sent" - || fail 'these requests did NOT run once'
   echo "each request of the visitor ran once"
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/by-hand.sh        (npm run test:package -- by-hand)
+# sh test/package/by-hand.sh        (npm run test:slow -- by-hand)
 #
 # Sets up a site on two bare Debian 12 machines, by hand, and prints what a person would see. Then it
 # adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
@@ -7,8 +7,8 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:package downloads=nodejs
-. test/package/machines.sh
+script=test:slow with_package=yes downloads=nodejs
+. lab/booted/site.sh
 
 say 'booting four machines'
 boot lb-1 10.0.0.1

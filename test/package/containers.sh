@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/containers.sh        (npm run test:package -- containers)
+# sh test/package/containers.sh        (npm run test:slow -- containers)
 #
 # Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
 # Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
@@ -12,7 +12,7 @@ cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
-package=base-files program=usr/bin/env script=test:package inside_id=$(id -u)
+package=base-files program=usr/bin/env script=test:slow inside_id=$(id -u)
 . scripts/debian-root.sh
 
 # --- the namespaces, and what is left when they end ---------------------------------------------------

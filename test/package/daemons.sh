@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/daemons.sh        (npm run test:package -- daemons)
+# sh test/package/daemons.sh        (npm run test:slow -- daemons)
 #
 # Runs packaging/install.sh on a bare Debian 12, as `muster deploy` does, with packages that bring daemons. Needs to be root.
 set -eu
@@ -9,7 +9,7 @@ say() { printf '%s\n' "muster: $*" >&2; }
 daemons='caddy redis-server postgresql'
 
 if [ "${1:-}" != booted ]; then
-  package=systemd-sysv program=usr/bin/env script=test:package inside_id=$(id -u)
+  package=systemd-sysv program=usr/bin/env script=test:slow inside_id=$(id -u)
   . scripts/debian-root.sh
   [ "$inside_id" = 0 ] || { say "only root can boot a system: sudo npm run $script" && exit 1; }
   need_root bookworm
@@ -21,7 +21,7 @@ if [ "${1:-}" != booted ]; then
   cp "$(command -v node)" "$files/package/bin"
   cp "$0" "$files/test/package"
   cp -r bin dist packaging examples package.json "$files"
-  BOOT_CONTAINERS=yes sh scripts/boot-root.sh "$cache/bookworm" "$files" sh /mnt/test/package/daemons.sh booted
+  BOOT_CONTAINERS=yes sh lab/booted/boot-root.sh "$cache/bookworm" "$files" sh /mnt/test/package/daemons.sh booted
   exit
 fi
 

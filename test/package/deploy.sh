@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/deploy.sh [code] [image]        (npm run test:package -- deploy)
+# sh test/package/deploy.sh [code] [image]        (npm run test:slow -- deploy)
 # sh test/package/deploy.sh -- COMMAND…
 # sh test/package/deploy.sh --as-root COMMAND…      runs it in the repository, without the images, beside the laptop
 #
@@ -9,11 +9,11 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:package
+script=test:slow
 downloads="openssh-server sudo docker.io nodejs gunicorn python3-django python3-psycopg2 postgresql ${DOWNLOADS:-}"
 export BOOT_CONTAINERS=yes
 node scripts/runtimes.mjs
-. test/package/machines.sh
+. lab/booted/site.sh
 
 say 'booting four machines'
 boot lb-1 10.0.0.1
@@ -21,11 +21,10 @@ boot web-1 10.0.0.2
 boot web-2 10.0.0.3
 boot bastion 10.0.0.5
 start_authority lb-1 web-1
-curl -sk --retry 30 --retry-connrefused --retry-delay 1 https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
+publish_roots
 
 # The laptop is this machine, with one more user. `$laptop COMMAND` types there, also from another terminal.
 home=$SITE_FILES/home laptop=$SITE_FILES/laptop
-chmod 755 "$SITE_FILES"
 { echo "ada:x:4321:4321::$home:/bin/sh" && cat /etc/passwd; } >"$SITE_FILES/passwd"
 mount --bind "$SITE_FILES/passwd" /etc/passwd
 mkdir -p "$home/.ssh" "$home/.cache/muster" "$home/muster"
@@ -87,9 +86,7 @@ make_image() { # make_image NAME PACKAGE OPTIONS
 make_image node:18 nodejs
 make_image postgres:15 postgresql "-c 'USER postgres' -c 'CMD [\"sh\", \"/postgres.sh\"]'"
 
-# The hosts cannot write into /mnt, except into a pipe. The applications put the ids of all POSTs there.
-mkfifo -m 666 "$SITE_FILES/ledger"
-setsid -f cat 0<>"$SITE_FILES/ledger" >"$home/executed"
+open_ledger "$home/executed" # the applications put the ids of all POSTs there
 
 say "the machines are ready. To type on the laptop from another terminal: $laptop 'COMMAND'"
 if [ "${1:-}" = -- ]; then shift; else set -- sh muster/deploy/scenarios.sh "$@"; fi

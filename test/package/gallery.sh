@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/gallery.sh [NAME…]        (npm run test:package -- gallery)
+# sh test/package/gallery.sh [NAME…]        (npm run test:slow -- gallery)
 # sh test/package/gallery.sh -- COMMAND…    runs it instead, as root, beside the machines
 #
 # Runs test/package/gallery.ts on the machines of deploy.sh. They reach npm's registry and Debian's mirror here, and nothing else.

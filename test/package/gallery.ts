@@ -36,7 +36,7 @@ interface Site {
   readonly type: (command: string) => Promise<string>
 }
 
-/** The folder of machines.sh. It is /mnt on the hosts. */
+/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const HOSTS = ['lb-1', 'web-1']
 const APT = 'apt-get install -qq -y --no-install-recommends'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/nextjs.sh        (npm run test:package -- nextjs)
+# sh test/package/nextjs.sh        (npm run test:slow -- nextjs)
 #
 # Runs test/package/nextjs.ts on the machines of deploy.sh. Needs to be root.
 set -eu

@@ -14,7 +14,7 @@ import { copyNextApp, nextService, setNextVersion } from '../../lab/harness/next
 import { BROKEN_MS } from '../../lab/harness/wait.ts'
 
 const DOMAIN = 'shop.example.org'
-/** The folder of machines.sh. It is /mnt on the hosts. */
+/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const FOLDER = join(FILES, 'home/shop')
 const [TWO_HOSTS, THREE_HOSTS] = [

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/package.sh [SUITE…]        (npm run test:package -- package)
+# sh test/package/package.sh [SUITE…]        (npm run test:slow -- package)
 #
 # Makes the Debian package, and runs packaging/test.sh in bare systems: Debian 12 and 13 (bookworm, trixie). They are kept in
 # node_modules/.cache/systemd-sysv. Needs to be root.
@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
-package=systemd-sysv program=usr/bin/env script=test:package inside_id=$(id -u)
+package=systemd-sysv program=usr/bin/env script=test:slow inside_id=$(id -u)
 . scripts/debian-root.sh
 [ "$inside_id" = 0 ] || { say "only root can boot a system: sudo npm run $script" && exit 1; }
 [ $# -gt 0 ] || set -- bookworm trixie
@@ -51,6 +51,6 @@ for suite; do
   need_root "$suite"
   fetch_dependencies "$suite"
   say "$suite: booting"
-  sh scripts/boot-root.sh "$cache/$suite" "$files" sh /mnt/test.sh || { say "the package FAILED on $suite" && exit 1; }
+  sh lab/booted/boot-root.sh "$cache/$suite" "$files" sh /mnt/test.sh || { say "the package FAILED on $suite" && exit 1; }
 done
 say "the package works on $*: installation, upgrade under traffic, full disk, leave, remove and purge"

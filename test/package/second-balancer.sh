@@ -1,13 +1,13 @@
 #!/bin/sh
-# sh test/package/second-balancer.sh        (npm run test:package -- second-balancer)
+# sh test/package/second-balancer.sh        (npm run test:slow -- second-balancer)
 #
 # Types the commands of docs/by-hand/second-balancer.md on bare Debian 12 machines, and prints what a person would see. Fails if a
 # planned move loses a request or breaks a download, or if the site is gone with the first balancer. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:package downloads=nodejs
-. test/package/machines.sh
+script=test:slow with_package=yes downloads=nodejs
+. lab/booted/site.sh
 
 shared=10.0.0.50
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/tutorial.sh        (npm run test:package -- tutorial)
+# sh test/package/tutorial.sh        (npm run test:slow -- tutorial)
 #
 # Types the commands of docs/tutorial/README.md on the machines of deploy.sh, and compares their output with the page.
 # Needs to be root.

@@ -86,7 +86,8 @@ const labMayImport: Record<string, readonly string[]> = {
   prove: ['load', 'harness'],
   picture: ['harness'],
   fuzz: ['simulator', 'harness'],
-  soak: ['load', 'harness'],
+  booted: [],
+  soak: ['load', 'harness', 'booted'],
   bench: ['load', 'simulator', 'harness', 'prove'],
 }
 const root = resolve(import.meta.dirname, '../..')

@@ -1,4 +1,4 @@
-/** The files of the Debian package. `npm run test:package` installs the package. */
+/** The files of the Debian package. `npm run test:slow -- package` installs the package. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'

@@ -7,16 +7,15 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:slow downloads=openssh-server
-. test/package/machines.sh
+. lab/booted/site.sh
 
 say 'booting two machines'
-chmod 755 "$SITE_FILES"
 export BOOT_MEMORY=1536M
 # A disk in memory would count for the limit.
 BOOT_KEEP=$SITE_FILES/disk-1 boot lb-1 10.0.0.1
 BOOT_KEEP=$SITE_FILES/disk-2 boot web-1 10.0.0.2
 start_authority
-curl -sk --retry 30 --retry-connrefused --retry-delay 1 https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
+publish_roots
 ip addr add 10.0.0.66/24 dev site # the attacker
 
 laptop=$SITE_FILES/laptop

@@ -16,7 +16,7 @@ import { TINY_APP } from '../../lab/harness/programs.ts'
 import { JobQueue } from '../../src/base/tools/index.ts'
 import type { Alert } from '../../src/cluster/api/index.ts'
 
-/** The folder of machines.sh. It is /mnt on the hosts. */
+/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const BALANCER = '10.0.0.1'
 const ATTACKER = '10.0.0.66'

@@ -4,8 +4,9 @@ import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import type { Act, History } from './history.ts'
 import type { Host } from './host.ts'
 import { DETECTION_MS } from './judge.ts'
-import { APPLICATIONS, commit, muster, type Site, upgradeMuster } from './laptop.ts'
-import { sh } from './shell.ts'
+import { APPLICATIONS, type Site } from './laptop.ts'
+import { commit, muster, upgradeMuster } from '../../booted/laptop.ts'
+import { sh } from '../../booted/shell.ts'
 import { USUAL_RATE, type Visitors } from './visitors.ts'
 
 type Step = (random: Random) => Promise<unknown>

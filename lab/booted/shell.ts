@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 
-/** The folder that `prepare.sh` has filled. On the hosts, it is /mnt. */
+/** The folder that `site.sh` has made. On the hosts, it is /mnt. */
 export const FILES = process.env['SITE_FILES'] ?? ''
 
 /** Runs a command to its end, or for five minutes. Never throws. */
@@ -13,9 +13,9 @@ export function run(...[program = '', ...args]: string[]): Promise<{ status: num
   })
 }
 
-/** Runs lines of the shell. @param enter the words that lead to a host. @returns the output. @throws if a line fails */
-export async function sh(lines: string, enter: readonly string[] = []): Promise<string> {
-  const { status, output } = await run(...enter, 'sh', '-ec', lines)
+/** Runs lines of the shell. @param shell the command that takes them. @returns the output. @throws if a line fails */
+export async function sh(lines: string, shell: readonly string[] = ['sh', '-c']): Promise<string> {
+  const { status, output } = await run(...shell, `set -e; ${lines}`)
   if (status !== 0) throw new Error(`${lines}\nhas failed: ${output}`)
   return output
 }

@@ -1,8 +1,9 @@
 # shellcheck shell=sh
-# Bare Debian 12 machines with systemd, for the scripts that set up a site as a person does. The package is /mnt/muster.deb
-# there. To be sourced, after setting
-#   script      test:package  how a person starts the sourcing script
-#   downloads   nodejs        the other packages that the machines will install
+# A network for bare Debian 12 machines with systemd, for the scripts that set up a site as a person does. The folder
+# $SITE_FILES is /mnt there. To be sourced, after setting
+#   script        test:slow   how a person starts the sourcing script
+#   downloads     nodejs      the packages that the machines will install, besides those that Muster needs
+#   with_package  yes         optional: makes the Debian package, as /mnt/muster.deb
 # It starts the sourcing script again, in namespaces of its own. Needs to be root.
 
 say() { printf '%s\n' "muster: $*" >&2; }
@@ -15,25 +16,26 @@ if [ -z "${SITE_FILES:-}" ]; then
   trap 'rm -rf "$SITE_FILES"' EXIT
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP
-  say 'making the package'
-  DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$SITE_FILES" "$(dpkg --print-architecture)" >/dev/null
-  mv "$SITE_FILES"/*.deb "$SITE_FILES/muster.deb"
+  if [ "${with_package:-}" = yes ]; then
+    say 'making the package'
+    DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$SITE_FILES" "$(dpkg --print-architecture)" >/dev/null
+    mv "$SITE_FILES"/*.deb "$SITE_FILES/muster.deb"
+  else
+    sh scripts/with-parts.sh install -- true # builds, if that is needed
+  fi
   # A laptop in here has no network outside, so it gets the hosts' Node from this cache.
   node=node-linux-$(node -p process.arch)
   version=$(node -p 'require("./packaging/node.json").version')
   export SITE_NODE="$PWD/node_modules/.cache/$node-$version.tgz"
-  [ -e "$SITE_NODE" ] || (cd node_modules/.cache && npm pack --silent "$node@$version" >/dev/null)
+  [ -e "$SITE_NODE" ] || (mkdir -p node_modules/.cache && cd node_modules/.cache && npm pack --silent "$node@$version" >/dev/null)
   need_root bookworm
-  exec 8>"$cache/lock" && flock 8 # another run may use apt in this root
-  # The machines have no network outside, so apt gets here what it will install there.
-  cp "$SITE_FILES/muster.deb" "$cache/bookworm/tmp"
-  for packages in /tmp/muster.deb "$downloads"; do
-    chroot "$cache/bookworm" apt-get -qq -y --download-only install $packages >"$SITE_FILES/log" 2>&1 || {
-      chroot "$cache/bookworm" sh -c "apt-get -qq update && apt-get -qq -y --download-only install $packages" >"$SITE_FILES/log" 2>&1
-    } || { cat "$SITE_FILES/log" >&2 && exit 1; }
+  # The machines have no network outside, so apt gets here what it will install there. Another run may use apt in this root.
+  needed=$(sed -En 's/ \([^)]*\)|,//g; s/^(Depends|Recommends): //p' packaging/control | xargs)
+  for packages in "$needed" "$downloads"; do
+    fetch="apt-get -qq -y --download-only install $packages"
+    flock "$cache/lock" chroot "$cache/bookworm" sh -c "$fetch || { apt-get -qq update && $fetch; }" >"$SITE_FILES/log" 2>&1 ||
+      { cat "$SITE_FILES/log" >&2 && exit 1; }
   done
-  rm "$cache/bookworm/tmp/muster.deb"
-  exec 8>&-
   export SITE_FILES SITE_ROOT="$cache/bookworm"
   # All that follows ends with the first process of these namespaces.
   unshare -m -n -p -f --kill-child=KILL --mount-proc sh "$0" "$@"
@@ -49,33 +51,26 @@ ip link add site type bridge forward_delay 0
 ip addr add 10.0.0.100/24 dev site
 ip link set site up
 
-# `on NAME COMMAND` types on a machine. It enters the namespaces of a `sleep` there, whose number is the address's last one.
-# `ip netns exec` would hide the control groups from systemd.
+# `$on NAME COMMAND` types on a machine, also from another terminal.
 on=$SITE_FILES/on
-cat >"$on" <<'END'
+cat >"$on" <<END
 #!/bin/sh
-case $1 in lb-1) address=1 ;; web-1) address=2 ;; web-2) address=3 ;; lb-2) address=4 ;; bastion) address=5 ;; esac
-exec nsenter -t "$(pgrep -fx "sleep 100000$address")" -m -u -i -p -C -n -r -w env -i HOME=/root TERM=dumb \
-  PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive sh -c "cd; $2"
+SITE_FILES='$SITE_FILES' exec sh '$PWD/lab/booted/host.sh' on "\$@"
 END
 chmod +x "$on"
 
-boot() { # boot NAME IP
-  ip netns add "$1"
-  ip link add "$1" type veth peer name eth0 netns "$1"
-  ip link set "$1" master site up
-  ip -n "$1" link set lo up
-  ip -n "$1" addr add "$2/24" dev eth0
-  ip -n "$1" link set eth0 up
-  BOOT_NETWORK=own nsenter --net="/run/netns/$1" sh scripts/boot-root.sh "$SITE_ROOT" "$SITE_FILES" \
-    sh -c "hostname $1; echo $1 >/etc/hostname; exec sleep 100000${2##*.}" </dev/null &
-  booting=$!
-  machines="${machines:-} $booting"
-  trap 'kill $machines 2>/dev/null; wait' EXIT
-  until pgrep -fx "sleep 100000${2##*.}" >/dev/null; do
-    kill -0 $booting 2>/dev/null || { say "$1 does not boot" && exit 1; }
-    sleep 0.2
-  done
+boot() { sh lab/booted/host.sh boot "$@"; } # boot NAME IP
+
+# The end of the namespaces would leave the machines' control groups behind.
+cut_all_power() {
+  for state in "$SITE_FILES"/*.booted; do sh lab/booted/host.sh cut-power "$(basename "$state" .booted)" || :; done
+}
+trap cut_all_power EXIT
+
+# The machines cannot write into /mnt, except into a pipe. All lines for /mnt/ledger go to this file.
+open_ledger() { # open_ledger FILE
+  mkfifo -m 666 "$SITE_FILES/ledger"
+  setsid -f cat 0<>"$SITE_FILES/ledger" >"$1"
 }
 
 start=$(date +%s)
@@ -153,4 +148,11 @@ start_authority() { # start_authority [NAME…], by default lb-1
     "$on" $machine "echo 10.0.0.100 $authority >>/etc/hosts; cp --remove-destination /mnt/resolv.conf /etc
       systemctl set-environment NODE_EXTRA_CA_CERTS=/mnt/pebble.crt"
   done
+}
+
+# Writes root.crt, which visitors trust, and trusted.crt, which also has Pebble's own. All users can then read $SITE_FILES.
+publish_roots() {
+  curl -sk --retry 30 --retry-connrefused --retry-delay 1 https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
+  cat "$SITE_FILES/root.crt" "$SITE_FILES/pebble.crt" >"$SITE_FILES/trusted.crt"
+  chmod 755 "$SITE_FILES"
 }

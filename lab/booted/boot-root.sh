@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh scripts/boot-root.sh ROOT FILES command…
+# sh lab/booted/boot-root.sh ROOT FILES command…
 #
 # Boots the Debian system in the directory ROOT, and runs a command in it. The directory FILES is /mnt there. The system has a
 # small disk, and no network but its loopback. With BOOT_NETWORK=own it has the network of the caller. With BOOT_CONTAINERS=yes

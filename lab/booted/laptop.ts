@@ -1,0 +1,39 @@
+/** The operator's computer, with a copy of Muster and a folder for each application. */
+import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { FILES, run, sh } from './shell.ts'
+
+const HOME = `${FILES}/laptop`
+
+export async function setUpLaptop(): Promise<void> {
+  await sh(`mkdir -p ${HOME}/muster/bin; cp -r bin dist packaging examples package.json "$SITE_NODE" ${HOME}/muster
+    ssh-keygen -q -t ed25519 -N '' -f ${FILES}/key`)
+  // `ssh` looks for its settings in the real home folder, whatever HOME says.
+  const options = `-F none -i ${FILES}/key -o UserKnownHostsFile=${HOME}/known_hosts -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR`
+  mkdirSync(`${HOME}/bin`)
+  writeFileSync(`${HOME}/bin/ssh`, `#!/bin/sh\nexec /usr/bin/ssh ${options} "$@"\n`, { mode: 0o755 })
+}
+
+export function folderOf(application: string): string {
+  return `${HOME}/${application}`
+}
+
+/** Lets `ssh` accept a reinstalled host. */
+export async function forgetHostKey(ip: string): Promise<void> {
+  await sh(`ssh-keygen -R ${ip} -f ${HOME}/known_hosts`)
+}
+
+export async function commit(application: string, version: string): Promise<void> {
+  await sh(`cd ${HOME}/${application}; printf ${version} >version; git add .
+    git -c user.name=Ada -c user.email=ada@example.org commit -qm ${version}`)
+}
+
+/** Makes the laptop's Muster another build. The next deploy upgrades the hosts to it. */
+export function upgradeMuster(): void {
+  appendFileSync(`${HOME}/muster/dist/main.js`, '// another build\n')
+}
+
+/** Runs `muster` in an application's folder. */
+export function muster(application: string, ...args: string[]) {
+  const env = [`PATH=${HOME}/bin:${process.env['PATH']}`, `XDG_CACHE_HOME=${HOME}`]
+  return run('env', '-C', `${HOME}/${application}`, ...env, `${HOME}/muster/bin/muster`, ...args)
+}
