@@ -19,7 +19,7 @@ updates:
       actions:
         patterns: ["*"]
 
-  # Take a new line of Node only together with packaging/node.json and test/package/containers.sh.
+  # Take a new line of Node only together with packaging/node.json and test/support/engine.sh.
   - package-ecosystem: docker
     directory: /
     schedule: { interval: monthly }

@@ -3,133 +3,18 @@
 #
 # Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
 # Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
-# freeze. Fails if a request was lost. Does the same with examples/compose, examples/lab and examples/swarm.
-#
-# Starts a Docker engine of its own, and makes the base images from Debian packages: no registry for
-# images is needed. At the end, also when this is killed, nothing is left of both. Needs to be root.
+# freeze. Fails if a request was lost. Does the same with examples/compose, the variants of examples/lab, and examples/swarm.
+# test/system/lab.sh has the plain lab. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."
 
-say() { printf '%s\n' "muster: $*" >&2; }
-
-package=base-files program=usr/bin/env script=test:slow inside_id=$(id -u)
-. scripts/debian-root.sh
-
-# --- the namespaces, and what is left when they end ---------------------------------------------------
-
-if [ "${1:-}" = clean-up ]; then
-  groups="*/muster-${CONTAINER_FILES##*.}*"
-  for _ in $(seq 100); do # what was killed takes a moment to end
-    find /sys/fs/cgroup -depth -path "$groups" -type d -exec rmdir {} + && break
-    sleep 0.1
-  done
-  ip link del "mb${CONTAINER_FILES##*.}" || :
-  rm -rf "$CONTAINER_FILES"
-  exit
-fi
-
-if [ -z "${CONTAINER_FILES:-}" ]; then
-  [ "$inside_id" = 0 ] || { say "only root can start an engine: sudo npm run $script" && exit 1; }
-  need_root bookworm
-  CONTAINER_FILES=$(mktemp -d -p /var/tmp)
-  export CONTAINER_FILES
-  # The lock is free when this script and all that it started have ended, also by a kill -9.
-  exec 9<"$CONTAINER_FILES"
-  flock 9
-  setsid flock "$CONTAINER_FILES" sh "$0" clean-up 9<&- >/dev/null 2>&1 </dev/null &
-  cleaner=$!
-  # The first process of these namespaces takes all others with it.
-  setpriv --pdeathsig KILL unshare -m -p -f --kill-child=KILL --mount-proc sh "$0" build &
-  child=$!
-  trap 'kill -KILL $child 2>/dev/null || :; wait $child || :; exec 9<&-; wait $cleaner' EXIT
-  trap 'exit 130' INT
-  trap 'exit 143' TERM HUP
-  wait $child
-  exit
-fi
-
-# --- the engine ---------------------------------------------------------------------------------------
-
-files=$CONTAINER_FILES
-export DOCKER_HOST="unix://$files/socket" DOCKER_CONFIG="$files/config" DOCKER_BUILDKIT=0
-
-start_engine() { # start_engine OPTIONS
-  dockerd --host "$DOCKER_HOST" --data-root "$files/data" --exec-root "$files/exec" \
-    --pidfile "$files/pid" --cgroup-parent "/muster-${files##*.}" "$@" >"$files/log" 2>&1 &
-  engine=$!
-  until docker version >/dev/null 2>&1; do
-    kill -0 $engine 2>/dev/null || { tail -n 15 "$files/log" >&2 && exit 1; }
-    sleep 0.2
-  done
-}
-
-build() { # build NAME OPTIONS DIRECTORY
-  say "building $1"
-  docker build --build-arg http_proxy --build-arg https_proxy --tag "$@" >"$files/output" 2>&1 || {
-    tail -n 30 "$files/output" >&2
-    exit 1
-  }
-}
-
-# --- the images; the engine has the network of this machine, and adds only a bridge there --------------
-
-# Makes debian:bookworm-slim. Like the official one, it has no documentation.
-make_debian() {
-  root=$files/debian
-  cp -a "$cache/bookworm" "$root"
-  rm -rf "$root"/usr/local/muster "$root"/var/cache/apt/* "$root"/var/lib/apt/lists/* "$root"/var/log/*
-  for path in doc man info locale lintian; do
-    find "$root/usr/share/$path" ! -type d ! -name copyright -delete 2>/dev/null || :
-    echo "path-exclude /usr/share/$path/*"
-  done >"$root/etc/dpkg/dpkg.cfg.d/docker"
-  echo 'path-include /usr/share/doc/*/copyright' >>"$root/etc/dpkg/dpkg.cfg.d/docker"
-  {
-    echo 'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb /var/cache/apt/*.bin"; };'
-    apt-config dump | grep -E '^Acquire::(Check|http)' || :
-  } >"$root/etc/apt/apt.conf.d/docker"
-  tar -C "$root" -c . | docker import -c 'CMD ["bash"]' - debian:bookworm-slim >/dev/null
-}
-
-# Makes node:24-bookworm-slim, with the npm of this machine and its settings for the registry.
-make_node() {
-  local=$files/node/usr/local
-  mkdir -p "$local/bin" "$local/lib/node_modules" "$local/etc"
-  node=$(node scripts/packaged-node.mjs)
-  cp "$node/bin/node" "$local/bin"
-  cp "$node/LICENSE" "$local"
-  cp -rL "$(npm root --global)/npm" "$local/lib/node_modules"
-  ln -s ../lib/node_modules/npm/bin/npm-cli.js "$local/bin/npm"
-  for key in registry proxy https-proxy; do
-    value=$(npm config get $key)
-    [ "$value" = null ] || echo "$key=$value"
-  done >"$local/etc/npmrc"
-  authorities=$(npm config get cafile)
-  if [ "$authorities" != null ]; then
-    cp "$authorities" "$local/etc/authorities.crt"
-    echo cafile=/usr/local/etc/authorities.crt >>"$local/etc/npmrc"
-  fi
-  printf 'FROM debian:bookworm-slim\nCOPY usr /usr\n' >"$files/node/Dockerfile"
-  build node:24-bookworm-slim "$files/node"
-}
+package=base-files script=test:slow
+. test/support/engine.sh
 
 size_of() { echo $(($(docker image inspect -f '{{.Size}}' "$1") / 1000000)); }
 
 if [ "$1" = build ]; then
-  for directory in etc opt run; do # what the engine writes there is in $files
-    mkdir -p "/$directory" "$files/$directory/upper" "$files/$directory/work"
-    changes=upperdir=$files/$directory/upper,workdir=$files/$directory/work
-    mount -t overlay -o "lowerdir=/$directory,$changes" overlay "/$directory"
-  done
-  # Builds do not use this bridge. With --bridge=none, the engine would delete docker0 of this machine.
-  ip link add "mb${files##*.}" type bridge
-  ip addr add 198.18.255.1/30 dev "mb${files##*.}"
-  start_engine --bridge="mb${files##*.}" --iptables=false --ip-forward=false
-  make_debian
-  make_node
-  mkdir "$files/clone"
-  git ls-files -z --cached --others --exclude-standard | tar --null -T - -c | tar -C "$files/clone" -x
-  build muster --network host "$files/clone"
-  build muster-haproxy --network host --target muster-haproxy "$files/clone"
+  build_images
   build muster-small --network host --target muster-small "$files/clone"
   build lab-scaler --network host --target scaler "$files/clone/examples/lab/scale"
   build lab-logs --network host "$files/clone/examples/lab/logs"
@@ -139,9 +24,7 @@ if [ "$1" = build ]; then
   small=$(size_of muster-small)
   say "muster has $muster MB, $debian of them Debian; muster-haproxy has $haproxy MB more; muster-small has $small MB"
   [ "$muster" -le 200 ] && [ "$haproxy" -le 90 ] && [ "$small" -le 125 ] || { say 'the images are TOO LARGE' && exit 1; }
-  kill $engine
-  wait $engine || :
-  exec unshare -n sh "$0" run
+  leave_network
 fi
 
 # --- the containers; the engine has a network without a way out ---------------------------------------
@@ -230,10 +113,7 @@ if [ "$1" = compose ]; then
   exit
 fi
 
-ip link set lo up
-start_engine
-# Packets between containers of one network do not pass the firewall.
-sysctl -q net.bridge.bridge-nf-call-iptables=0 2>/dev/null || :
+start_offline_engine
 docker network create site >/dev/null
 MUSTER_CLUSTER_ENCRYPT=$(node bin/muster keygen)
 export MUSTER_CLUSTER_ENCRYPT
@@ -307,11 +187,6 @@ for _ in $(seq 50); do
   sleep 0.2
 done
 
-# The examples must build Muster's images themselves. The layers stay, because there is no network for a new build.
-forget_images() {
-  for image in muster muster-haproxy; do docker tag $image earlier-$image && docker rmi $image; done >/dev/null
-}
-
 say 'starting examples/compose'
 docker ps --quiet | xargs docker rm --force >/dev/null
 forget_images
@@ -324,9 +199,8 @@ until curl -s -m 5 "$SITE" | grep -q hello; do sleep 0.5; done
 under_load compose
 compose down
 
-say 'starting examples/lab'
+say 'starting the variants of examples/lab'
 forget_images
-sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests were LOST' && exit 1; }
 sh test/package/example-lab-logs.sh || { say 'the logs of examples/lab do NOT reach rsyslog' && exit 1; }
 sh test/package/example-lab-second.sh || { say 'the second balancer of examples/lab does NOT work' && exit 1; }
 forget_images

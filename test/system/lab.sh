@@ -1,10 +1,20 @@
 #!/bin/sh
-# sh test/package/example-lab.sh        the part of test-containers.sh for examples/lab
+# sh test/system/lab.sh        (npm run test:system -- lab)
 #
-# Runs the commands of examples/lab/README.md in a copy of the example, and checks that one sees what
-# it says. The engine already runs, and has the layers of the images `muster` and `muster-haproxy`.
+# Builds Muster's images, runs the commands of examples/lab/README.md in a copy of the example, and checks that one sees
+# what it says. Needs to be root.
 set -eu
-example=$CONTAINER_FILES/clone/examples/lab
+cd "$(dirname "$0")/../.."
+
+package=systemd-sysv script=test:system # the journey has the same root, so it is made only once
+. test/support/engine.sh
+
+if [ "$1" = build ]; then
+  build_images
+  leave_network
+fi
+
+example=$files/clone/examples/lab
 
 site() { curl -s -m 5 http://localhost; }
 statistics() { curl -s -m 5 http://localhost:1936; }
@@ -16,13 +26,14 @@ admin_socket() { # as `nc localhost 9999`
 }
 
 fail() {
-  printf '%s\n' "muster: the lab: $*" >&2
+  say "the lab: $*"
   docker logs --tail 50 ha >&2
   exit 1
 }
 
 shows() { # shows COMMAND TEXT: waits until the output has this text
-  for _ in $(seq 300); do
+  deadline=$(($(date +%s) + 120))
+  while [ "$(date +%s)" -lt $deadline ]; do
     ! $1 2>/dev/null | grep -q -- "$2" || return 0
     sleep 0.1
   done
@@ -30,7 +41,8 @@ shows() { # shows COMMAND TEXT: waits until the output has this text
 }
 
 hides() { # hides COMMAND TEXT: waits until the command works, and its output lacks this text
-  for _ in $(seq 300); do
+  deadline=$(($(date +%s) + 120))
+  while [ "$(date +%s)" -lt $deadline ]; do
     ! output=$($1 2>/dev/null) || echo "$output" | grep -q -- "$2" || return 0
     sleep 0.1
   done
@@ -45,7 +57,7 @@ shows_server() { # shows_server NAME ADDRESS
   shows handler_lines "member-join $1-.... $2"
 }
 
-if [ "${1:-}" = acts ]; then
+if [ "$1" = acts ]; then
   node bin/muster prove mark 'docker run s3'
   docker run -d --rm --network lab --name s3 --hostname s3 lab-web >/dev/null
   address=$(docker inspect -f '{{.NetworkSettings.Networks.lab.IPAddress}}' s3)
@@ -67,17 +79,23 @@ compose() {
   output=$(cd "$example" && docker-compose "$@" 2>&1) || fail "docker-compose $*: $output"
 }
 
+say 'starting examples/lab'
+start_offline_engine
+forget_images
+compose build muster muster-haproxy
 compose up -d
 shows_server s1 192.168.42.11
 shows_server s2 192.168.42.22
 shows 'curl -s http://localhost:4000' 'hello from s1'
 shows 'curl -s http://localhost:4001' 'hello from s2'
 [ "$(docker port ha 9999)" = 127.0.0.1:9999 ] || fail 'other machines can REACH the admin socket'
-node bin/muster prove --url http://localhost --kinds close,keep-alive,post -- sh "$0" acts
+node bin/muster prove --url http://localhost --kinds close,keep-alive,post -- sh "$0" acts ||
+  fail 'a command failed, or requests were LOST'
 
+say 'starting the servers before the balancer'
 compose down
 compose up -d s1 s2
 compose up -d ha
 shows_server s1 192.168.42.11
 shows_server s2 192.168.42.22
-compose down
+say 'the lab works, and no request was lost'

@@ -1,0 +1,146 @@
+# shellcheck shell=sh
+# A Docker engine of its own for a script. It makes the base images from Debian packages: no registry for images is needed.
+# At the end, also when the script is killed, nothing is left of both. To be sourced, after setting
+#   script    test:slow    how a person starts the sourcing script
+#   package   base-files   names the root of debian-root.sh that becomes the image of Debian
+# It starts the sourcing script again, in namespaces of its own, with the argument `build`. Needs to be root.
+
+say() { printf '%s\n' "muster: $*" >&2; }
+
+program=usr/bin/env inside_id=$(id -u)
+. scripts/debian-root.sh
+
+# --- the namespaces, and what is left when they end ---------------------------------------------------
+
+if [ "${1:-}" = clean-up ]; then
+  groups="*/muster-${CONTAINER_FILES##*.}*"
+  for _ in $(seq 100); do # what was killed takes a moment to end
+    find /sys/fs/cgroup -depth -path "$groups" -type d -exec rmdir {} + && break
+    sleep 0.1
+  done
+  ip link del "mb${CONTAINER_FILES##*.}" || :
+  rm -rf "$CONTAINER_FILES"
+  exit
+fi
+
+if [ -z "${CONTAINER_FILES:-}" ]; then
+  [ "$inside_id" = 0 ] || { say "only root can start an engine: sudo npm run $script" && exit 1; }
+  need_root bookworm
+  CONTAINER_FILES=$(mktemp -d -p /var/tmp)
+  export CONTAINER_FILES
+  # The lock is free when this script and all that it started have ended, also by a kill -9.
+  exec 9<"$CONTAINER_FILES"
+  flock 9
+  setsid flock "$CONTAINER_FILES" sh "$0" clean-up 9<&- >/dev/null 2>&1 </dev/null &
+  cleaner=$!
+  # The first process of these namespaces takes all others with it.
+  setpriv --pdeathsig KILL unshare -m -p -f --kill-child=KILL --mount-proc sh "$0" build &
+  child=$!
+  trap 'kill -KILL $child 2>/dev/null || :; wait $child || :; exec 9<&-; wait $cleaner' EXIT
+  trap 'exit 130' INT
+  trap 'exit 143' TERM HUP
+  wait $child
+  exit
+fi
+
+# --- the engine ---------------------------------------------------------------------------------------
+
+files=$CONTAINER_FILES
+export DOCKER_HOST="unix://$files/socket" DOCKER_CONFIG="$files/config" DOCKER_BUILDKIT=0
+
+start_engine() { # start_engine OPTIONS
+  dockerd --host "$DOCKER_HOST" --data-root "$files/data" --exec-root "$files/exec" \
+    --pidfile "$files/pid" --cgroup-parent "/muster-${files##*.}" "$@" >"$files/log" 2>&1 &
+  engine=$!
+  until docker version >/dev/null 2>&1; do
+    kill -0 $engine 2>/dev/null || { tail -n 15 "$files/log" >&2 && exit 1; }
+    sleep 0.2
+  done
+}
+
+build() { # build NAME OPTIONS DIRECTORY
+  say "building $1"
+  docker build --build-arg http_proxy --build-arg https_proxy --tag "$@" >"$files/output" 2>&1 || {
+    tail -n 30 "$files/output" >&2
+    exit 1
+  }
+}
+
+# --- the images; the engine has the network of this machine, and adds only a bridge there --------------
+
+# Makes debian:bookworm-slim. Like the official one, it has no documentation.
+make_debian() {
+  root=$files/debian
+  flock "$cache/lock" cp -a "$cache/bookworm" "$root"
+  rm -rf "$root"/usr/local/muster "$root"/var/cache/apt/* "$root"/var/lib/apt/lists/* "$root"/var/log/*
+  for path in doc man info locale lintian; do
+    find "$root/usr/share/$path" ! -type d ! -name copyright -delete 2>/dev/null || :
+    echo "path-exclude /usr/share/$path/*"
+  done >"$root/etc/dpkg/dpkg.cfg.d/docker"
+  echo 'path-include /usr/share/doc/*/copyright' >>"$root/etc/dpkg/dpkg.cfg.d/docker"
+  {
+    echo 'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb /var/cache/apt/*.bin"; };'
+    apt-config dump | grep -E '^Acquire::(Check|http)' || :
+  } >"$root/etc/apt/apt.conf.d/docker"
+  tar -C "$root" -c . | docker import -c 'CMD ["bash"]' - debian:bookworm-slim >/dev/null
+}
+
+# Makes node:24-bookworm-slim, with the npm of this machine and its settings for the registry.
+make_node() {
+  local=$files/node/usr/local
+  mkdir -p "$local/bin" "$local/lib/node_modules" "$local/etc"
+  node=$(node scripts/packaged-node.mjs)
+  cp "$node/bin/node" "$local/bin"
+  cp "$node/LICENSE" "$local"
+  cp -rL "$(npm root --global)/npm" "$local/lib/node_modules"
+  ln -s ../lib/node_modules/npm/bin/npm-cli.js "$local/bin/npm"
+  for key in registry proxy https-proxy; do
+    value=$(npm config get $key)
+    [ "$value" = null ] || echo "$key=$value"
+  done >"$local/etc/npmrc"
+  authorities=$(npm config get cafile)
+  if [ "$authorities" != null ]; then
+    cp "$authorities" "$local/etc/authorities.crt"
+    echo cafile=/usr/local/etc/authorities.crt >>"$local/etc/npmrc"
+  fi
+  printf 'FROM debian:bookworm-slim\nCOPY usr /usr\n' >"$files/node/Dockerfile"
+  build node:24-bookworm-slim "$files/node"
+}
+
+# Builds `muster` and `muster-haproxy` from $files/clone, a copy of this clone.
+build_images() {
+  for directory in etc opt run; do # what the engine writes there is in $files
+    mkdir -p "/$directory" "$files/$directory/upper" "$files/$directory/work"
+    changes=upperdir=$files/$directory/upper,workdir=$files/$directory/work
+    mount -t overlay -o "lowerdir=/$directory,$changes" overlay "/$directory"
+  done
+  # Builds do not use this bridge. With --bridge=none, the engine would delete docker0 of this machine.
+  ip link add "mb${files##*.}" type bridge
+  ip addr add 198.18.255.1/30 dev "mb${files##*.}"
+  start_engine --bridge="mb${files##*.}" --iptables=false --ip-forward=false
+  make_debian
+  make_node
+  mkdir "$files/clone"
+  git ls-files -z --cached --others --exclude-standard | tar --null -T - -c | tar -C "$files/clone" -x
+  build muster --network host "$files/clone"
+  build muster-haproxy --network host --target muster-haproxy "$files/clone"
+}
+
+# Starts the sourcing script again with the argument `run`, in a network without a way out.
+leave_network() {
+  kill $engine
+  wait $engine || :
+  exec unshare -n sh "$0" run
+}
+
+start_offline_engine() {
+  ip link set lo up
+  start_engine
+  # Packets between containers of one network do not pass the firewall.
+  sysctl -q net.bridge.bridge-nf-call-iptables=0 2>/dev/null || :
+}
+
+# The examples must build Muster's images themselves. The layers stay, because there is no network for a new build.
+forget_images() {
+  for image in muster muster-haproxy; do docker tag $image earlier-$image && docker rmi $image; done >/dev/null
+}
