@@ -11,11 +11,14 @@
 cache=$PWD/node_modules/.cache/$package
 wrapper=usr/local/muster/$package
 
-# Where this machine has its Debian packages from.
+# Prints the mirror from which apt has Debian's packages. On another system it prints nothing, and debootstrap takes its own.
 mirror() {
-  cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
-    sed -n -e 's/^URIs: *//p' -e 's/^deb  *\(\[[^]]*\] *\)\{0,1\}\([a-z]*:[^ ]*\) .*/\2/p' |
-    tr ' ' '\n' | grep -E '^https?://.*/debian/?$' | head -n 1
+  {
+    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian'
+    # Before the first `apt-get update`, apt knows no labels.
+    ! grep -qx ID=debian /etc/os-release || apt-get indextargets --no-release-info --format '$(REPO_URI)' \
+      "Release: $(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" 'Component: main'
+  } | grep -E '^https?://' | head -n 1
 }
 
 # The program on the libraries of its root. HAProxy's reload runs what argv[0] names, which has to be the wrapper again.
@@ -42,7 +45,7 @@ make_root() {
   eval "$(apt-config shell proxy Acquire::http::Proxy 2>/dev/null || :)"
   # Not every debootstrap knows the newest names; all releases since are made as sid is.
   said=$(http_proxy=${proxy:-${http_proxy:-}} debootstrap --force-check-gpg --variant=minbase --include="$package" \
-    "$1" "$cache/$1.new" "${from:-http://deb.debian.org/debian}" /usr/share/debootstrap/scripts/sid 2>&1) || {
+    "$1" "$cache/$1.new" "$from" /usr/share/debootstrap/scripts/sid 2>&1) || {
     printf '%s\n' "$said" | tail -n 15 >&2
     rm -rf "$cache/$1.new"
     return 1
