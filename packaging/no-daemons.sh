@@ -13,7 +13,7 @@ if [ "${0##*/}" = update-rc.d ]; then
   exec /usr/sbin/update-rc.d "$@"
 fi
 
-verb= is_needed=
+verb='' is_needed=''
 for word; do
   case $word in
   start | enable | preset) verb=start ;;

@@ -8,6 +8,7 @@
 # Each root is made once, by debootstrap, and kept in node_modules/.cache/$package. Nothing in it is run but the program,
 # on the libraries there: files, addresses and processes are the host's. Needs to be root while a root is missing.
 
+: "${package:?}" "${program:?}" "${script:?}" "${inside_id:?}"
 cache=$PWD/node_modules/.cache/$package
 wrapper=usr/local/muster/$package
 
@@ -23,16 +24,16 @@ mirror() {
 
 # The program on the libraries of its root. HAProxy's reload runs what argv[0] names, which has to be the wrapper again.
 write_wrapper() (
-  cd "$1"
+  cd "$1" || exit
   loader=$(find lib64/ lib/ -maxdepth 1 -name 'ld-linux-*.so.*' 2>/dev/null | head -n 1)
   libraries=$(find usr/lib/ -maxdepth 1 -name '*-linux-gnu' | head -n 1)
   mkdir -p "${wrapper%/*}"
-  cat >$wrapper <<END
+  cat >"$wrapper" <<END
 #!/bin/sh
 root=\${0%/$wrapper}
 exec "\$root/$loader" --argv0 "\$0" --library-path "\$root/$libraries" "\$root/$program" "\$@"
 END
-  chmod 755 $wrapper
+  chmod 755 "$wrapper"
 )
 
 # Whether the root of a suite is there and whole; one that was not finished has another name.

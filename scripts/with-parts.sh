@@ -120,7 +120,7 @@ apt_get() {
 
 # shellcheck disable=SC2086
 install_packages() {
-  say "installing $(echo $1) with apt-get; no service is started"
+  say "installing ${1% } with apt-get; no service is started"
   log=$(mktemp)
   trap clean_up EXIT
   trap 'exit 130' INT

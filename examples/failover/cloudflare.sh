@@ -20,7 +20,7 @@ call() { # call METHOD PATH [JSON]: prints the response. The token is no argumen
   printf %s "$response" | jq -e 'select(.success)' || { printf %s "$response" | jq -c .errors >&2 && exit 1; }
 }
 
-zones= page=1
+zones='' page=1
 while :; do
   found=$(call GET "/zones?per_page=50&page=$page")
   zones="$zones $(printf %s "$found" | jq -c '.result[] | {id, name}')"

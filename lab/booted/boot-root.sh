@@ -10,6 +10,7 @@ set -eu
 if [ -z "${BOOT_DISK:-}" ]; then
   BOOT_DISK=$(mktemp -d)
   export BOOT_DISK BOOT_GROUP="muster-boot-${BOOT_DISK##*.}"
+  # shellcheck disable=SC2317 # the trap calls it
   clean_up() {
     kill -KILL "$child" 2>/dev/null || :
     wait || :

@@ -9,7 +9,7 @@
 say() { printf '%s\n' "muster: $*" >&2; }
 
 if [ -z "${SITE_FILES:-}" ]; then
-  [ "$(id -u)" = 0 ] || { say "only root can boot a system: sudo npm run $script" && exit 1; }
+  [ "$(id -u)" = 0 ] || { say "only root can boot a system: sudo npm run ${script:?}" && exit 1; }
   package=systemd-sysv program=usr/bin/env inside_id=0
   . scripts/debian-root.sh
   SITE_FILES=$(mktemp -d)
@@ -31,7 +31,7 @@ if [ -z "${SITE_FILES:-}" ]; then
   need_root bookworm
   # The machines have no network outside, so apt gets here what it will install there. Another run may use apt in this root.
   needed=$(sed -En 's/ \([^)]*\)|,//g; s/^(Depends|Recommends): //p' packaging/control | xargs)
-  for packages in "$needed" "$downloads"; do
+  for packages in "$needed" "${downloads:?}"; do
     fetch="apt-get -qq -y --download-only install $packages"
     flock "$cache/lock" chroot "$cache/bookworm" sh -c "$fetch || { apt-get -qq update && $fetch; }" >"$SITE_FILES/log" 2>&1 ||
       { cat "$SITE_FILES/log" >&2 && exit 1; }
@@ -84,7 +84,7 @@ type_on() { # type_on NAME COMMAND: prints the command and its output, as a term
 apply_on() { # apply_on NAME <YAML
   "$on" "$1" "sed -i '/^balancer:/,\$d' /etc/muster/muster.yaml && cat >>/etc/muster/muster.yaml" || return
   type_on "$1" 'muster apply && echo done' </dev/null
-  [ "$(tail -n 1 "$SITE_FILES/output")" = done ] || { say "muster apply FAILED on $1" && return 1; }
+  [ "$(tail -n 1 "$SITE_FILES/output")" = 'done' ] || { say "muster apply FAILED on $1" && return 1; }
 }
 
 web_service() { # web_service COMMAND [PORT] [READY_HOST]: prints the YAML for an application in /srv/app
@@ -144,8 +144,8 @@ END
 # Pebble has the name of Let's Encrypt on these machines, and they trust it.
 start_authority() { # start_authority [NAME…], by default lb-1
   serve_authority
-  for machine in ${*:-lb-1}; do
-    "$on" $machine "echo 10.0.0.100 $authority >>/etc/hosts; cp --remove-destination /mnt/resolv.conf /etc
+  for machine in "${@:-lb-1}"; do
+    "$on" "$machine" "echo 10.0.0.100 $authority >>/etc/hosts; cp --remove-destination /mnt/resolv.conf /etc
       systemctl set-environment NODE_EXTRA_CA_CERTS=/mnt/pebble.crt"
   done
 }

@@ -20,7 +20,7 @@ root_of() { echo "/proc/$(sh lab/booted/host.sh pid "$1")/root"; } # root_of NAM
 
 init() { # init NAME COMMAND
   type_on "$1" "$2 --force && echo done"
-  [ "$(tail -n 1 "$SITE_FILES/output")" = done ] || fail 'muster init FAILED'
+  [ "$(tail -n 1 "$SITE_FILES/output")" = 'done' ] || fail 'muster init FAILED'
 }
 
 new_site() { # new_site PROGRAM SERVERS BALANCER_YAML SERVER_YAML

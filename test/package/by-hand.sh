@@ -112,6 +112,7 @@ for balancer in 10.0.0.1 10.0.0.4; do # all agents at once
     restarts="$restarts $!"
   done
   under_load $balancer lb-2 "sleep 1; $restart"
+  # shellcheck disable=SC2086 # several words
   wait $restarts
 done
 

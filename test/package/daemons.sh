@@ -42,16 +42,17 @@ before=$(links && running)
 
 say 'packages start no daemon, also after a power loss, and an upgrade leaves a running one alone'
 dpkg --unpack /var/cache/apt/archives/redis-server_*.deb >/tmp/log && touch /var/lib/dpkg/updates/0000
+# shellcheck disable=SC2086 # several words
 deploy - --reinstall cron $daemons
 new=$({ links && running; } | grep -vFx "$before" | grep -v -e dbus -e '^systemd-' || :)
 [ -z "$new" ] || fail "these RUN, or would after a boot: $new"
-! ps -e | grep -E 'caddy|redis|postgres' || fail 'a daemon RUNS'
+! pgrep -l 'caddy|redis|postgres' || fail 'a daemon RUNS'
 [ "$cron" != 0 ] && [ "$(pid_of cron)" = "$cron" ] && systemctl -q is-enabled cron || fail 'cron was DISTURBED'
 grep -q cron /tmp/asked || fail "the operator's policy-rc.d was NOT asked"
 
 say 'a later upgrade by the operator starts none either'
 apt-get -q -y install --reinstall caddy redis-server >/tmp/log 2>&1
-! ps -e | grep -E 'caddy|redis' || fail 'a daemon RUNS'
+! pgrep -l 'caddy|redis' || fail 'a daemon RUNS'
 
 say 'two deploys install Muster once, and its unit and the Docker engine are enabled'
 mkdir /var/lib/docker && mount -t tmpfs tmpfs /var/lib/docker # Docker's overlay cannot be on the machine's overlay

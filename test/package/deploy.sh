@@ -49,6 +49,7 @@ Host * !bastion
 END
 chown -R 4321:4321 "$home"
 mark="sleep $(date +%s%N)"
+# shellcheck disable=SC2086 # two words
 setsid -f $mark
 cat >"$laptop" <<END
 #!/bin/sh
@@ -61,7 +62,7 @@ chmod +x "$laptop"
 # The bastion also has the laptop's Docker engine. The hosts let nobody else log in.
 jobs=
 for machine in lb-1 web-1 web-2 bastion; do
-  case $machine in bastion) packages=docker.io from=10.0.0.100 ;; *) packages= from=10.0.0.5 ;; esac
+  case $machine in bastion) packages=docker.io from=10.0.0.100 ;; *) packages='' from=10.0.0.5 ;; esac
   "$on" $machine "set -e; echo 127.0.1.1 $machine >>/etc/hosts
     mkdir /var/lib/docker; mount -t tmpfs tmpfs /var/lib/docker # Docker's overlay cannot be on the machine's overlay
     apt-get install -qq -y --no-install-recommends openssh-server sudo $packages >log 2>&1 || { cat log; exit 1; }

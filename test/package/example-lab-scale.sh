@@ -20,7 +20,7 @@ in_traffic() { docker exec lab_balancer_1 muster status 2>&1 | grep -cE ':3000 +
 
 wait_for() { # wait_for -eq|-ge NUMBER: until so many web containers run, and all get requests
   began=$(date +%s)
-  until running=$(containers | wc -l) && [ "$running" "$1" "$2" ] && [ "$(in_traffic)" = "$running" ]; do
+  until running=$(containers | wc -l) && test "$running" "$1" "$2" && [ "$(in_traffic)" = "$running" ]; do
     [ $(($(date +%s) - began)) -lt 300 ] || fail "$running web containers run, NOT $1 $2"
     sleep 1
   done
@@ -55,12 +55,14 @@ until docker logs lab_scaler_1 2>&1 | grep -q 'web=2: done'; do
   sleep 1
 done
 
+# shellcheck disable=SC2046 # one word for each container
 ! docker inspect lab_balancer_1 $(containers) | grep -q docker.sock || fail "a container that faces visitors has Docker's SOCKET"
 for number in 0 7 '2;id' ../containers/json; do
   ! docker exec lab_balancer_1 node /etc/muster/ask-scaler.js "$number" >/dev/null || fail "the scaler TAKES $number"
 done
 
 say 'docker kill of all web containers'
+# shellcheck disable=SC2046 # one word for each container
 docker kill $(containers) >/dev/null
 wait_for -eq 2
 curl -s -m 30 $site | grep -q hello || fail 'the site does NOT answer'

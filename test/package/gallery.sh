@@ -7,7 +7,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-libraries='python3-django python3-psycopg2 python3-dj-database-url python3-flask python3-fastapi python3-uvicorn gunicorn'
+python_packages='python3-django python3-psycopg2 python3-dj-database-url python3-flask python3-fastapi python3-uvicorn gunicorn'
 
 # Prints a line for each server of these URLs: its host, its port, and its address in the machines' network.
 servers_of() {
@@ -57,7 +57,7 @@ for machine in lb-1 web-1 bastion; do
     echo NODE_EXTRA_CA_CERTS=/mnt/root.crt >>/etc/environment; echo 'Defaults env_file=/etc/environment' >/etc/sudoers.d/env"
 done
 "$on" lb-1 'mkdir /var/lib/muster && mount -t tmpfs -o mode=755 tmpfs /var/lib/muster'
-"$on" bastion "apt-get install -qq -y --no-install-recommends $libraries >log 2>&1 || { cat log; exit 1; }
+"$on" bastion "apt-get install -qq -y --no-install-recommends $python_packages >log 2>&1 || { cat log; exit 1; }
   mkdir wheels && python3 /mnt/wheels.py wheels /usr/lib/python3/dist-packages && tar -c wheels" | tar -x -C "$SITE_FILES"
 
 if [ "${1:-}" = -- ]; then shift; else set -- node --import tsx test/package/gallery.ts "$@"; fi

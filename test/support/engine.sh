@@ -128,8 +128,8 @@ build_images() {
 
 # Starts the sourcing script again with the argument `run`, in a network without a way out.
 leave_network() {
-  kill $engine
-  wait $engine || :
+  kill "$engine"
+  wait "$engine" || :
   exec unshare -n sh "$0" run
 }
 

@@ -3,6 +3,7 @@
 #
 # Tries to get Muster's keys and rights as www-data, the application's user. Fails if an attempt succeeds.
 # Root runs this script, so that it knows each file, socket and port, also those that www-data cannot see.
+# shellcheck disable=SC2038,SC2044,SC2086 # $places is several paths, and no path there has a space
 set -u
 keys=$(cat)
 status=0

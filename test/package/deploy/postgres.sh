@@ -1,7 +1,7 @@
 #!/bin/sh
 # The command of the image postgres:15, which the test makes from Debian's packages.
 set -eu
-export PATH=$PATH:/usr/lib/postgresql/15/bin PGDATA=/var/lib/postgresql/data
+export PATH="$PATH:/usr/lib/postgresql/15/bin" PGDATA=/var/lib/postgresql/data
 if [ ! -e $PGDATA/PG_VERSION ]; then
   echo "$POSTGRES_PASSWORD" >/tmp/password
   initdb --no-sync --encoding UTF8 --pwfile /tmp/password --username "${POSTGRES_USER:-postgres}"

@@ -18,6 +18,7 @@ database() { ssh web-1 'sudo docker ps -q --filter ancestor=postgres:15 | xargs 
 browse() {
   while :; do
     version=$(curl -fs "$url" | cut -d '"' -f 4)
+    # shellcheck disable=SC2069 # keeps only the standard error
     [ -z "$version" ] || curl -s -w '%{stderr}%{http_code}\n' "${url}assets/$version.js" "${url}assets/$version.js" 2>&1 >/dev/null || :
     sleep 0.05
   done
@@ -47,7 +48,7 @@ under_load() { # under_load TITLE STATUS VERSION [COMMAND]
   muster prove --url "$url" --kinds close,keep-alive,post --rate 10 --ledger ~/executed -- \
     sh -c "muster prove mark deploy; $deploy" sh "$@" || [ "$title" = 'a version that answers 500' ] || fail 'requests were LOST'
   kill $browser
-  echo "scripts by status:" $(sort ~/scripts | uniq -c | awk '{ print $2 ": " $1 }')
+  echo "scripts by status: $(sort ~/scripts | uniq -c | awk '{ print $2 ": " $1 }' | xargs)"
   grep -q 200 ~/scripts && ! grep -q 404 ~/scripts || fail 'a script got 404'
   expect "$status" "$wanted"
 }
@@ -59,7 +60,8 @@ is_closed() { # is_closed IP:PORT: a host of the application can connect, but th
   echo "$1 is closed to a neighbour"
 }
 
-for application in ${*:-code image}; do
+[ $# -gt 0 ] || set -- code image
+for application; do
   url=https://$application.example.org/
   cd && cp -r "$here/$application" . && cd "$application" && git init -q
   case $application in

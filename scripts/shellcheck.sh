@@ -1,0 +1,13 @@
+#!/bin/sh
+# sh scripts/shellcheck.sh        (npm run test:system -- shellcheck)
+#
+# Runs ShellCheck on each shell script of this repository. It finds them by their ending, and by their first line.
+set -eu
+cd "$(dirname "$0")/.."
+
+scripts=$({
+  git grep --untracked -l '' -- '*.sh'
+  git grep --untracked -InE '^#!.*[/ ](ba|da)?sh( |$)' | sed -n 's/:1:#!.*//p'
+} | sort -u)
+echo "$scripts" | xargs -d '\n' shellcheck "$@"
+echo "muster: ShellCheck has passed $(echo "$scripts" | wc -l) scripts"
