@@ -29,10 +29,7 @@ export async function writeApplications(site: Site): Promise<void> {
     const folder = folderOf(application)
     await sh(`git init -q ${folder}; cp lab/soak/site/app.cjs ${folder}`)
     if (site.isRented) writeFileSync(`${folder}/hook.cjs`, HOOK, { mode: 0o755 })
-    writeFileSync(
-      `${folder}/muster.yaml`,
-      JSON.stringify(applicationFile(application, site)),
-    )
+    writeFileSync(`${folder}/muster.yaml`, JSON.stringify(applicationFile(application, site)))
   }
 }
 

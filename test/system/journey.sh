@@ -1,0 +1,15 @@
+#!/bin/sh
+# sh test/system/journey.sh        (npm run test:system -- journey)
+#
+# Makes a network with a certificate authority, and runs test/system/journey.ts there. Needs to be root.
+set -eu
+cd "$(dirname "$0")/../.."
+
+script=test:system downloads='--no-install-recommends openssh-server wireguard-tools wireguard-go'
+. lab/booted/site.sh
+
+serve_authority
+publish_roots
+open_ledger "$SITE_FILES/executed"
+ln -s /usr/lib/muster/node "$SITE_FILES/node" # the application and the hook need no second Node
+NODE_EXTRA_CA_CERTS=$SITE_FILES/root.crt node --import tsx test/system/journey.ts

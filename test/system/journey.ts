@@ -1,0 +1,199 @@
+/**
+ * Muster's main job, on two rented servers that have only sshd. Both become balancers, they talk through WireGuard, and
+ * a hook moves the visitors' address. Each step is judged by what visitors get. journey.sh makes the network.
+ */
+import assert from 'node:assert/strict'
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { ADDRESS, Host } from '../../lab/booted/host.ts'
+import { commit, folderOf, muster, setUpLaptop } from '../../lab/booted/laptop.ts'
+import { HOOK, Provider, PUBLIC_NETWORK } from '../../lab/booted/provider.ts'
+import { FILES, sh } from '../../lab/booted/shell.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
+import { findObjections, type Load, type LoadStats, startLoad } from '../../lab/load/index.ts'
+import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
+
+const DOMAIN = 'shop.example.org'
+const VISITORS = {
+  url: `https://${DOMAIN}/`,
+  rates: { close: 5, 'keep-alive': 10, post: 10 },
+  serverHeader: 'x-replica',
+  echo: true,
+  timeoutMs: 70_000,
+}
+/** A step begins after so many responses. It ends when each host has given as many again. */
+const RESPONSES_MIN = 15
+const JOURNAL_LINES_SHOWN = 60
+
+const hosts = [1, 2].map(number => new Host(`host-${number}`, 10 + number, { network: PUBLIC_NETWORK }))
+using provider = await Provider.start(hosts)
+try {
+  await travel()
+  say('the journey has passed')
+} catch (failure) {
+  for (const host of hosts) await showJournal(host)
+  throw failure
+}
+
+async function travel(): Promise<void> {
+  say('two bare hosts boot')
+  await setUpLaptop()
+  await Promise.all([writeShop(), ...hosts.map(host => host.setUp())])
+
+  say('the first deploy sets them up')
+  await deploy('1')
+  for (const host of hosts) await untilBalances(host)
+  await expectVersion('1')
+
+  await withoutLoss('a second deploy', async () => {
+    await deploy('2')
+    await expectVersion('2')
+  })
+
+  await withoutLoss('a replica crashes, and comes back', async load => {
+    load.killBegins()
+    await hostsByRole().backup.sh(
+      'pid=$(pgrep -fx "/mnt/node app.cjs"); kill -KILL $pid; while [ -e /proc/$pid ]; do sleep 0.05; done',
+    )
+    load.killEnds()
+    await expectVersion('2')
+  })
+
+  await withoutLoss('a bad deploy changes nothing', async () => {
+    assert.match(await deploy('bad', 1), /cannot log in with/)
+    await expectVersion('2')
+  })
+
+  await withoutLoss('a rollback', async () => {
+    await type('rollback')
+    await expectVersion('1')
+  })
+
+  const { active, backup } = hostsByRole()
+  // Until the address has moved, nobody can answer. But no POST may run twice.
+  const outage = await visit(async load => {
+    say(`${active.name} has the visitors, and loses its power`)
+    await untilServed(load)
+    await active.cutPower()
+    await until(() => provider.holder === backup.name, 'the address has NOT moved')
+    await Promise.all([load.stop(), expectVersion('1', [backup])])
+  })
+  assert.equal(outage.doubled, 0, 'POSTs ran TWICE')
+  assert.equal(outage.unexecuted, 0, 'confirmed POSTs have NOT run')
+
+  await withoutLoss(`${active.name} boots, and serves again`, async () => {
+    await active.boot()
+    await untilBalances(active)
+    await expectVersion('1')
+  })
+  assert.equal(provider.holder, backup.name, 'the address has moved BACK')
+}
+
+async function writeShop(): Promise<void> {
+  const folder = folderOf('shop')
+  await sh(`git init -q ${folder}; cp test/system/journey-app.cjs ${folder}/app.cjs`)
+  writeFileSync(`${folder}/hook.cjs`, HOOK, { mode: 0o755 })
+  const web = { command: '/mnt/node app.cjs', domains: [DOMAIN], env: { SECRET: '${SHOP_SECRET}' } }
+  const file = {
+    name: 'shop',
+    hosts: hosts.map(({ ip }) => `root@${ip}`),
+    services: { web },
+    balancer: { address: ADDRESS, failover: { hook: './hook.cjs' } },
+  }
+  writeFileSync(`${folder}/muster.yaml`, JSON.stringify(file))
+}
+
+/** Each version has its own secret, because a rollback must bring that back, too. */
+function secretOf(version: string): string {
+  return `password-of-${version}`
+}
+
+async function deploy(version: string, wantedStatus = 0): Promise<string> {
+  process.env['SHOP_SECRET'] = secretOf(version)
+  await commit('shop', version)
+  return await type('deploy', wantedStatus)
+}
+
+/** Types a command on the laptop. @returns its output */
+async function type(command: string, wantedStatus = 0): Promise<string> {
+  const { status, output } = await muster('shop', command)
+  assert.equal(status, wantedStatus, `muster ${command} has ended with status ${status}:\n${output}`)
+  assert(!output.includes(secretOf('')), `muster ${command} shows a SECRET:\n${output}`)
+  return output
+}
+
+/** Runs a step while requests are open. Only a POST that is open at a kill may fail. */
+async function withoutLoss(title: string, step: (load: Load) => Promise<void>): Promise<void> {
+  say(title)
+  const stats = await visit(async load => {
+    await untilServed(load)
+    await step(load)
+  })
+  assertNoLoss(stats)
+}
+
+/** Checks that each of these hosts answers new visitors, and that all responses have this version. */
+async function expectVersion(version: string, serving = hosts): Promise<void> {
+  const wanted = serving.map(({ name }) =>
+    JSON.stringify({ host: name, version, secret: secretOf(version) }),
+  )
+  const isDecided = ({ byServer, lost }: LoadStats) =>
+    lost > 0 ||
+    Object.keys(byServer).some(replica => !wanted.includes(replica)) ||
+    wanted.every(replica => (byServer[replica] ?? 0) >= RESPONSES_MIN)
+  const stats = await visit(load => until(() => isDecided(load.stats()), 'a host gets NO requests'))
+  assertNoLoss(stats)
+  assert.deepEqual(Object.keys(stats.byServer).toSorted(), wanted)
+}
+
+function assertNoLoss(stats: LoadStats): void {
+  const objections = findObjections(stats)
+  const examples = stats.failures.slice(0, 10).map(failure => JSON.stringify(failure))
+  assert(objections.length === 0, [...objections, ...examples].join('\n'))
+}
+
+/** Sends requests meanwhile, and then compares them with the application's ledger. */
+async function visit(meanwhile: (load: Load) => Promise<void>): Promise<LoadStats> {
+  await using load = startLoad(VISITORS, { clock: systemClock, random: systemRandom })
+  await meanwhile(load)
+  await load.stop()
+  // The ledger is a pipe. When this line has passed it, all earlier ones have.
+  const lastLine = crypto.randomUUID()
+  appendFileSync(`${FILES}/ledger`, `${lastLine}\n`)
+  const read = () => readFileSync(`${FILES}/executed`, 'utf8').split('\n')
+  load.reconcile(await eventually(read, lines => lines.includes(lastLine)))
+  return load.stats()
+}
+
+function untilServed(load: Load): Promise<void> {
+  return until(() => load.stats().good >= RESPONSES_MIN, 'the site does NOT answer')
+}
+
+/** Waits until a host serves the site at its own address, with a certificate that visitors trust. */
+async function untilBalances({ ip }: Host): Promise<void> {
+  const options = `--noproxy '*' --cacert ${FILES}/root.crt --resolve ${DOMAIN}:443:${ip}`
+  await eventually(
+    () => sh(`curl -sSi -m 10 ${options} ${VISITORS.url}`),
+    response => response.includes(VISITORS.serverHeader),
+  )
+}
+
+function hostsByRole(): { active: Host; backup: Host } {
+  const [first, second] = hosts as [Host, Host]
+  return provider.holder === first.name
+    ? { active: first, backup: second }
+    : { active: second, backup: first }
+}
+
+/** Reads the journal from the host's disk, so the host needs no power. */
+async function showJournal({ name, disk }: Host): Promise<void> {
+  const path = `test-logs/journey-${name}.log`
+  const journal = await sh(`journalctl -o short-precise -D ${disk}/upper/var/log/journal`).catch(String)
+  mkdirSync('test-logs', { recursive: true })
+  writeFileSync(path, journal)
+  const lines = journal.split('\n').filter(line => !/GET|POST/.test(line))
+  console.log(`\nThe end of ${path}:\n${lines.slice(-JOURNAL_LINES_SHOWN).join('\n')}`)
+}
+
+function say(line: string): void {
+  console.log(`[${Math.round(performance.now() / 1_000)} s] ${line}`)
+}
