@@ -89,7 +89,7 @@ shows_server s2 192.168.42.22
 shows 'curl -s http://localhost:4000' 'hello from s1'
 shows 'curl -s http://localhost:4001' 'hello from s2'
 [ "$(docker port ha 9999)" = 127.0.0.1:9999 ] || fail 'other machines can REACH the admin socket'
-node bin/muster prove --url http://localhost --kinds close,keep-alive,post -- sh "$0" acts ||
+node bin/muster prove --url http://localhost --kinds close,keep-alive,post --rate 10 -- sh "$0" acts ||
   fail 'a command failed, or requests were LOST'
 
 say 'starting the servers before the balancer'
