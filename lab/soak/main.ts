@@ -6,7 +6,7 @@ import { systemRandom } from '../../src/base/tools/index.ts'
 import { soakCluster } from './serf/run.ts'
 import type { History } from './site/history.ts'
 import { report, soakSite } from './site/run.ts'
-import { FILES } from './site/shell.ts'
+import { FILES } from '../booted/shell.ts'
 import { checkStatus } from './status/run.ts'
 
 const HELP = `npm run soak -- [--minutes 60] [--seed N]     a deployed site on five hosts, under all faults at once

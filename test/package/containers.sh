@@ -5,6 +5,7 @@
 # Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
 # freeze. Fails if a request was lost. Does the same with examples/compose, the variants of examples/lab, and examples/swarm.
 # test/system/lab.sh has the plain lab. Needs to be root.
+# shellcheck disable=SC2086 # $locked is several words
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -143,9 +144,9 @@ build application-small --file "$files/application/small" "$files/application"
 build application-on-node --file "$files/application/on-node" "$files/application"
 
 say 'starting a balancer and two web servers'
-run_locked() { name=$1 && shift && run "$name" --read-only --tmpfs /tmp --cap-drop ALL --user 4321 "$@"; }
-run_locked balancer --env MUSTER_CLUSTER_JOIN= muster-haproxy
-run_locked web-1 --env MUSTER_LOG_FORMAT=json application
+locked='--read-only --tmpfs /tmp --cap-drop ALL --user 4321'
+run balancer $locked --env MUSTER_CLUSTER_JOIN= muster-haproxy
+run web-1 $locked --env MUSTER_LOG_FORMAT=json application
 run web-2 --user 1000 application-on-node
 run broken muster sh -c 'exit 1'
 SITE=http://$(docker inspect -f '{{.NetworkSettings.Networks.site.IPAddress}}' balancer)/
