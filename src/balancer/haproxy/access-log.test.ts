@@ -1,3 +1,4 @@
+// @module-tag haproxy
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'

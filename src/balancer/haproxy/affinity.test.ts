@@ -1,4 +1,5 @@
 /** During a deploy, a real HAProxy sends the scripts and fetches of a page to the server that made the page. */
+// @module-tag system
 import type { RequestListener } from 'node:http'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, freshPort, web } from '../../../test/support/drivers/haproxy-rig.ts'

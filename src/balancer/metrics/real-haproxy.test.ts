@@ -1,3 +1,4 @@
+// @module-tag haproxy
 import { afterEach, expect, test } from 'vitest'
 import { until } from '../../../lab/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'

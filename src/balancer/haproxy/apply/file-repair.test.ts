@@ -1,3 +1,4 @@
+// @module-tag haproxy
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'

@@ -1,3 +1,4 @@
+// @module-tag haproxy
 import { execFileSync } from 'node:child_process'
 import { mkdtemp, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

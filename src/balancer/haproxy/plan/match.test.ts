@@ -1,3 +1,4 @@
+// @module-tag haproxy
 import { afterEach, expect, test } from 'vitest'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { endAll, get, rig, web } from '../../../../test/support/index.ts'
