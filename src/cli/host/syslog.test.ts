@@ -69,15 +69,15 @@ test('a long line of a service cannot choose its own priority, and keeps its cha
 })
 
 /** Runs statements in a new process, where `syslog` prints its failures. @returns the output */
-async function alone(shell: string, statements: string): Promise<string> {
+async function alone(statements: string): Promise<string> {
   const here = (path: string) => JSON.stringify(resolve(import.meta.dirname, path))
   const program = `
-    const { openSync } = await import('node:fs'); await import('node:child_process')
+    const { openSync } = await import('node:fs'); const { execSync } = await import('node:child_process')
     const { Syslog } = await import(${here('syslog.ts')}); const { systemClock } = await import(${here('../../base/tools/index.ts')})
     const syslog = new Syslog(16, { clock: systemClock })
     syslog.onFailure = reason => process.stdout.write(reason + '\\n')
     ${statements}`
-  const child = spawn('sh', ['-c', shell, process.execPath, program], {
+  const child = spawn(process.execPath, ['--import=tsx', '--input-type=module', '--eval', program], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   let printed = ''
@@ -91,19 +91,14 @@ async function alone(shell: string, statements: string): Promise<string> {
 test('a logger that reads nothing is reported once, and at most a mebibyte waits for it', async () => {
   withLogger('exec sleep 600')
   const printed = await alone(
-    NODE,
     `for (let i = 0; i < 30_000; i++) syslog.write(30, JSON.stringify({ msg: 'x'.repeat(100) })); await syslog.close()`,
   )
   expect(printed).toBe('logger is too slow: more than 1 MiB is waiting\n')
 })
 
 test('without a free file descriptor for logger, lines are lost and nothing is thrown', async () => {
-  const fill = `try { for (;;) openSync('/dev/null') } catch {}`
-  const printed = await alone(
-    `ulimit -n 64; ${NODE}`,
-    `${fill}; syslog.write(30, '{"msg":"x"}'); await syslog.close()`,
-  )
+  // The limit comes after the imports, because Node's loader can have more files open at once.
+  const fill = `execSync('prlimit --nofile=64 --pid ' + process.pid); try { for (;;) openSync('/dev/null') } catch {}`
+  const printed = await alone(`${fill}; syslog.write(30, '{"msg":"x"}'); await syslog.close()`)
   expect(printed).toMatch(/^spawn .*EMFILE\n$/)
 })
-
-const NODE = 'exec "$0" --import tsx --input-type=module --eval "$1"'
