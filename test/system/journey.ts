@@ -18,8 +18,11 @@ const VISITORS = {
   rates: { close: 5, 'keep-alive': 10, post: 10 },
   serverHeader: 'x-replica',
   echo: true,
-  timeoutMs: 70_000,
 }
+/** Longer than the balancer's own waits, so a visitor sees each response. */
+const TIMEOUT_MS = 70_000
+/** A request that is open on a host without power gets no response at all. */
+const OUTAGE_TIMEOUT_MS = 10_000
 /** A step begins after so many responses. It ends when each host has given as many again. */
 const RESPONSES_MIN = 15
 const JOURNAL_LINES_SHOWN = 60
@@ -76,7 +79,8 @@ async function travel(): Promise<void> {
     await active.cutPower()
     await until(() => provider.holder === backup.name, 'the address has NOT moved')
     await Promise.all([load.stop(), expectVersion('1', [backup])])
-  })
+  }, OUTAGE_TIMEOUT_MS)
+  assert(outage.lost > 0, 'the power loss has hit NO visitor, so it shows no failover')
   assert.equal(outage.doubled, 0, 'POSTs ran TWICE')
   assert.equal(outage.unexecuted, 0, 'confirmed POSTs have NOT run')
 
@@ -152,8 +156,11 @@ function assertNoLoss(stats: LoadStats): void {
 }
 
 /** Sends requests meanwhile, and then compares them with the application's ledger. */
-async function visit(meanwhile: (load: Load) => Promise<void>): Promise<LoadStats> {
-  await using load = startLoad(VISITORS, { clock: systemClock, random: systemRandom })
+async function visit(
+  meanwhile: (load: Load) => Promise<void>,
+  timeoutMs = TIMEOUT_MS,
+): Promise<LoadStats> {
+  await using load = startLoad({ ...VISITORS, timeoutMs }, { clock: systemClock, random: systemRandom })
   await meanwhile(load)
   await load.stop()
   // The ledger is a pipe. When this line has passed it, all earlier ones have.
