@@ -47,7 +47,8 @@ fi
 mkdir -p /run/netns
 mount -t tmpfs tmpfs /run/netns
 ip link set lo up
-ip link add site type bridge forward_delay 0
+# A bridge without its own MAC address takes that of a port. That machine's packets would still arrive when it is cut off.
+ip link add site address 02:00:00:00:01:00 type bridge forward_delay 0
 ip addr add 10.0.0.100/24 dev site
 ip link set site up
 
