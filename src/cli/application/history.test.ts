@@ -18,13 +18,14 @@ const SHOP = applicationOn('lb', 'web', 'db')
 function hostWith(
   label: string,
   numbers: number[],
-  { isBalancer = label === 'lb', wasBalancer = label === 'lb', as = SHOP } = {},
+  { isBalancer = label === 'lb', wasBalancer = label === 'lb', as = SHOP, left = 0 } = {},
 ) {
   const place = { destination: label.replace('2', ''), ip: IPS[label], stateDir: '', isBalancer }
   const complete = numbers.map(number => ({
     number,
     release: String(number).repeat(12),
     commit: `c${number}`,
+    isLeft: number === left,
   }))
   const releases = numbers.map(number => {
     const origin = { ...originOf(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
@@ -33,6 +34,13 @@ function hostWith(
   })
   return { label, agent: { ...place, application: { complete }, releases } } as unknown as Member
 }
+
+test('a second rollback goes further back, and not to the release that the first one has left', () => {
+  const history = new History([hostWith('lb', [4, 3, 1], { left: 3 })], SHOP)
+  expect(history.target(undefined).deploy.number).toBe(1)
+  expect(history.target('c3').deploy.number).toBe(3)
+  expect(() => history.checkCode('code3', 'c5')).toThrow('this deploy would bring it back')
+})
 
 test('a rollback takes a release that another host has invented only by its whole name', () => {
   const liar = hostWith('web', [3, 2, 1], { wasBalancer: true })
