@@ -1,6 +1,7 @@
 /** The paths of the programs that tests run. */
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { PermanentError } from './wait.ts'
 
 /** The root of the repository or the package. The bundle's `dist/chunks` is as deep as this folder. */
 const ROOT = resolve(import.meta.dirname, '../..')
@@ -32,6 +33,8 @@ export function programPath(name: string): string {
     .map(dir => join(dir, name))
     .find(existsSync)
   if (found === undefined)
-    throw new Error(`${name} is missing: apt-get install ${name} (scripts/packages.txt has the list)`)
+    throw new PermanentError(
+      `${name} is missing: apt-get install ${name} (scripts/packages.txt has the list)`,
+    )
   return found
 }

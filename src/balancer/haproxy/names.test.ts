@@ -1,5 +1,5 @@
 /** Many pools and names in a real HAProxy, and the workers that reloads leave behind. */
-// @module-tag haproxy
+// @module-tag system
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'

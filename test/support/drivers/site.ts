@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import type { WantedServer } from '../../../src/balancer/pool/index.ts'
 import { settingsOf } from '../balancer-settings.ts'
 import { endings, freshPort, rig, web } from './haproxy-rig.ts'
+import { programPath } from '../../../lab/harness/programs.ts'
 import { until } from '../../../lab/harness/wait.ts'
 
 export const SITE_IP = '127.0.21.1'
@@ -53,7 +54,9 @@ export async function serversWith(count: number, onRequest: RequestListener): Pr
 export function curl(...args: readonly string[]): Promise<string> {
   const options = ['--silent', '--insecure', '--noproxy', '*', '--max-time', '120']
   const all = args.flatMap(arg => (arg === '--next' ? [arg, ...options] : [arg]))
-  return new Promise(resolve => execFile('curl', [...options, ...all], (_, stdout) => resolve(stdout)))
+  return new Promise(resolve =>
+    execFile(programPath('curl'), [...options, ...all], (_, stdout) => resolve(stdout)),
+  )
 }
 
 /** The options with which curl prints only the status. */
