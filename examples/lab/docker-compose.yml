@@ -29,7 +29,8 @@ services:
         ipv4_address: ${S1_ADDRESS}
 
   s2:
-    image: lab-web
+    build: web
+    depends_on: [muster]
     container_name: ${S2_NAME}
     hostname: ${S2_NAME}
     ports:
