@@ -87,6 +87,14 @@ const runsAt = (...seconds: number[]): Partial<History> => ({
 })
 const SPLIT: Act = { kind: 'split', hosts: ['web-1'], startMs: 110_000, endMs: 140_000 }
 
+const THAW = {
+  ...failure(
+    { result: 'ECONNRESET' },
+    { kind: 'freeze', hosts: ['lb-2'], startMs: 40_000, endMs: 64_000 },
+  ),
+  balancers: ['lb-1', 'lb-2'],
+}
+
 test.each<[string, Partial<History>]>([
   ['one run in each minute', runsAt(60, 125, 180)],
   ['a run on each side of a split', { ...runsAt(60, 120, 125, 180), acts: [...WORK, SPLIT] }],
@@ -96,6 +104,10 @@ test.each<[string, Partial<History>]>([
   ['a POST that was open at a power loss', failure({})],
   ['a 504 from a frozen host', failure({ method: 'GET', result: 504 }, { kind: 'freeze' })],
   ['a connection to a balancer without power', failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] })],
+  [
+    'a connection that a thawed backup has taken',
+    { ...THAW, moves: [{ atMs: 64_000, balancer: 'lb-2' }] },
+  ],
 ])('the judge accepts %s', (_, change) => {
   expect(judge({ ...GOOD, ...change }).violations).toEqual([])
 })
@@ -104,6 +116,7 @@ test.each<[string, Partial<History>, string]>([
   ['a GET that fails at a power loss', failure({ method: 'GET' }), 'lost'],
   ['a failure on another host than the fault', failure({}, { hosts: ['web-2'] }), 'lost'],
   ['a failure long after the power loss', failure({}, { startMs: 10_000 }), 'lost'],
+  ['a broken connection at a thaw that has moved no address', THAW, 'lost'],
   ['a broken connection to a healthy balancer', failure({ result: 'ECONNRESET' }), 'lost'],
   [
     'a 503 from a balancer that was cut off long ago',

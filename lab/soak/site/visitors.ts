@@ -1,5 +1,7 @@
+import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { Agent, request as send } from 'node:https'
+import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { History, Request } from './history.ts'
@@ -30,12 +32,16 @@ export class Visitors {
   /** Resolves after the signal, when all requests have ended. */
   async visit(signal: AbortSignal): Promise<void> {
     const open = new Set<Promise<unknown>>()
+    // The address can move away and back between two requests.
+    const monitor = spawn('ip', ['monitor', 'neigh'], { stdio: ['ignore', 'pipe', 'inherit'] })
+    createInterface(monitor.stdout).on('line', line => this.#holder(line))
     for (let number = 0; !signal.aborted; number++) {
       const asked: Promise<unknown> = this.#ask(number).then(() => open.delete(asked))
       open.add(asked)
       await pause(1_000 / this.rate)
     }
     await Promise.all(open)
+    monitor.kill()
     this.#agents.keeping.destroy()
   }
 
@@ -79,10 +85,8 @@ export class Visitors {
   }
 
   /** Returns the balancer to which the kernel sends packets for the shared address, and records a change. */
-  #holder(): string | undefined {
-    const entry = readFileSync('/proc/net/arp', 'utf8')
-      .split('\n')
-      .find(line => line.startsWith(`${ADDRESS} `))
+  #holder(neighbours = readFileSync('/proc/net/arp', 'utf8')): string | undefined {
+    const entry = neighbours.split('\n').find(line => line.startsWith(`${ADDRESS} `))
     const balancer =
       this.#provider?.holder ?? this.#balancers.find(({ mac }) => entry?.includes(mac))?.name
     const { moves } = this.#history
