@@ -4,7 +4,8 @@
  */
 import { readFileSync } from 'node:fs'
 
-export const SILENCE_MS_MAX = 1_000
+/** The shortest suspicion of the default profile. After a longer silence, the others could call the agent dead (docs/decisions/0051). */
+export const SILENCE_MS_MAX = 4_000
 
 /**
  * Starts a stopwatch. @returns a function that reads it. `ownMs` is the time in which the main thread of `pid` has
