@@ -1,7 +1,7 @@
 /** Deploys a release through the agents' API, as `muster deploy` does after its work over SSH. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import type { DeployReport } from '../../src/replicas/deploy/responses.ts'
+import type { DeployReport } from '../../src/replicas/rollout/responses.ts'
 import { pathsOf } from '../../src/replicas/applications/schema.ts'
 import type { TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'

@@ -10,9 +10,9 @@ import { STATE_ROUTES } from '../cluster/state/routes.ts'
 import { DIAGNOSTICS_ROUTES } from '../operator/diagnostics/routes.ts'
 import { APPLICATION_ROUTES } from '../replicas/applications/routes.ts'
 import { AUTOSCALER_ROUTES } from '../replicas/autoscaler/routes.ts'
-import { DEPLOY_ROUTES } from '../replicas/deploy/routes.ts'
+import { DEPLOY_ROUTES } from '../replicas/rollout/routes.ts'
 import { SCHEDULER_ROUTES } from '../replicas/scheduler/routes.ts'
-import { SCHEDULE_ROUTES } from '../replicas/schedules/routes.ts'
+import { SCHEDULE_ROUTES } from '../replicas/cron/routes.ts'
 
 const INTERNAL_ROUTES = {
   ...RECORD_ROUTES,

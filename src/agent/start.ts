@@ -44,7 +44,7 @@ import { keepOverrides, showReplicas } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { registerServices } from './components/register.ts'
 import { announceAllowedServers, reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
-import { runSchedules } from './components/schedules.ts'
+import { runSchedules } from './components/cron.ts'
 import { scaleWithTraffic } from './components/scaling.ts'
 import {
   endWithMainService,

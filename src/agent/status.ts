@@ -5,7 +5,7 @@ import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Applications } from '../replicas/applications/index.ts'
 import { EMPTY_RELEASE } from '../replicas/applications/schema.ts'
-import type { Schedules } from '../replicas/schedules/index.ts'
+import type { Cron } from '../replicas/cron/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import { haproxyProcessOf } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
@@ -26,7 +26,7 @@ interface StatusDeps {
   readonly balancing: Balancing | undefined
   readonly sources: Sources
   readonly applications: Pick<Applications, 'reports'>
-  readonly schedules: Pick<Schedules, 'reports'>
+  readonly schedules: Pick<Cron, 'reports'>
 }
 
 /** Answers `GET /v1/status`. */

@@ -4,7 +4,7 @@ import { checkAgainst } from './check.ts'
 import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
 import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type ConfigWorld, systemWorld } from './drivers/world.ts'
-import { type Layers, readLayers } from './layers.ts'
+import { type ReleaseSets, readReleaseSets } from './release-sets.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
 import { checkRootPaths } from './root-paths.ts'
 import { FileSchema } from './schema.ts'
@@ -33,7 +33,7 @@ export interface ConfigInput {
   /** Returns the content of a configuration file. Default: reads the file. */
   readonly textOf?: (path: string) => string
   /** The releases of applications. Default: the complete ones in `state_dir`. */
-  readonly layers?: Layers
+  readonly releaseSets?: ReleaseSets
   /** Replaces the defaults of `state_dir` and `run_dir`. */
   readonly dirs?: { readonly state: string; readonly run: string }
 }
@@ -48,7 +48,7 @@ export interface AgentConfig extends CompleteSettings {
   /** Sentences for the log, for example about settings without an effect. */
   readonly warnings: readonly string[]
   /** The releases whose settings were added, by application. */
-  readonly layers: Layers
+  readonly releaseSets: ReleaseSets
   /** The files that were read, in this order. */
   readonly files: readonly string[]
   /** The contents of `files` and of each `env_file`, by path. */
@@ -93,7 +93,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   ].map(source => withIpAddresses(source, world))
   const operators = mergeSources(given).value
   const directories = servicesDirSource(operators, world)
-  const { layers, applications, sources: releases } = readLayers(operators, input.layers)
+  const { releaseSets, applications, sources: releases } = readReleaseSets(operators, input.releaseSets)
   const sources = [...releases, directories, ...given]
   // Check each source alone: a wrong value is an error even if a later source replaces it.
   problems.push(...sources.flatMap(problemsAlone))
@@ -124,7 +124,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
       ...spec,
       ...applications.get(spec.replicaOf ?? spec.name),
     })),
-    layers,
+    releaseSets,
     mainService,
     warnings,
     files,
@@ -138,14 +138,17 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
  * them does not stop a deploy, and a deploy applies no half-done change.
  * @throws ConfigError
  */
-export function withLayers(
+export function withReleaseSets(
   input: ConfigInput,
   { texts }: AgentConfig,
-  layers: Layers,
+  releaseSets: ReleaseSets,
   world: ConfigWorld = systemWorld,
 ): AgentConfig {
   const textOf = (path: string) => texts[path] ?? '{}'
-  return loadConfig({ ...input, layers, textOf }, { ...world, readEnvFile: path => texts[path] ?? '' })
+  return loadConfig(
+    { ...input, releaseSets, textOf },
+    { ...world, readEnvFile: path => texts[path] ?? '' },
+  )
 }
 
 /** The values that `problemsAlone` has passed. Those of the other applications come again with each deploy. */

@@ -3,20 +3,20 @@ import { basename, dirname, join, relative, resolve } from 'node:path'
 import { parseSync } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
-/** The layers and their modules, as in docs/internals/architecture.md. A module imports only modules before it. */
-const LAYERS: Readonly<Record<string, readonly string[]>> = {
+/** The levels and their modules, as in docs/internals/architecture.md. A module imports only modules before it. */
+const LEVELS: Readonly<Record<string, readonly string[]>> = {
   base: ['tools', 'codec', 'outbound', 'docker', 'event-log'],
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
   host: ['logs', 'supervisor', 'announce', 'firewall'],
   balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'routes', 'providers', 'drain'],
-  replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'deploy', 'schedules'],
+  replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron'],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
-/** These modules join the layers into one program. */
+/** These modules join the levels into one program. */
 const PROGRAM = ['config', 'agent', 'cli']
 const MODULES = [
-  ...Object.entries(LAYERS).flatMap(([layer, modules]) => modules.map(name => `${layer}/${name}`)),
+  ...Object.entries(LEVELS).flatMap(([level, modules]) => modules.map(name => `${level}/${name}`)),
   ...PROGRAM,
 ]
 /**
@@ -43,7 +43,7 @@ const order: Record<string, readonly string[]> = {
   config: ['drivers', '.'],
   routes: ['.', 'labels'],
   applications: ['.', 'drivers'],
-  schedules: ['.', 'drivers'],
+  cron: ['.', 'drivers'],
   announce: ['drivers', '.'],
   providers: [
     'drivers',
@@ -131,12 +131,12 @@ const local = everyLocal.filter(({ to }) => !to.startsWith('../') && !TAGS.inclu
 /** Splits `gossip/serf/core/core.ts` into `gossip/serf` and `core/core.ts`. */
 function split(path: string): { module: string; inside: string } {
   const parts = path.replace(/^src\//, '').split('/')
-  const depth = (parts[0] as string) in LAYERS ? 2 : 1
+  const depth = (parts[0] as string) in LEVELS ? 2 : 1
   return { module: parts.slice(0, depth).join('/'), inside: parts.slice(depth).join('/') }
 }
 const moduleOf = (path: string) => split(path).module
 
-test('every module has its place in a layer', () => {
+test('every module has its place in a level', () => {
   expect([...new Set(files.map(moduleOf))].sort()).toEqual(MODULES.toSorted())
 })
 
@@ -186,7 +186,7 @@ test('no file imports itself through other files, not even for types', () => {
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
 // config/application.ts reads the application's file, which no agent needs.
 // api/server.ts loads zod, which the clients of the API must not.
-// deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
+// rollout/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
     /^(index|routes|responses|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
@@ -195,7 +195,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
       'config/settings.ts',
       'config/application.ts',
       'cluster/api/server.ts',
-      'replicas/deploy/client.ts',
+      'replicas/rollout/client.ts',
     ].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),

@@ -7,7 +7,7 @@ import { median } from '../../harness/median.ts'
 import { type Fault, type FaultOptions, FAULTS, type Split, SPLITS } from '../options.ts'
 import { FAULT_TABLE, SPLIT_TABLE, untilAnswering } from './faults.ts'
 import { GapMeter } from './gap-meter.ts'
-import { movesText, Stage } from './stage.ts'
+import { movesText, Rig } from './rig.ts'
 
 const ASK_EVERY_MS = 10
 /** The longest hold-down of a balancer's health is 10 s. A late move would come within this time. */
@@ -45,11 +45,10 @@ export async function proveFaults(options: FaultOptions, signal: AbortSignal): P
   printMessage(`address: 3 balancers share one address. The same faults again: --seed ${seed}`)
   const results: Results = { faults: [], splits: [], objections: [] }
   shuffle(faults, seededRandom(seed))
-  if (faults.length > 0)
-    await onNewStage(results, signal, stage => performSeries(stage, faults, results))
+  if (faults.length > 0) await onNewRig(results, signal, rig => performSeries(rig, faults, results))
   // `status` names two active balancers for ten minutes. On new hosts, no earlier fault can be the cause.
   for (const split of SPLITS.filter(isChosen))
-    await onNewStage(results, signal, stage => performSplit(stage, split, results))
+    await onNewRig(results, signal, rig => performSplit(rig, split, results))
 
   const { objections } = results
   const passed = objections.length === 0 && !signal.aborted
@@ -65,38 +64,38 @@ export async function proveFaults(options: FaultOptions, signal: AbortSignal): P
 }
 
 /** A failure of `work` becomes an objection. */
-async function onNewStage(
+async function onNewRig(
   { objections }: Results,
   signal: AbortSignal,
-  work: (stage: Stage) => Promise<void>,
+  work: (rig: Rig) => Promise<void>,
 ): Promise<void> {
   const before = objections.length
   if (signal.aborted) return
-  await using stage = await Stage.open(signal)
-  await work(stage).catch((failure: unknown) => signal.aborted || objections.push(messageOf(failure)))
-  if (objections.length > before && !signal.aborted) printMessage(stage.keepLogs())
+  await using rig = await Rig.open(signal)
+  await work(rig).catch((failure: unknown) => signal.aborted || objections.push(messageOf(failure)))
+  if (objections.length > before && !signal.aborted) printMessage(rig.keepLogs())
 }
 
 /** Each move counts for the fault before it. So a late move back is not missed. */
-async function performSeries(stage: Stage, faults: readonly Fault[], results: Results): Promise<void> {
-  const { tier } = stage
+async function performSeries(rig: Rig, faults: readonly Fault[], results: Results): Promise<void> {
+  const { tier } = rig
   using meter = new GapMeter(tier.site, ASK_EVERY_MS)
   for (const [index, fault] of faults.entries()) {
     const { name, movesMax, perform } = FAULT_TABLE[fault]
-    const active = await stage.untilActive()
+    const active = await rig.untilActive()
     const title = `${index + 1} ${active.name}: ${name}`
     const movesBefore = tier.moves.length
     meter.reset()
     try {
-      await perform(stage, active, meter)
-      await untilAnswering(stage, meter)
-      await stage.untilSteady()
-      await checkArp(stage)
+      await perform(rig, active, meter)
+      await untilAnswering(rig, meter)
+      await rig.untilSteady()
+      await checkArp(rig)
     } catch (cause) {
       throw new Error(`${title}: ${messageOf(cause)}`, { cause })
     }
     const gapMs = Math.round(meter.gapMs())
-    if (index === faults.length - 1) await stage.pause(LATE_MOVE_MS)
+    if (index === faults.length - 1) await rig.pause(LATE_MOVE_MS)
     const moves = tier.moves.slice(movesBefore).map(move => move.to)
     results.faults.push({ fault, host: active.name, moves, gapMs })
     printMessage(`${title}; ${movesText(moves)}; gap ${gapMs} ms`)
@@ -105,26 +104,26 @@ async function performSeries(stage: Stage, faults: readonly Fault[], results: Re
   }
 }
 
-async function performSplit(stage: Stage, split: Split, results: Results): Promise<void> {
-  const { tier } = stage
+async function performSplit(rig: Rig, split: Split, results: Results): Promise<void> {
+  const { tier } = rig
   const { name, begin, end } = SPLIT_TABLE[split]
   using meter = new GapMeter(tier.site, ASK_EVERY_MS)
-  const first = await stage.untilActive()
+  const first = await rig.untilActive()
   const movesBefore = tier.moves.length
   try {
-    await begin(stage, first)
-    await stage.untilNo(() =>
+    await begin(rig, first)
+    await rig.untilNo(() =>
       tier.moves.length > movesBefore ? undefined : 'no second balancer has taken the address',
     )
-    await stage.pause(SPLIT_MS)
+    await rig.pause(SPLIT_MS)
     const allActive = [
       ...new Set([first.name, ...tier.moves.slice(movesBefore).map(move => move.to)]),
     ].sort()
-    await end(stage, first)
-    const last = await stage.untilSteady()
-    await untilAnswering(stage, meter)
-    await checkArp(stage)
-    const warning = await untilNamed(stage, last, allActive)
+    await end(rig, first)
+    const last = await rig.untilSteady()
+    await untilAnswering(rig, meter)
+    await checkArp(rig)
+    const warning = await untilNamed(rig, last, allActive)
     results.splits.push({ split, allActive, warning })
     printMessage(
       `${name}: ${allActive.join(' and ')} had the address. Now only ${last.name} has it, and status says: ${printable(warning)}`,
@@ -136,12 +135,12 @@ async function performSplit(stage: Stage, split: Split, results: Results): Promi
 
 /** Waits until a balancer's status warns of two active balancers, and names at least two of them. @returns the warning */
 async function untilNamed(
-  stage: Stage,
+  rig: Rig,
   { name, agent }: Machine,
   allActive: readonly string[],
 ): Promise<string> {
   let warning = ''
-  await stage.untilNo(async () => {
+  await rig.untilNo(async () => {
     const { alerts = [] } = await agent.status()
     warning = alerts.find(({ code }) => code === 'vip-two-active')?.description ?? ''
     const named = allActive.filter(active => warning.includes(active))
@@ -151,9 +150,9 @@ async function untilNamed(
 }
 
 /** @throws unless the active balancer, and nobody else, answers a client's ARP request */
-async function checkArp(stage: Stage): Promise<void> {
-  const answering = (await stage.tier.arping()).join(' and ')
-  const active = await stage.untilActive()
+async function checkArp(rig: Rig): Promise<void> {
+  const answering = (await rig.tier.arping()).join(' and ')
+  const active = await rig.untilActive()
   if (answering !== active.name)
     throw new Error(
       `${active.name} has the address, but arping is answered by ${answering || 'nobody'}`,

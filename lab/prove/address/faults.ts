@@ -4,7 +4,7 @@ import type { Victim } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import type { Fault, Split } from '../options.ts'
 import type { GapMeter } from './gap-meter.ts'
-import type { Stage } from './stage.ts'
+import type { Rig } from './rig.ts'
 
 /** Longer than the second after which the other balancers call an agent silent. */
 const AGENT_AWAY_MS = 2000
@@ -13,27 +13,27 @@ export interface FaultRow {
   readonly name: string
   readonly movesMax: number
   /** Causes the fault, waits until the site answers again, and repairs what does not repair itself. */
-  readonly perform: (stage: Stage, active: Machine, meter: GapMeter) => Promise<void>
+  readonly perform: (rig: Rig, active: Machine, meter: GapMeter) => Promise<void>
 }
 
 export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
   'power-loss': {
     name: 'power loss',
     movesMax: 1,
-    async perform(stage, active, meter) {
-      await stage.tier.cutPower(active)
-      await untilReplaced(stage, active, meter)
-      await stage.step(`${active.name} boots`, stage.tier.boot(active))
+    async perform(rig, active, meter) {
+      await rig.tier.cutPower(active)
+      await untilReplaced(rig, active, meter)
+      await rig.step(`${active.name} boots`, rig.tier.boot(active))
     },
   },
   haproxy: killing('haproxy', 'HAProxy killed', 1),
   agent: {
     name: 'agent killed',
     movesMax: 1,
-    async perform(stage, active) {
-      await stage.tier.kill(active, 'agent')
-      await stage.pause(AGENT_AWAY_MS)
-      active.agent = stage.tier.startAgain(active.name, active.host)
+    async perform(rig, active) {
+      await rig.tier.kill(active, 'agent')
+      await rig.pause(AGENT_AWAY_MS)
+      active.agent = rig.tier.startAgain(active.name, active.host)
     },
   },
   keepalived: killing('keepalived', 'keepalived killed', 1),
@@ -43,18 +43,18 @@ export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
   servers: {
     name: 'all servers unreachable',
     movesMax: 1,
-    async perform(stage, active, meter) {
-      await stage.tier.cutServers(active)
-      await untilReplaced(stage, active, meter)
-      await stage.tier.heal()
+    async perform(rig, active, meter) {
+      await rig.tier.cutServers(active)
+      await untilReplaced(rig, active, meter)
+      await rig.tier.heal()
     },
   },
 }
 
 export interface SplitRow {
   readonly name: string
-  readonly begin: (stage: Stage, active: Machine) => Promise<void>
-  readonly end: (stage: Stage, active: Machine) => Promise<void>
+  readonly begin: (rig: Rig, active: Machine) => Promise<void>
+  readonly end: (rig: Rig, active: Machine) => Promise<void>
 }
 
 export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
@@ -77,24 +77,24 @@ export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
 
 /** The supervisor, or keepalived's parent, starts the victim again. */
 function killing(victim: Victim, name: string, movesMax: number): FaultRow {
-  async function perform(stage: Stage, active: Machine): Promise<void> {
-    const { tier } = stage
+  async function perform(rig: Rig, active: Machine): Promise<void> {
+    const { tier } = rig
     const working = () => tier.pidsOf(active, victim === 'haproxy' ? victim : 'keepalived-child')
     const before = working()
     await tier.kill(active, victim)
-    await stage.untilNo(() =>
+    await rig.untilNo(() =>
       working().some(pid => !before.includes(pid)) ? undefined : `${victim} does not run again`,
     )
   }
   return { name, movesMax, perform }
 }
 
-async function untilReplaced(stage: Stage, active: Machine, meter: GapMeter): Promise<void> {
-  await stage.untilActive(active)
-  await untilAnswering(stage, meter)
+async function untilReplaced(rig: Rig, active: Machine, meter: GapMeter): Promise<void> {
+  await rig.untilActive(active)
+  await untilAnswering(rig, meter)
 }
 
-export async function untilAnswering(stage: Stage, meter: GapMeter): Promise<void> {
+export async function untilAnswering(rig: Rig, meter: GapMeter): Promise<void> {
   const sinceMs = systemClock.nowMs()
-  await stage.untilNo(() => (meter.isAnswering(sinceMs) ? undefined : 'the site does not answer'))
+  await rig.untilNo(() => (meter.isAnswering(sinceMs) ? undefined : 'the site does not answer'))
 }

@@ -5,7 +5,7 @@ import type { Machine } from '../../harness/machine-tier.ts'
 import { findObjections, lagWarning, type Load, startLoad } from '../../load/index.ts'
 import type { AddressOptions } from '../options.ts'
 import { type ActResult, present, showProgress, timeOfDay } from '../report.ts'
-import { DRAIN_MS, movesText, Stage } from './stage.ts'
+import { DRAIN_MS, movesText, Rig } from './rig.ts'
 import { type Transfer, TRANSFER_KINDS, Transfers } from './transfers.ts'
 
 const LISTED_MAX = 20
@@ -26,8 +26,8 @@ export async function proveMaintenance(options: AddressOptions, signal: AbortSig
   printMessage(
     `address: 3 balancers share one address. ${rate} requests a second of each kind (${kinds.join(', ')}), and long connections`,
   )
-  await using stage = await Stage.open(signal)
-  const { tier } = stage
+  await using rig = await Rig.open(signal)
+  const { tier } = rig
   const site = { url: tier.site, serverHeader: 'x-backend-name', echo: true, act: 'before' }
   const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
   await using load = startLoad(
@@ -37,8 +37,8 @@ export async function proveMaintenance(options: AddressOptions, signal: AbortSig
   await using transfers = new Transfers(tier.site, timeoutMs)
   const movesBefore = tier.moves.length
   using progress = showProgress(load, clock)
-  const operator = new Operator(stage, transfers)
-  const acts = await performAll(stage, load, operator.acts(options.rounds))
+  const operator = new Operator(rig, transfers)
+  const acts = await performAll(rig, load, operator.acts(options.rounds))
   if (!signal.aborted) await Promise.all([load.stop(), transfers.stop()])
   progress[Symbol.dispose]()
 
@@ -75,13 +75,13 @@ export async function proveMaintenance(options: AddressOptions, signal: AbortSig
   printMessage(
     `moves of the address: ${movedAtMs.length}. WebSockets that outlived the limit of ${DRAIN_MS / 1000} s: ${outlived}`,
   )
-  if (objections.length > 0 && !signal.aborted) printMessage(stage.keepLogs())
+  if (objections.length > 0 && !signal.aborted) printMessage(rig.keepLogs())
   return objections.length === 0
 }
 
 /** Ends after an act that has not ended well, because the next one would prove nothing. */
 async function performAll(
-  { tier, signal }: Stage,
+  { tier, signal }: Rig,
   load: Load,
   acts: AsyncIterable<Act>,
 ): Promise<ActResult[]> {
@@ -111,29 +111,29 @@ async function performAll(
 class Operator {
   /** The number of WebSockets that a stopping balancer has closed at its limit. */
   outlived = 0
-  readonly #stage: Stage
+  readonly #rig: Rig
   readonly #transfers: Transfers
 
-  constructor(stage: Stage, transfers: Transfers) {
-    this.#stage = stage
+  constructor(rig: Rig, transfers: Transfers) {
+    this.#rig = rig
     this.#transfers = transfers
   }
 
   /** Looks for the active balancer before each act, so the act before must have ended. */
   async *acts(rounds: number): AsyncGenerator<Act> {
-    const stage = this.#stage
+    const rig = this.#rig
     for (let round = 0; round < rounds; round++) {
-      for (const balancer of stage.tier.balancers) {
-        if ((await stage.untilActive()) !== balancer) yield this.#moveTo(balancer, round % 2 === 0)
+      for (const balancer of rig.tier.balancers) {
+        if ((await rig.untilActive()) !== balancer) yield this.#moveTo(balancer, round % 2 === 0)
         yield* this.#maintain(balancer)
       }
       for (const way of ['SIGTERM', 'muster leave'] as const) {
-        const active = await stage.untilActive()
+        const active = await rig.untilActive()
         yield { name: `${way} on ${active.name}`, moves: 1, perform: () => this.#stop(active, way) }
         yield this.#boot(active)
       }
     }
-    const active = await stage.untilActive()
+    const active = await rig.untilActive()
     const name = `SIGTERM on ${active.name}, with an endless WebSocket`
     yield { name, moves: 1, perform: () => this.#stopAtLimit(active) }
   }
@@ -142,26 +142,26 @@ class Operator {
   #moveTo(balancer: Machine, waits: boolean): Act {
     const args = ['move-address', balancer.name, ...(waits ? [] : ['--no-wait'])]
     const perform = async () => {
-      const former = await this.#stage.untilActive()
-      await this.#stage.ask(balancer, ...args)
-      await this.#stage.untilActive(former)
+      const former = await this.#rig.untilActive()
+      await this.#rig.ask(balancer, ...args)
+      await this.#rig.untilActive(former)
     }
     return { name: `muster ${args.join(' ')}`, moves: 1, perform }
   }
 
   *#maintain(balancer: Machine): Generator<Act> {
-    const stage = this.#stage
+    const rig = this.#rig
     const { name } = balancer
     const drain = async () => {
-      await stage.ask(balancer, 'drain', name)
-      await stage.untilActive(balancer)
+      await rig.ask(balancer, 'drain', name)
+      await rig.untilActive(balancer)
     }
     const reboot = async () => {
       await this.#stop(balancer, 'SIGTERM')
-      await stage.step(`${name} boots`, stage.tier.boot(balancer))
-      await stage.untilNo(() => stage.tier.unsteadiness(balancer))
-      await stage.ask(balancer, 'drain', '--undo', name)
-      await stage.untilSteady()
+      await rig.step(`${name} boots`, rig.tier.boot(balancer))
+      await rig.untilNo(() => rig.tier.unsteadiness(balancer))
+      await rig.ask(balancer, 'drain', '--undo', name)
+      await rig.untilSteady()
     }
     yield { name: `muster drain ${name}`, moves: 1, perform: drain }
     yield { name: `${name} reboots; muster drain --undo`, moves: 0, perform: reboot }
@@ -170,28 +170,28 @@ class Operator {
   #boot(balancer: Machine): Act {
     const name = `${balancer.name} boots`
     const perform = async () => {
-      await this.#stage.step(name, this.#stage.tier.boot(balancer))
-      await this.#stage.untilSteady()
+      await this.#rig.step(name, this.#rig.tier.boot(balancer))
+      await this.#rig.untilSteady()
     }
     return { name, moves: 0, perform }
   }
 
   /** Cuts the power as soon as the agent has ended. */
   async #stop(balancer: Machine, way: 'SIGTERM' | 'muster leave'): Promise<void> {
-    const stage = this.#stage
-    if (way === 'SIGTERM') await stage.tier.signal(balancer.name, 'TERM', balancer.host)
-    else await stage.ask(balancer, 'leave')
-    await stage.step(`the agent of ${balancer.name} ends`, balancer.agent.process.exited)
-    await stage.tier.cutPower(balancer)
-    await stage.untilActive()
+    const rig = this.#rig
+    if (way === 'SIGTERM') await rig.tier.signal(balancer.name, 'TERM', balancer.host)
+    else await rig.ask(balancer, 'leave')
+    await rig.step(`the agent of ${balancer.name} ends`, balancer.agent.process.exited)
+    await rig.tier.cutPower(balancer)
+    await rig.untilActive()
   }
 
   async #stopAtLimit(active: Machine): Promise<void> {
-    const { broken } = await this.#stage.step('a WebSocket opens', this.#transfers.openEndless())
+    const { broken } = await this.#rig.step('a WebSocket opens', this.#transfers.openEndless())
     const stoppedAtMs = clock.nowMs()
     await this.#stop(active, 'SIGTERM')
     const livedMs =
-      (await this.#stage.step('the client learns that its WebSocket has ended', broken)) - stoppedAtMs
+      (await this.#rig.step('the client learns that its WebSocket has ended', broken)) - stoppedAtMs
     if (livedMs < DRAIN_MS - ECHO_SLACK_MS)
       throw new Error(`the WebSocket broke after ${(livedMs / 1000).toFixed(1)} s, before the limit`)
     this.outlived++

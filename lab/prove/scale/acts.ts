@@ -8,7 +8,7 @@ import type { ScaleOptions, Disruption } from '../options.ts'
 import { inTrafficOn, queuedOn } from './census.ts'
 
 /** A tier under load, and what the acts have done to it. */
-export interface Stage {
+export interface Rig {
   readonly tier: ScaleTier
   readonly load: Load
   readonly clock: Clock
@@ -29,8 +29,8 @@ export interface Act {
   /** The host is away at some time of the act, so its own balancer cannot be watched. */
   readonly isInterrupted: boolean
   /** Causes a fault that HAProxy does not show at once. The watch begins after it. */
-  readonly prepare?: (stage: Stage, signal: AbortSignal) => Promise<unknown>
-  readonly perform: (stage: Stage, signal: AbortSignal) => Promise<unknown>
+  readonly prepare?: (rig: Rig, signal: AbortSignal) => Promise<unknown>
+  readonly perform: (rig: Rig, signal: AbortSignal) => Promise<unknown>
 }
 
 const POLL_MS = 50
@@ -72,28 +72,28 @@ export function quickActsOf([first, second]: readonly Machine[]): Act[] {
 }
 
 function powerLoss(host: Machine): Act {
-  return fault(host, 'loses power', stage => duringKill(stage, host, () => stage.tier.cutPower(host)))
+  return fault(host, 'loses power', rig => duringKill(rig, host, () => rig.tier.cutPower(host)))
 }
 
 /** The kernel of a frozen host accepts requests, until the balancers have its servers down. */
 function freeze(host: Machine): Act {
-  return fault(host, 'freezes', (stage, signal) =>
-    duringKill(stage, host, async () => {
-      const { tier } = stage
+  return fault(host, 'freezes', (rig, signal) =>
+    duringKill(rig, host, async () => {
+      const { tier } = rig
       await tier.freeze(host)
       const isOut = async (balancer: Machine) =>
         !(await inTrafficOn(balancer)).some(address => address.startsWith(`${tier.ip(host.host)}:`))
       for (const balancer of tier.balancers.filter(balancer => balancer !== host))
-        await until(stage, signal, () => isOut(balancer))
+        await until(rig, signal, () => isOut(balancer))
     }),
   )
 }
 
 /** Lasts until the host holds all others for failed. Then it starts replicas, too. */
 function split(host: Machine): Act {
-  return fault(host, 'is cut off', async (stage, signal) => {
-    await duringKill(stage, host, () => stage.tier.machines.network.cutLink(host.host))
-    await until(stage, signal, async () => (await host.agent.status()).members.alive === 1)
+  return fault(host, 'is cut off', async (rig, signal) => {
+    await duringKill(rig, host, () => rig.tier.machines.network.cutLink(host.host))
+    await until(rig, signal, async () => (await host.agent.status()).members.alive === 1)
   })
 }
 
@@ -114,12 +114,12 @@ function drain(host: Machine): Act {
 }
 
 function reboot(host: Machine): Act {
-  const perform: Act['perform'] = async (stage, signal) => {
-    const { tier } = stage
+  const perform: Act['perform'] = async (rig, signal) => {
+    const { tier } = rig
     await tier.shutDown(host)
     signal.throwIfAborted()
     await tier.boot(host)
-    await untilJoined(stage, host, signal)
+    await untilJoined(rig, host, signal)
   }
   return { ...comeback(host, 'reboots', perform), leaves: 'drained' }
 }
@@ -131,9 +131,9 @@ function undrain(host: Machine): Act {
 
 /** The act itself does nothing more. The watch ends when the hung replica is gone and replaced. */
 function hang(host: Machine): Act {
-  const prepare: Act['prepare'] = async (stage, signal) => {
-    await stage.tier.hangReplica(host)
-    await until(stage, signal, async () => stage.tier.hasHungReplica(host))
+  const prepare: Act['prepare'] = async (rig, signal) => {
+    await rig.tier.hangReplica(host)
+    await until(rig, signal, async () => rig.tier.hasHungReplica(host))
   }
   const name = `a replica on ${host.name} hangs`
   return { ...HOSTS_STAY, name, isPlanned: false, prepare, perform: async () => {} }
@@ -141,8 +141,8 @@ function hang(host: Machine): Act {
 
 /** Asks for more pages than the workers can make. Lasts until the balancer's queue is empty again. */
 function overload(): Act {
-  const perform: Act['perform'] = async (stage, signal) => {
-    const { tier, load, clock, options, entrance } = stage
+  const perform: Act['perform'] = async (rig, signal) => {
+    const { tier, load, clock, options, entrance } = rig
     const usualRate = options.rate * options.kinds.filter(kind => kind !== 'websocket').length
     if (usualRate === 0) throw new Error('WebSockets need no worker; add another kind to --kinds')
     const workMsPerSecond = SURGE_LOAD * options.replicas * WORKERS * 1000
@@ -160,20 +160,20 @@ function overload(): Act {
       load.moveTo(tier.siteOf(entrance))
     }
     if (!hasQueued) throw new Error(`no request has waited in the queue of ${entrance.name}`)
-    await until(stage, signal, async () => (await queuedOn(entrance)) === 0)
+    await until(rig, signal, async () => (await queuedOn(entrance)) === 0)
   }
   return { ...HOSTS_STAY, name: 'the pool is overloaded', perform }
 }
 
 /** HAProxy must serve on, so the clients stay, and no request is excused. */
 function killAgent(balancer: Machine): Act {
-  const perform: Act['perform'] = async (stage, signal) => {
+  const perform: Act['perform'] = async (rig, signal) => {
     const { name, host, agent } = balancer
-    await stage.tier.signal(name, 'KILL', host)
+    await rig.tier.signal(name, 'KILL', host)
     await agent.process.exited
-    await sleep(stage.clock, AGENT_AWAY_MS, signal)
-    balancer.agent = stage.tier.startAgain(name, host)
-    await untilJoined(stage, balancer, signal)
+    await sleep(rig.clock, AGENT_AWAY_MS, signal)
+    balancer.agent = rig.tier.startAgain(name, host)
+    await untilJoined(rig, balancer, signal)
   }
   return { ...HOSTS_STAY, name: `kill -9 the agent of ${balancer.name}`, perform }
 }
@@ -188,7 +188,7 @@ function comeback(host: Machine, words: string, perform: Act['perform']): Act {
 }
 
 /** POSTs and WebSocket messages that are in flight meanwhile may end as unknown. */
-async function duringKill({ load }: Stage, host: Machine, kill: () => Promise<void>): Promise<void> {
+async function duringKill({ load }: Rig, host: Machine, kill: () => Promise<void>): Promise<void> {
   load.killBegins(host.name)
   try {
     await kill()
@@ -197,14 +197,14 @@ async function duringKill({ load }: Stage, host: Machine, kill: () => Promise<vo
   }
 }
 
-async function untilJoined(stage: Stage, machine: Machine, signal: AbortSignal): Promise<void> {
-  const all = new Set([...stage.tier.hosts, ...stage.tier.balancers]).size
-  await until(stage, signal, async () => (await machine.agent.status()).members.alive === all)
+async function untilJoined(rig: Rig, machine: Machine, signal: AbortSignal): Promise<void> {
+  const all = new Set([...rig.tier.hosts, ...rig.tier.balancers]).size
+  await until(rig, signal, async () => (await machine.agent.status()).members.alive === all)
 }
 
 /** Waits until `isSo` returns true. An error counts as false. */
 export async function until(
-  { clock }: Pick<Stage, 'clock'>,
+  { clock }: Pick<Rig, 'clock'>,
   signal: AbortSignal,
   isSo: () => Promise<boolean>,
 ): Promise<void> {

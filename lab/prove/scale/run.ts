@@ -11,7 +11,7 @@ import { LONG_TIMEOUT_CHECK } from '../../harness/tier.ts'
 import { findObjections, lagWarning, startLoad } from '../../load/index.ts'
 import type { ScaleOptions } from '../options.ts'
 import { present, showProgress } from '../report.ts'
-import { type Act, actsOf, quickActsOf, type Stage, until } from './acts.ts'
+import { type Act, actsOf, quickActsOf, type Rig, until } from './acts.ts'
 import { clientsOf } from './census.ts'
 import { hasOwnNetwork, runInOwnNetwork } from '../own-network.ts'
 import { type ActWatched, objectionsTo, sentenceOf } from './sentences.ts'
@@ -47,12 +47,12 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
     startLoad({ ...site, rates, timeoutMs, socketLifeMs }, { clock, random: systemRandom }),
   )
   const progress = scope.use(showProgress(load, clock))
-  const stage = { tier, load, clock, options, entrance: tier.balancers[0] as Machine }
-  const results = await performAll(stage, signal)
+  const rig = { tier, load, clock, options, entrance: tier.balancers[0] as Machine }
+  const results = await performAll(rig, signal)
   // After Ctrl-C, requests on a frozen host would get no response. They are not counted.
   if (!signal.aborted) await load.stop()
   progress[Symbol.dispose]()
-  return conclude(stage, results, signal)
+  return conclude(rig, results, signal)
 }
 
 function introOf({ hosts, replicas, containers, hostsBalance, rate, kinds }: ScaleOptions): string {
@@ -77,18 +77,18 @@ async function untilStarted(
 }
 
 /** Ends after an act that has not ended well, because the next one would prove nothing. */
-async function performAll(stage: Stage, signal: AbortSignal): Promise<ActWatched[]> {
-  const { tier, load, options } = stage
+async function performAll(rig: Rig, signal: AbortSignal): Promise<ActWatched[]> {
+  const { tier, load, options } = rig
   const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.disruptions, tier)
   const states = new Map<Machine, Act['leaves']>()
   const results: ActWatched[] = []
   for (const [index, act] of acts.entries()) {
     const name = `${index + 1} ${act.name}`
-    if (act.host === stage.entrance) await moveClients(stage, states, signal)
+    if (act.host === rig.entrance) await moveClients(rig, states, signal)
     if (signal.aborted) break
     load.beginAct(name)
     if (act.host !== undefined) states.set(act.host, act.leaves)
-    const result = { name, ...(await perform(stage, act, promisedOf(tier, states, options), signal)) }
+    const result = { name, ...(await perform(rig, act, promisedOf(tier, states, options), signal)) }
     if (signal.aborted) break
     results.push(result)
     printMessage(sentenceOf(result, options.replicas))
@@ -114,7 +114,7 @@ function promisedOf(
 }
 
 async function perform(
-  stage: Stage,
+  rig: Rig,
   act: Act,
   promised: Omit<Promised, 'isPlanned'>,
   signal: AbortSignal,
@@ -122,12 +122,12 @@ async function perform(
   const { host, isPlanned, isInterrupted } = act
   const witnesses = promised.witnesses.filter(balancer => !isInterrupted || balancer !== host)
   const watched = await withDeadline(clock, ACT_MS_MAX, signal, async ended => {
-    await act.prepare?.(stage, ended).catch((failure: unknown) => {
+    await act.prepare?.(rig, ended).catch((failure: unknown) => {
       if (!signal.aborted) throw failure
     })
     let isDone = () => false
-    const watching = watch(stage, { ...promised, witnesses, isPlanned }, () => isDone(), ended)
-    act.perform(stage, ended).then(
+    const watching = watch(rig, { ...promised, witnesses, isPlanned }, () => isDone(), ended)
+    act.perform(rig, ended).then(
       () => {
         isDone = () => true
       },
@@ -147,21 +147,21 @@ async function perform(
  * in a balancer that dies, so this comes before the act.
  */
 async function moveClients(
-  stage: Stage,
+  rig: Rig,
   states: ReadonlyMap<Machine, Act['leaves']>,
   signal: AbortSignal,
 ): Promise<void> {
-  const { tier, load, entrance: from } = stage
+  const { tier, load, entrance: from } = rig
   const to = tier.balancers.find(other => other !== from && states.get(other) !== 'away') as Machine
-  stage.entrance = to
+  rig.entrance = to
   load.moveTo(tier.siteOf(to))
   await withDeadline(clock, ACT_MS_MAX, signal, ended =>
-    until(stage, ended, async () => (await clientsOf(from)) === 0),
+    until(rig, ended, async () => (await clientsOf(from)) === 0),
   ).catch(() => {}) // aborted. After the deadline, the act shows what becomes of these clients
 }
 
 function conclude(
-  { tier, load, options }: Stage,
+  { tier, load, options }: Rig,
   results: readonly ActWatched[],
   signal: AbortSignal,
 ): number {

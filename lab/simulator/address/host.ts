@@ -28,14 +28,14 @@ export interface Lan {
   sendReport(from: Host, report: Report): void
   sendClaim(from: Host, to: readonly string[]): void
   announce(host: Host): void
-  onOffer(from: Host, offer: NonNullable<Election['offer']>): void
+  onTransfer(from: Host, transfer: NonNullable<Election['transfer']>): void
 }
 
 interface Agent {
   readonly balancer: LocalBalancer
   readonly election: Election
   published: { readonly text: string; readonly atMs: number }
-  offer: Election['offer']
+  transfer: Election['transfer']
   forwarding: AddressFacts['forwarding']
   counted: AddressFacts['counted']
   isUnanswered: boolean
@@ -111,7 +111,7 @@ export class Host {
       balancer,
       election: balancer.add(IP, this.#saved?.memory, nowMs),
       published: { text: '', atMs: nowMs },
-      offer: undefined,
+      transfer: undefined,
       forwarding: undefined,
       counted: undefined,
       isUnanswered: false,
@@ -229,9 +229,9 @@ export class Host {
 
   #publish(agent: Agent, nowMs: number): void {
     const { balancer, election, published } = agent
-    if (election.offer !== undefined && election.offer !== agent.offer)
-      this.#lan.onOffer(this, election.offer)
-    agent.offer = election.offer
+    if (election.transfer !== undefined && election.transfer !== agent.transfer)
+      this.#lan.onTransfer(this, election.transfer)
+    agent.transfer = election.transfer
     const claim = balancer.nextGossipClaim(nowMs)
     if (claim !== undefined) this.#lan.sendClaim(this, claim.to)
     const report = balancer.report(nowMs)

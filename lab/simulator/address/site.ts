@@ -125,9 +125,9 @@ export class Site implements Lan {
     this.#findBroken()
   }
 
-  /** A balancer that can serve must not offer the address to a third one while it forwards packets of live connections. */
-  onOffer(from: Host, { to, cause }: NonNullable<Election['offer']>): void {
-    this.say(`${from.name} offers the address to ${to} (${cause})`)
+  /** A balancer that can serve must not transfer the address to a third one while it forwards packets of live connections. */
+  onTransfer(from: Host, { to, cause }: NonNullable<Election['transfer']>): void {
+    this.say(`${from.name} transfers the address to ${to} (${cause})`)
     const former = this.#connections.find(
       ({ host, isBroken }) => !isBroken && host.name === from.forwardsTo && host.name !== to,
     )?.host

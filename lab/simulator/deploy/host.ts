@@ -7,13 +7,13 @@ import {
   Application,
   CompleteReleases,
   domainsOf,
-  type Layer,
+  type ReleaseSet,
   servicesOf,
   settingsOf,
 } from '../../../src/replicas/applications/index.ts'
 import type { Deploy, Release, SavedApplication } from '../../../src/replicas/applications/schema.ts'
-import { DeployRecord } from '../../../src/replicas/deploy/record.ts'
-import { ReleaseDeploy, type ReleaseRequest } from '../../../src/replicas/deploy/release-deploy.ts'
+import { DeployRecord } from '../../../src/replicas/rollout/record.ts'
+import { ReleaseDeploy, type ReleaseRequest } from '../../../src/replicas/rollout/release-deploy.ts'
 import type { StateNode, StateCluster } from '../state/cluster.ts'
 
 export const APP = 'shop'
@@ -50,7 +50,7 @@ export interface Job {
 export class Host {
   readonly node: StateNode
   readonly name: string
-  /** The faults that last at the moment. `mute` loses all that the host sends, and `deaf` all that it gets. A `slow` host needs long for each layer. */
+  /** The faults that last at the moment. `mute` loses all that the host sends, and `deaf` all that it gets. A `slow` host needs long for each release set. */
   readonly faults = { frozen: 0, cut: 0, mute: 0, deaf: 0, lossy: 0, full: 0, slow: 0 }
   /** The deploys that root has offered here, and that no job has withdrawn. See `keyOf`. */
   readonly offered = new Set<string>()
@@ -84,17 +84,17 @@ export class Host {
     const inCluster = new CompleteReleases({ state, clock })
     const { complete, databases } = this.saved
     const { hasWorkers } = this
-    const layer = complete[0] && {
+    const releaseSet = complete[0] && {
       complete: complete[0].release,
       tried: undefined,
       databases,
       hasWorkers,
     }
-    this.#apply(layer)
+    this.#apply(releaseSet)
     // A member that has failed keeps its last tags.
     const numbers = new Map<Host, number>()
     const alive = () => hosts.filter(({ name }) => members.get(name)?.status === 'alive')
-    const application = new Application(APP, this.saved, layer, {
+    const application = new Application(APP, this.saved, releaseSet, {
       clock,
       completeInCluster: () => inCluster.get(APP),
       setCompleteInCluster: deploy => inCluster.set(APP, deploy),
@@ -268,14 +268,16 @@ export class Host {
     }
   }
 
-  #apply(layer: Layer | undefined): void {
+  #apply(releaseSet: ReleaseSet | undefined): void {
     const { cluster, problems, completed } = this.#fleet
     const own = this.saved.complete[0]?.number ?? 0
     const hasMissed = completed.some(({ number }) => number > own)
-    if (this.hasWorkers && layer?.hasWorkers === false && !hasMissed)
+    if (this.hasWorkers && releaseSet?.hasWorkers === false && !hasMissed)
       problems.add(`${this.name} stops its workers, but has missed no deploy`)
-    this.hasWorkers = layer?.hasWorkers === true
-    const wanted = Object.entries(layer === undefined ? {} : settingsOf(layer, releaseOf).services)
+    this.hasWorkers = releaseSet?.hasWorkers === true
+    const wanted = Object.entries(
+      releaseSet === undefined ? {} : settingsOf(releaseSet, releaseOf).services,
+    )
     const services = wanted.map(([name, { command }]) => {
       const release = String(command)
       if (!this.releases.has(release)) problems.add(`${this.name} runs ${release} without an offer`)

@@ -68,7 +68,7 @@ class Site {
     const own = { ownTags: {}, set: () => Promise.resolve() }
     this.configuring = new Configuring(this.written, {
       readConfig: () => this.written,
-      withLayers: config => config,
+      withReleaseSets: config => config,
       saveFiles: () => Promise.resolve(),
       balancing: balancing as unknown as Balancing,
       eventLog: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import type { Layer } from '../../replicas/applications/index.ts'
+import type { ReleaseSet } from '../../replicas/applications/index.ts'
 import type { Certificates } from '../../balancer/acme/index.ts'
 import { type ApplyReport, type PlanReport, RefusedError } from '../../cluster/api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/index.ts'
@@ -10,7 +10,7 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
-import { type AgentConfig, ConfigError, type Layers, settingChanges } from '../../config/index.ts'
+import { type AgentConfig, ConfigError, type ReleaseSets, settingChanges } from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { type EventHandlers, parseHandler } from '../../gossip/handlers/index.ts'
 import { type Overrides, scaledNamesIn } from '../../replicas/autoscaler/index.ts'
@@ -31,9 +31,9 @@ interface ApplyQuery {
 
 interface ConfiguringDeps {
   /** Reads files, environment and flags again. @throws ConfigError */
-  readonly readConfig: (layers: Layers) => AgentConfig
+  readonly readConfig: (releaseSets: ReleaseSets) => AgentConfig
   /** Changes the releases of a configuration, and nothing else. @throws ConfigError */
-  readonly withLayers: (config: AgentConfig, layers: Layers) => AgentConfig
+  readonly withReleaseSets: (config: AgentConfig, releaseSets: ReleaseSets) => AgentConfig
   /**
    * Saves a copy of the configuration files. A later agent uses the copy if the files are broken. Never
    * throws.
@@ -90,18 +90,21 @@ export class Configuring {
 
   /** Reads the operator's files again, with the releases that are active. @throws ConfigError */
   readFiles(): AgentConfig {
-    return this.#deps.readConfig(this.#active.layers)
+    return this.#deps.readConfig(this.#active.releaseSets)
   }
 
   /** Returns the active configuration with another release of one application. @throws ConfigError */
-  withLayer(application: string, layer: Layer | undefined): AgentConfig {
-    const { [application]: _, ...others } = this.#active.layers
-    return this.#deps.withLayers(this.#active, { ...others, ...(layer && { [application]: layer }) })
+  withReleaseSet(application: string, releaseSet: ReleaseSet | undefined): AgentConfig {
+    const { [application]: _, ...others } = this.#active.releaseSets
+    return this.#deps.withReleaseSets(this.#active, {
+      ...others,
+      ...(releaseSet && { [application]: releaseSet }),
+    })
   }
 
-  /** Checks that `setLayer` would work. @throws ConfigError, TagsTooLargeError, RefusedError */
-  async checkLayer(application: string, layer: Layer): Promise<void> {
-    const next = this.withLayer(application, layer)
+  /** Checks that `setReleaseSet` would work. @throws ConfigError, TagsTooLargeError, RefusedError */
+  async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {
+    const next = this.withReleaseSet(application, releaseSet)
     this.#deps.services.assertApplicable(next.services, this.#tagsAfter(next))
     if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return // the check costs as much as all pools
     const { refusal } = (await this.#planBalancer(balancerSettingsIn(next))) ?? {}
@@ -113,12 +116,12 @@ export class Configuring {
    * background. Nothing is undone if they fail: the deploy's job decides that.
    * @throws ConfigError, TagsTooLargeError, RefusedError, the errors of `Balancing.apply`
    */
-  setLayer(application: string, layer: Layer | undefined, actor: string): Promise<void> {
+  setReleaseSet(application: string, releaseSet: ReleaseSet | undefined, actor: string): Promise<void> {
     const { services } = this.#deps
     return this.#queue.run(async () => {
       // Its automatic rollback would bring the former release back.
       if (services.mayRollBack) throw new RefusedError('a muster apply on this host has not ended yet')
-      const all = this.withLayer(application, layer)
+      const all = this.withReleaseSet(application, releaseSet)
       // `muster restart` may have read a newer `env_file` of another service.
       const others = services.wanted.filter(spec => spec.application !== application)
       const own = all.services.filter(spec => spec.application === application)

@@ -4,8 +4,8 @@ import { memberOf } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
 import { completeNumberIn } from '../../cluster/tags/index.ts'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
-import { visitsIn } from '../../replicas/deploy/index.ts'
-import type { PoolTraffic } from '../../replicas/deploy/responses.ts'
+import { visitsIn } from '../../replicas/rollout/index.ts'
+import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
@@ -17,8 +17,8 @@ import type { NewNode } from './gossip.ts'
 
 /** Reads which releases this host has. They stay as they are until `followReleases`. */
 export function openApplications(node: NewNode): Applications {
-  const { state_dir: stateDir, run_dir: runDir, layers } = node.config
-  return new Applications({ ...node, stateDir, runDir, layers })
+  const { state_dir: stateDir, run_dir: runDir, releaseSets } = node.config
+  return new Applications({ ...node, stateDir, runDir, releaseSets })
 }
 
 /** Lets root offer releases, and lets the job of a deploy try them. */
@@ -30,9 +30,9 @@ export function followReleases(
   const { config, serf, keyring, scope, components } = node
   const ending = new AbortController()
   applications.follow(
-    async (name, layer, user) => {
+    async (name, releaseSet, user) => {
       if (ending.signal.aborted) throw new Error('the agent is stopping')
-      await configuring.setLayer(name, layer, user)
+      await configuring.setReleaseSet(name, releaseSet, user)
     },
     ending.signal,
     scope,
@@ -63,7 +63,10 @@ export function followReleases(
         isReplaced,
         ...deploy
       }) => {
-        await configuring.checkLayer(application, applications.layerAfter(application, deploy))
+        await configuring.checkReleaseSet(
+          application,
+          applications.releaseSetAfter(application, deploy),
+        )
         const databases = applications.touchedDatabases(application, deploy.release)
         if (isReplaced) await applications.reload(application)
         if (number !== undefined) await applications.offer(application, { ...deploy, number, user })

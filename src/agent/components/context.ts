@@ -1,5 +1,5 @@
 import type { Deps, Scope } from '../../base/tools/index.ts'
-import type { AgentConfig, Layers } from '../../config/index.ts'
+import type { AgentConfig, ReleaseSets } from '../../config/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { OwnLog } from '../../host/logs/index.ts'
 import type { Keyring } from '../../gossip/memberlist/index.ts'
@@ -19,9 +19,9 @@ export interface AgentDeps extends Deps {
   readonly log: AgentLog & OwnLog
   readonly pid: number
   /** Reads files, environment and flags again. @throws ConfigError */
-  readonly readConfig: (layers: Layers) => AgentConfig
+  readonly readConfig: (releaseSets: ReleaseSets) => AgentConfig
   /** Changes the releases of a configuration, and nothing else. @throws ConfigError */
-  readonly withLayers: (config: AgentConfig, layers: Layers) => AgentConfig
+  readonly withReleaseSets: (config: AgentConfig, releaseSets: ReleaseSets) => AgentConfig
   readonly startupAbort: StartupAbort
   /** Is called with each line that the main service prints. */
   readonly printOutput: (line: string) => void

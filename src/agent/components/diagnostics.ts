@@ -2,8 +2,8 @@ import { poll } from '../../base/tools/index.ts'
 import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
 import { type Applications, readRelease } from '../../replicas/applications/index.ts'
-import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
-import type { Schedules } from '../../replicas/schedules/index.ts'
+import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
+import type { Cron } from '../../replicas/cron/index.ts'
 import {
   answerFacts,
   askForSummary,
@@ -38,7 +38,7 @@ interface DiagnosedParts extends BalancerParts {
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
   readonly overview: Overview
-  readonly schedules: Schedules
+  readonly schedules: Cron
   readonly shipping: Shipping
 }
 

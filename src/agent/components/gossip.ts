@@ -137,7 +137,7 @@ export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancin
   )
   pingBalancers(serf, node, scope)
   const restart = () => agent.restart()
-  const readConfig = () => node.readConfig(config.layers)
+  const readConfig = () => node.readConfig(config.releaseSets)
   components.add({ alerts: followAddress(serf.local().ip, { ...node, readConfig, restart }, scope) })
 }
 

@@ -56,7 +56,7 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
     ],
   })
   if (containers === undefined) return
-  records.offer(LABELS_ATTACHMENT, () => containers.forOtherHosts())
+  records.attach(LABELS_ATTACHMENT, () => containers.forOtherHosts())
   const announce = () => {
     const told = containers.forOtherHosts()
     // Without a cluster key, other balancers cannot ask. The version then only tells them that they miss something.

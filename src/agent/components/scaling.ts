@@ -1,5 +1,5 @@
 import { componentLog } from '../../base/tools/index.ts'
-import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
+import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import { HostUsage, type Overrides, Scaling } from '../../replicas/autoscaler/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
+import { type ReportedDeploys, startDeploys } from '../../replicas/rollout/index.ts'
 import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
@@ -119,8 +119,11 @@ export async function manageDeploys(
       path: join(config.state_dir, 'deploys.json'),
       applications,
       offeredServices: (application, number) => {
-        const layer = applications.layerAfter(application, applications.offerOf(application, number))
-        return configuring.withLayer(application, layer).services
+        const releaseSet = applications.releaseSetAfter(
+          application,
+          applications.offerOf(application, number),
+        )
+        return configuring.withReleaseSet(application, releaseSet).services
       },
     },
     scope,

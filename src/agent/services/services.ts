@@ -40,7 +40,7 @@ import {
   Restarts,
   AutomaticRollback,
   withCurrentEnvFiles,
-} from '../../replicas/deploy/index.ts'
+} from '../../replicas/rollout/index.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'

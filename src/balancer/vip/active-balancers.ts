@@ -1,5 +1,5 @@
 /** Finds out which balancers are active for one address, from reports that come late or not at all. Pure. */
-import { NAME_CHARS_MAX, type Offer, type Other, OTHERS_MAX, type VipReport } from './report.ts'
+import { NAME_CHARS_MAX, type Transfer, type Other, OTHERS_MAX, type VipReport } from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
 /** A balancer's statement that it is the active balancer for the address. */
@@ -9,7 +9,7 @@ export interface Claim {
   readonly sinceMs: number
   readonly cause: MoveCause
   readonly heardAtMs: number
-  readonly offer?: Offer | undefined
+  readonly transfer?: Transfer | undefined
 }
 
 /**
@@ -108,7 +108,7 @@ export class ActiveBalancers {
   #believed(claims: readonly Claim[], nowMs: number): Claim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
     if (key !== this.#claimants.key) this.#claimants = { key, sinceMs: nowMs }
-    const isPlanned = claims.some(({ offer }) => claims.some(({ node }) => node === offer?.to))
+    const isPlanned = claims.some(({ transfer }) => claims.some(({ node }) => node === transfer?.to))
     const fromMs = this.#claimants.sinceMs + (isPlanned ? CONFIRM_PLANNED_MS : CONFIRM_MS)
     const confirmed = claims.filter(({ heardAtMs }) => heardAtMs >= fromMs)
     if (confirmed.length > 1) return confirmed

@@ -3,7 +3,7 @@
  * kernel should do comes out.
  *
  * A planned move has four steps. Each is a change in a report, so a lost report or a new agent does no harm.
- * 1. The active balancer makes an `offer` (`planned-move.ts`).
+ * 1. The active balancer begins a `transfer` (`planned-move.ts`).
  * 2. The successor is `taking`: it begins to forward packets of unknown connections to the active balancer.
  * 3. The successor raises its priority, and keepalived moves the address.
  * 4. The former active balancer `isDraining` until its last connection ends, for at most an hour. Until then,
@@ -29,8 +29,8 @@ import {
   type VipReport,
   bestFirst,
   isCandidate,
-  type Offer,
-  offer as offerSchema,
+  type Transfer,
+  transfer as transferSchema,
   type Other,
   type Standing,
 } from './report.ts'
@@ -56,10 +56,10 @@ export const memory = z.object({
   isDraining: z.boolean(),
   lastActive: z.string().optional(),
   /**
-   * The offer that this balancer is accepting. It is saved, because keepalived can complete the move
+   * The transfer that this balancer is accepting. It is saved, because keepalived can complete the move
    * while no agent runs.
    */
-  taking: z.object({ from: z.string(), offer: offerSchema }).optional(),
+  taking: z.object({ from: z.string(), offer: transferSchema }).optional(),
   /** Details of how this balancer became active. Undefined while it is not active. */
   active: z
     .object({
@@ -80,12 +80,12 @@ export const memory = z.object({
 export type Memory = z.output<typeof memory>
 
 /**
- * An offer of the address that this balancer is accepting. It was first seen at `sinceMs`, and last seen
+ * A transfer of the address that this balancer is accepting. It was first seen at `sinceMs`, and last seen
  * at `seenAtMs`.
  */
 interface Taking {
   readonly from: string
-  readonly offer: Offer
+  readonly transfer: Transfer
   readonly sinceMs: number
   readonly seenAtMs: number
 }
@@ -93,11 +93,11 @@ interface Taking {
 const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
 /**
  * The longest time that a move waits for the stick tables to reach the successor. The wait must end
- * before the offer expires. Otherwise a balancer that stops would break all its connections.
+ * before the transfer expires. Otherwise a balancer that stops would break all its connections.
  */
 const LEARNING_MS_MAX = 3_000
 /**
- * A successor continues the takeover this long after the offer has disappeared. The offer can disappear
+ * A successor continues the takeover this long after the transfer has disappeared. The transfer can disappear
  * before the successor sees the address on its interface.
  */
 const TAKING_LINGER_MS = 1_000
@@ -159,15 +159,20 @@ export class Election {
     this.#activeSinceMs = nowMs
     this.#waitsSinceMs = nowMs
     if (this.memory.isDraining) this.#loss = { atMs: nowMs, isExplained: true }
-    this.#taking = saved?.taking && { ...saved.taking, sinceMs: nowMs, seenAtMs: nowMs }
+    this.#taking = saved?.taking && {
+      from: saved.taking.from,
+      transfer: saved.taking.offer,
+      sinceMs: nowMs,
+      seenAtMs: nowMs,
+    }
   }
 
   get isActive(): boolean {
     return this.memory.active !== undefined
   }
 
-  get offer(): Offer | undefined {
-    return this.#plannedMove.offer
+  get transfer(): Transfer | undefined {
+    return this.#plannedMove.transfer
   }
 
   /**
@@ -181,7 +186,7 @@ export class Election {
     const hasSuccessor = this.#last?.view.others.some(
       other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
     )
-    const isMoving = this.offer !== undefined || this.#taking !== undefined
+    const isMoving = this.transfer !== undefined || this.#taking !== undefined
     return (
       this.#plannedMove.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
     )
@@ -196,28 +201,29 @@ export class Election {
   }
 
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
-    const { ip, offer } = this
+    const { ip, transfer } = this
     if (this.#last === undefined || !this.isActive)
       return { code: 'move-not-active', ip, active: this.active.names }
     const { view } = this.#last
-    if (offer === undefined) return targetOf(request, { ...view, former: this.#drainingFormer(view) })
-    // An open offer cannot be turned to another balancer.
-    const { to } = offer
+    if (transfer === undefined)
+      return targetOf(request, { ...view, former: this.#drainingFormer(view) })
+    // An open transfer cannot be turned to another balancer.
+    const { to } = transfer
     return (request.to ?? to) === to ? { to } : { code: 'move-running', ip, from: view.self.node, to }
   }
 
   /**
-   * Begins a move that an operator has requested. When the move succeeds or fails, `offer` becomes
+   * Begins a move that an operator has requested. When the move succeeds or fails, `transfer` becomes
    * undefined again.
    */
   beginMove(request: MoveRequest, nowMs: number): MoveTarget | MoveRefusal {
     const target = this.checkMove(request)
-    if ('code' in target || this.offer !== undefined || this.#last === undefined) return target
+    if ('code' in target || this.transfer !== undefined || this.#last === undefined) return target
     const { view } = this.#last
     const { to, waitsFor } = target
     if (waitsFor !== undefined)
       return { code: 'move-running', ip: this.ip, from: waitsFor, to: view.self.node }
-    this.#plannedMove.makeOffer({ to, cause: 'operator', isForced: request.isForced }, view, nowMs)
+    this.#plannedMove.beginTransfer({ to, cause: 'operator', isForced: request.isForced }, view, nowMs)
     return target
   }
 
@@ -231,7 +237,7 @@ export class Election {
     memory.lastActive = this.active.last
     if (memory.active === undefined) this.#standBy(view, nowMs)
     else this.#stayActive(memory.active, view, nowMs)
-    memory.taking = this.#taking && { from: this.#taking.from, offer: this.#taking.offer }
+    memory.taking = this.#taking && { from: this.#taking.from, offer: this.#taking.transfer }
     const wanted = {
       priority: this.#priorityOf(view, nowMs),
       isArmed: !memory.isListening,
@@ -268,7 +274,7 @@ export class Election {
         cause: active.cause,
         routedForMs,
       },
-      offer: this.offer,
+      offer: this.transfer,
       forwardsTo: wanted?.forwardTo?.node,
       conflict: this.active.conflict(nowMs),
     }
@@ -282,14 +288,14 @@ export class Election {
     if (isActive) return this.#becomeActive(view, nowMs)
     memory.active = undefined
     memory.isDraining = canDrain(view.self)
-    this.#loss = { atMs: nowMs, isExplained: this.offer !== undefined }
+    this.#loss = { atMs: nowMs, isExplained: this.transfer !== undefined }
     this.#plannedMove.end()
   }
 
   #becomeActive({ self, others }: ElectionView, nowMs: number): void {
     const taking = this.#taking
     const former = others.find(({ node }) => node === (taking?.from ?? this.active.last))
-    const cause = taking?.offer.cause ?? (this.active.last === undefined ? 'start' : 'failover')
+    const cause = taking?.transfer.cause ?? (this.active.last === undefined ? 'start' : 'failover')
     this.memory.active = {
       cause,
       chosenAs: cause === 'operator' ? self.health : undefined,
@@ -303,13 +309,17 @@ export class Election {
   }
 
   #claims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): Claim[] {
-    const claimOf = ({ node, active, heardAtMs, offer }: Other) =>
+    const claimOf = ({ node, active, heardAtMs, offer: transfer }: Other) =>
       active === undefined
         ? []
-        : { node, sinceMs: heardAtMs - active.forMs, cause: active.cause, heardAtMs, offer }
+        : { node, sinceMs: heardAtMs - active.forMs, cause: active.cause, heardAtMs, transfer }
     const fresh = others.filter(({ isFresh }) => isFresh).flatMap(claimOf)
     if (this.memory.active !== undefined) {
-      const own = { cause: this.memory.active.cause, sinceMs: this.#activeSinceMs, offer: this.offer }
+      const own = {
+        cause: this.memory.active.cause,
+        sinceMs: this.#activeSinceMs,
+        transfer: this.transfer,
+      }
       // Any member can forge gossip. So such a claim is never the youngest, and can only show a conflict.
       const gossiped = gossipClaims.map(claim => ({ ...own, ...claim, sinceMs: own.sinceMs - 1 }))
       return [...fresh, { ...own, node: self.node, heardAtMs: nowMs }, ...gossiped]
@@ -339,17 +349,17 @@ export class Election {
 
   #standBy(view: ElectionView, nowMs: number): void {
     const active = view.others.find(({ isFresh, role }) => isFresh && role === 'active')
-    this.#followOffer(view, nowMs)
+    this.#followTransfer(view, nowMs)
     this.#followDrain(view, active, nowMs)
     this.#lookForOverlap(view, active, nowMs)
     this.#listen(view, active, nowMs)
   }
 
-  #followOffer({ self, others, isLeaving }: ElectionView, nowMs: number): void {
-    const { node: from, offer } =
+  #followTransfer({ self, others, isLeaving }: ElectionView, nowMs: number): void {
+    const { node: from, offer: transfer } =
       others.find(other => other.isFresh && other.offer?.to === self.node) ?? {}
-    if (from !== undefined && offer !== undefined && this.memory.isVerified && !isLeaving)
-      this.#taking = { from, offer, sinceMs: this.#taking?.sinceMs ?? nowMs, seenAtMs: nowMs }
+    if (from !== undefined && transfer !== undefined && this.memory.isVerified && !isLeaving)
+      this.#taking = { from, transfer, sinceMs: this.#taking?.sinceMs ?? nowMs, seenAtMs: nowMs }
     if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
   }
 
@@ -407,7 +417,7 @@ export class Election {
   }
 
   /**
-   * True if this balancer may raise its priority to take an offered address. It must have set up packet
+   * True if this balancer may raise its priority to take a transfered address. It must have set up packet
    * forwarding (step 2 at the top of this file), and must no longer wait for stick tables.
    */
   #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
@@ -415,7 +425,7 @@ export class Election {
     if (taking === undefined || forwarding?.to !== taking.from) return false
     if (learningFrom.includes(taking.from) && taking.seenAtMs - taking.sinceMs < LEARNING_MS_MAX)
       return false
-    return forwarding.works || taking.offer.isForced
+    return forwarding.works || taking.transfer.isForced
   }
 
   #priorityOf(view: ElectionView, nowMs: number): number {

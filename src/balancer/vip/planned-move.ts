@@ -1,11 +1,11 @@
-/** The active balancer's side of a planned move: when it offers the address, and to whom. Pure. */
-import type { Offer } from './report.ts'
+/** The active balancer's side of a planned move: when it transfers the address, and to whom. Pure. */
+import type { Transfer } from './report.ts'
 import type { MoveCause } from './status.ts'
 import { successorOf } from './successor.ts'
 import type { ElectionView } from './view.ts'
 
-/** The time in which a successor must accept an offer. VRRP's own takeover time is added to it. */
-const OFFER_MS = 5_000
+/** The time in which a successor must accept a transfer. VRRP's own takeover time is added to it. */
+const TRANSFER_MS = 5_000
 /**
  * A stopping balancer waits this long for a successor that has all servers. Then it accepts any
  * successor.
@@ -18,13 +18,13 @@ const GOOD_SUCCESSOR_MS = 8_000
 export const ANY_SUCCESSOR_MS = 4_000
 
 export class PlannedMove {
-  #offer: { readonly offer: Offer; readonly untilMs: number } | undefined
-  #failedOffers = 0
+  #transfer: { readonly transfer: Transfer; readonly untilMs: number } | undefined
+  #failedTransfers = 0
   #leaving: { readonly sinceMs: number; urgentAtMs: number } | undefined
 
-  /** The offer that is open. It ends when this balancer loses the address, or its time is up. */
-  get offer(): Offer | undefined {
-    return this.#offer?.offer
+  /** The transfer that is open. It ends when this balancer loses the address, or its time is up. */
+  get transfer(): Transfer | undefined {
+    return this.#transfer?.transfer
   }
 
   /** True while a balancer that stops may still wait for a successor. */
@@ -32,14 +32,14 @@ export class PlannedMove {
     return this.#leaving !== undefined && nowMs < this.#leaving.urgentAtMs + ANY_SUCCESSOR_MS
   }
 
-  makeOffer(offer: Offer, { failover }: ElectionView, nowMs: number): void {
-    this.#offer = { offer, untilMs: nowMs + OFFER_MS + 4 * failover.interval }
+  beginTransfer(transfer: Transfer, { failover }: ElectionView, nowMs: number): void {
+    this.#transfer = { transfer, untilMs: nowMs + TRANSFER_MS + 4 * failover.interval }
   }
 
   /** Call it when this balancer has lost the address. */
   end(): void {
-    this.#offer = undefined
-    this.#failedOffers = 0
+    this.#transfer = undefined
+    this.#failedTransfers = 0
   }
 
   /**
@@ -54,25 +54,25 @@ export class PlannedMove {
   }
 
   /**
-   * Ends an expired offer. Makes a new offer if this balancer should not stay active.
+   * Ends an expired transfer. Makes a new transfer if this balancer should not stay active.
    * @param former the balancer that still has connections from the last move
    * @param isChosen true if an operator has chosen this balancer in spite of its present health
    */
   decide(view: ElectionView, former: string | undefined, isChosen: boolean, nowMs: number): void {
-    if (this.#offer !== undefined && nowMs >= this.#offer.untilMs) {
-      this.#offer = undefined
-      this.#failedOffers++
+    if (this.#transfer !== undefined && nowMs >= this.#transfer.untilMs) {
+      this.#transfer = undefined
+      this.#failedTransfers++
     }
     const cause = causeToLeave(view, isChosen)
-    if (this.#offer !== undefined || cause === undefined) return
+    if (this.#transfer !== undefined || cause === undefined) return
     const leaving = this.#leaving
     const { self, others, canServe } = view
     const isUrgent = leaving !== undefined && nowMs >= leaving.urgentAtMs
-    const failedOffers = this.#failedOffers
-    const target = successorOf({ self, others, former }, { canServe, isUrgent, failedOffers })
+    const failedTransfers = this.#failedTransfers
+    const target = successorOf({ self, others, former }, { canServe, isUrgent, failedTransfers })
     if (target === undefined) return
     if (target.waitsFor === undefined)
-      return this.makeOffer({ to: target.to, cause, isForced: true }, view, nowMs)
+      return this.beginTransfer({ to: target.to, cause, isForced: true }, view, nowMs)
     // A stop gives the connections of the running move as much time as its own ones.
     if (leaving !== undefined && nowMs - leaving.sinceMs < view.failover.drain)
       leaving.urgentAtMs = nowMs + GOOD_SUCCESSOR_MS

@@ -26,8 +26,8 @@ const ip = z.string().refine(text => canonicalIp(text) === text)
 const cause = z.enum(MOVE_CAUSES)
 
 /** The active balancer asks `to` to take the address. With `isForced`, `to` takes it even if connections break. */
-export const offer = z.object({ to: name, cause, isForced: z.boolean() })
-export type Offer = z.output<typeof offer>
+export const transfer = z.object({ to: name, cause, isForced: z.boolean() })
+export type Transfer = z.output<typeof transfer>
 
 const addressReport = z.object({
   ip: ip.or(z.literal(DNS)),
@@ -56,7 +56,7 @@ const addressReport = z.object({
   oldestMs: number.optional(),
   /** How long the balancer has been active, and why; and how long ago its hook has sent the visitors there. */
   active: z.object({ forMs: number, cause, routedForMs: number.optional() }).optional(),
-  offer: offer.optional(),
+  offer: transfer.optional(), // it keeps this name, because an upgrade mixes versions
   /**
    * The sender forwards packets of connections that it does not know. They go to this balancer,
    * which had the address before, or is handing it over now.

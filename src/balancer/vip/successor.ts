@@ -36,12 +36,12 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
  * @param options.canServe if false, visitors already get errors, so the move does not wait for the
  *   previous move to finish
  * @param options.isUrgent true if the balancer stops in a moment, so any successor is better than none
- * @param options.failedOffers the number of offers that were not accepted. After each, the next
+ * @param options.failedTransfers the number of transfers that were not accepted. After each, the next
  *   candidate is tried
  */
 export function successorOf(
   all: Balancers,
-  options: { readonly canServe: boolean; readonly isUrgent: boolean; readonly failedOffers: number },
+  options: { readonly canServe: boolean; readonly isUrgent: boolean; readonly failedTransfers: number },
 ): MoveTarget | undefined {
   const { self, former } = all
   const candidates = ranked(all)
@@ -49,7 +49,7 @@ export function successorOf(
   const good = replacementsAmong(candidates, all).filter(
     ({ livePools }) => !lacksServers || livePools > self.livePools,
   )
-  const next = good[options.failedOffers % good.length]
+  const next = good[options.failedTransfers % good.length]
   if (!options.isUrgent)
     return next && (options.canServe ? afterRunningMove(next, all) : { to: next.node })
   // The way back breaks no connection. A drained balancer hands the address on when it can.

@@ -82,7 +82,7 @@ test('a pool without servers on all balancers makes none of them worse', () => {
 
 test('a balancer that lacks servers hands over only to one that has more', () => {
   const lacking = { health: 'some-pools-empty', livePools: 1 } as const
-  const options = { canServe: false, isUrgent: false, failedOffers: 0 }
+  const options = { canServe: false, isUrgent: false, failedTransfers: 0 }
   const equal = other(2, lacking)
   expect(successorOf(among([equal, other(3, { isFresh: false })], lacking), options)).toBeUndefined()
   expect(successorOf(among([equal, other(3)], lacking), options)).toEqual({ to: 'lb-3' })
@@ -93,7 +93,7 @@ test('a balancer that stops waits for a successor with servers, until it must go
     successorOf(among([candidate], { health: 'leaving' }), {
       canServe: true,
       isUrgent,
-      failedOffers: 0,
+      failedTransfers: 0,
     })
   const justBooted = other(2, { livePools: 0 })
   expect(successor(justBooted, false)).toBeUndefined()
@@ -101,28 +101,28 @@ test('a balancer that stops waits for a successor with servers, until it must go
   expect(successor(other(2, { health: 'leaving' }), true)).toBeUndefined()
 })
 
-test('an offer that is not taken goes to the next successor', () => {
+test('a transfer that is not taken goes to the next successor', () => {
   const election = backup()
   const drained = view([other(2), other(3)], {
     hasAddress: true,
     self: { ...READY, health: 'drained' },
   })
   election.decide(drained, 0)
-  expect(election.offer?.to).toBe('lb-2')
+  expect(election.transfer?.to).toBe('lb-2')
   election.decide(drained, 6_000)
-  expect(election.offer?.to).toBe('lb-3')
+  expect(election.transfer?.to).toBe('lb-3')
 })
 
 test("an operator's choice of a drained balancer holds until its health changes", () => {
   const election = backup()
-  const offerAt = (nowMs: number, health: Standing['health']) => {
+  const transferAt = (nowMs: number, health: Standing['health']) => {
     election.decide(view([other(2)], { hasAddress: true, self: { ...READY, health } }), nowMs)
-    return election.offer?.to
+    return election.transfer?.to
   }
-  const offer = { to: 'lb-1', cause: 'operator', isForced: true } as const
-  election.decide(view([other(2, { ...HELD, offer })]), 0)
-  expect([offerAt(1, 'drained'), offerAt(2, 'ready')]).toEqual([undefined, undefined])
-  expect(offerAt(3, 'drained')).toBe('lb-2')
+  const transfer = { to: 'lb-1', cause: 'operator', isForced: true } as const
+  election.decide(view([other(2, { ...HELD, offer: transfer })]), 0)
+  expect([transferAt(1, 'drained'), transferAt(2, 'ready')]).toEqual([undefined, undefined])
+  expect(transferAt(3, 'drained')).toBe('lb-2')
 })
 
 test("an operator's move prefers a balancer that can take the connections, and else needs a yes", () => {
@@ -156,7 +156,7 @@ test('a balancer outbids the active balancer only after it can forward packets',
   expect(after(true).priority).toBeGreaterThan(ACTIVE)
 })
 
-test("a balancer waits for the active balancer's stick tables before it outbids it, but not until the offer ends", () => {
+test("a balancer waits for the active balancer's stick tables before it outbids it, but not until the transfer ends", () => {
   const active = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
   const election = backup()
   const priorityAt = (nowMs: number, learningFrom: string[]) =>

@@ -14,7 +14,7 @@ import {
   splitDomain,
   VERSION,
 } from '../../base/tools/index.ts'
-import { WATCH_MS_MAX } from '../../replicas/deploy/client.ts'
+import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import {
   failoverOf,

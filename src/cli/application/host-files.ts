@@ -20,7 +20,7 @@ import {
 import type { ApplicationReport } from '../../cluster/api/index.ts'
 import { readRelease, readSaved } from '../../replicas/applications/index.ts'
 import { pathsOf, type Release, userOf } from '../../replicas/applications/schema.ts'
-import { releasesOfRuns } from '../../replicas/schedules/index.ts'
+import { releasesOfRuns } from '../../replicas/cron/index.ts'
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
 import { killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'

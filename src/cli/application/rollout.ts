@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { joinNames, messageOf, shell } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
-import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/deploy/responses.ts'
+import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { writableVolumesOf } from '../../config/application.ts'
 import { isPartial, pathsOf } from '../../replicas/applications/schema.ts'

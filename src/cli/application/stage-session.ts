@@ -2,7 +2,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { RefusedError } from '../../cluster/api/index.ts'
-import type { DeployReport } from '../../replicas/deploy/responses.ts'
+import type { DeployReport } from '../../replicas/rollout/responses.ts'
 import { EXIT } from '../output/exit.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type Message, readMessages, writeMessage } from './channel.ts'

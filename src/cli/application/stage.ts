@@ -19,7 +19,7 @@ import {
   writeFileAtomic,
 } from '../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
-import type { DeployReport } from '../../replicas/deploy/responses.ts'
+import type { DeployReport } from '../../replicas/rollout/responses.ts'
 import { applicationOf, isBalancer } from '../../cluster/tags/tags.ts'
 import type { AssetsPlan, BuildCommand } from '../../config/application.ts'
 import { applicationsIn, readRelease, readSaved } from '../../replicas/applications/index.ts'
@@ -30,8 +30,8 @@ import {
   isPartial,
   type Release,
 } from '../../replicas/applications/schema.ts'
-import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
-import { releasesOfRuns } from '../../replicas/schedules/index.ts'
+import { askThrough, waitForRollout } from '../../replicas/rollout/client.ts'
+import { releasesOfRuns } from '../../replicas/cron/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
 import { startUnit } from '../host/systemd.ts'

@@ -1,6 +1,6 @@
 import { sleep, systemClock } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { askThrough, isSilence } from '../../replicas/deploy/client.ts'
+import { askThrough, isSilence } from '../../replicas/rollout/client.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'

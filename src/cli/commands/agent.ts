@@ -3,11 +3,11 @@ import {
   type AgentConfig,
   type ConfigInput,
   facilityNumber,
-  type Layers,
+  type ReleaseSets,
   loadConfig,
   loadLastGood,
   SETTINGS,
-  withLayers,
+  withReleaseSets,
 } from '../../config/index.ts'
 import type { Agent } from '../../agent/index.ts'
 import {
@@ -123,8 +123,9 @@ async function runAgent(
     log,
     pid: process.pid,
     startupAbort,
-    readConfig: (layers: Layers) => loadConfig({ ...input, env, layers }),
-    withLayers: (active: AgentConfig, layers: Layers) => withLayers({ ...input, env }, active, layers),
+    readConfig: (releaseSets: ReleaseSets) => loadConfig({ ...input, env, releaseSets }),
+    withReleaseSets: (active: AgentConfig, releaseSets: ReleaseSets) =>
+      withReleaseSets({ ...input, env }, active, releaseSets),
     printOutput: (line: string) => void process.stdout.write(`${line}\n`),
   }
   try {

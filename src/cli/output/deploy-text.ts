@@ -1,5 +1,5 @@
 /** The sentences about restarts, migrations and the requests that have tested a release. */
-import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/deploy/responses.ts'
+import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { formatCount, groupBy, hostOf, joinNames, shell, splitDomain } from '../../base/tools/index.ts'
 import { printable, printableLine } from './table.ts'
 

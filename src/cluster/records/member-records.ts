@@ -69,7 +69,7 @@ export class MemberRecords {
   readonly #known = new Map<string, Known>()
   readonly #fetching = new Set<string>()
   readonly #largeReads = new JobQueue()
-  readonly #offered = new Map<string, () => Attachment | undefined>()
+  readonly #attached = new Map<string, () => Attachment | undefined>()
   readonly #timer: TickTimer
   readonly #reportChange: () => void
   #wanted: string | undefined
@@ -89,9 +89,9 @@ export class MemberRecords {
     this.#pass()
   }
 
-  /** Offers an attachment of this host's record. @param read returns undefined while it is not known */
-  offer(name: string, read: () => Attachment | undefined): void {
-    this.#offered.set(name, read)
+  /** Adds an attachment to this host's record. @param read returns undefined while it is not known */
+  attach(name: string, read: () => Attachment | undefined): void {
+    this.#attached.set(name, read)
   }
 
   /** Fetches this attachment of each member from now on. Undefined fetches none. */
@@ -109,7 +109,7 @@ export class MemberRecords {
   /** Answers another agent, or a command. @throws NotFoundError */
   answer({ member, attachment = '' }: RequestOf<typeof FETCH>): ResponseOf<typeof FETCH> {
     if (member === this.#self)
-      return { lines: this.#deps.own().lines, attachment: this.#offered.get(attachment)?.() }
+      return { lines: this.#deps.own().lines, attachment: this.#attached.get(attachment)?.() }
     const known = this.#known.get(member)
     if (known === undefined) throw new NotFoundError('that is not a member of the cluster')
     return { lines: known.copy.lines }

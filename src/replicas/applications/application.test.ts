@@ -4,14 +4,14 @@ import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
 import { deferred } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import { Application, type ApplicationDeps } from './application.ts'
-import type { Layer } from './layer.ts'
+import type { ReleaseSet } from './release-set.ts'
 
 const OLD = { number: 1, release: 'a'.repeat(12), user: 'ann', atMs: 0 }
 
 /** Returns an application whose complete release is `OLD`, just after a boot. */
 function booted(deps: Partial<ApplicationDeps> = {}) {
   const clock = new VirtualClock()
-  const host: { layer?: Layer | undefined } = {}
+  const host: { releaseSet?: ReleaseSet | undefined } = {}
   const application = new Application('shop', { complete: [OLD], offers: [] }, undefined, {
     clock,
     completeInCluster: () => undefined,
@@ -20,7 +20,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     knowsCluster: () => true,
     hasOldServers: () => false,
     save: async () => undefined,
-    apply: async layer => void (host.layer = layer),
+    apply: async releaseSet => void (host.releaseSet = releaseSet),
     announce: () => undefined,
     onComplete: () => undefined,
     ...deps,
@@ -34,7 +34,7 @@ test('workers start after a boot, also if a member has filled the shared state',
     setCompleteInCluster: () => Promise.reject(new RefusedError('the shared state is full')),
   })
   await application.pass().catch(() => undefined)
-  expect(host.layer).toMatchObject({ complete: OLD.release, hasWorkers: true })
+  expect(host.releaseSet).toMatchObject({ complete: OLD.release, hasWorkers: true })
 })
 
 test('a host refuses a deploy whose number no later deploy could exceed', async () => {
@@ -57,7 +57,7 @@ test('a host that is about to complete a deploy has not missed it', async () => 
 test('a host that is slow to switch says so, keeps its lease, and reports a late failure', async () => {
   const reload = deferred()
   const { application, next, clock } = booted({
-    apply: layer => (layer?.tried ? reload.promise : Promise.resolve()),
+    apply: releaseSet => (releaseSet?.tried ? reload.promise : Promise.resolve()),
   })
   await application.offer(next)
   const request = { ...next, application: 'shop', job: 'lb', stage: 'servers' } as const

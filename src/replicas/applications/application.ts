@@ -6,7 +6,7 @@ import {
   type RequestOf,
   type Stage,
 } from '../../cluster/api/index.ts'
-import { hasReached, type Layer } from './layer.ts'
+import { hasReached, type ReleaseSet } from './release-set.ts'
 import { type Deploy, EMPTY_RELEASE, releaseNameOf, type SavedApplication } from './schema.ts'
 
 export type LeaseRequest = RequestOf<'POST /internal/lease'>
@@ -37,8 +37,8 @@ export interface ApplicationDeps {
   /** True while an instance with replaced settings takes requests. */
   readonly hasOldServers: () => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
-  /** Activates a layer, or removes it. The services change in the background. @throws if nothing has changed */
-  readonly apply: (layer: Layer | undefined, user: string) => Promise<void>
+  /** Activates a release set, or removes it. The services change in the background. @throws if nothing has changed */
+  readonly apply: (releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
   readonly announce: (complete: number | undefined, tried: number | undefined) => void
   readonly onComplete: (deploy: Deploy) => void
 }
@@ -67,13 +67,18 @@ export class Application {
   #saved: SavedApplication
   /** It is not saved, so a new agent begins with the complete release. */
   #lease: Lease | undefined
-  #active: Layer | undefined
+  #active: ReleaseSet | undefined
   #announced: readonly [complete: number | undefined, tried: number | undefined]
   #hasCheckedCluster: boolean
   #problem: string | undefined
 
-  /** @param active the layer with which the agent has started */
-  constructor(name: string, saved: SavedApplication, active: Layer | undefined, deps: ApplicationDeps) {
+  /** @param active the release set with which the agent has started */
+  constructor(
+    name: string,
+    saved: SavedApplication,
+    active: ReleaseSet | undefined,
+    deps: ApplicationDeps,
+  ) {
     this.name = name
     this.#saved = saved
     this.#active = active
@@ -171,7 +176,7 @@ export class Application {
     }
   }
 
-  /** Activates the layer again, after root has replaced the file of a release. @throws the errors of `pass` */
+  /** Activates the release set again, after root has replaced the file of a release. @throws the errors of `pass` */
   reload(): Promise<void> {
     return this.#queue.run(() => {
       this.#active = undefined
@@ -179,7 +184,7 @@ export class Application {
     })
   }
 
-  /** Makes the host follow the rule. Call it each second. @throws if the layer or the state cannot be changed */
+  /** Makes the host follow the rule. Call it each second. @throws if the release set or the state cannot be changed */
   pass(): Promise<void> {
     return this.#queue.run(() => this.#pass())
   }
@@ -212,10 +217,10 @@ export class Application {
       // A member can also fill the shared state. That must not keep this host from its rule.
       if (own !== undefined && own.number > (inCluster?.number ?? 0))
         await setCompleteInCluster({ number: own.number, release: own.release }).catch(() => undefined)
-      const layer = this.#wantedLayer()
-      if (!isDeepStrictEqual(layer, this.#active))
-        await apply(layer, (this.#lease?.deploy ?? own)?.user ?? 'deploy')
-      this.#active = layer
+      const releaseSet = this.#wantedReleaseSet()
+      if (!isDeepStrictEqual(releaseSet, this.#active))
+        await apply(releaseSet, (this.#lease?.deploy ?? own)?.user ?? 'deploy')
+      this.#active = releaseSet
       this.#announce()
       this.#problem = undefined
     } catch (failure) {
@@ -275,7 +280,7 @@ export class Application {
     return this.#saved.offers.find(offer => offer.number === number && offer.release === release)
   }
 
-  #wantedLayer(): Layer | undefined {
+  #wantedReleaseSet(): ReleaseSet | undefined {
     const { complete, databases } = this.#saved
     const { deploy, stage, tries = [] } = this.#lease ?? {}
     const tried =

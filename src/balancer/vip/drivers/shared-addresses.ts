@@ -231,9 +231,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const target = election.beginMove(request, this.#deps.clock.nowMs())
     if ('code' in target) throw new MoveRefusedError(target)
     const { to } = target
-    const { offer } = election
+    const { transfer } = election
     this.wake()
-    await this.#waitUntil(() => election.offer !== offer)
+    await this.#waitUntil(() => election.transfer !== transfer)
     const hasMoved = () => election.active.names.includes(to)
     if (!election.isActive) await this.#waitUntil(hasMoved, ANY_SUCCESSOR_MS)
     if (hasMoved()) return target

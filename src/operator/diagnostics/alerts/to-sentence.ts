@@ -1,7 +1,7 @@
 /** Joins the sentences of all modules, for reports, the event log and the log. */
 import { CERTIFICATE_SENTENCES, type CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import { type Log, type LogFields, sentenceMaker } from '../../../base/tools/index.ts'
-import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/deploy/sentences.ts'
+import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/rollout/sentences.ts'
 import { DRAIN_SENTENCES, type PoolBelowMinimum } from '../../../balancer/drain/sentences.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import { DRIFTS, SETTINGS } from '../../../balancer/haproxy/sentences.ts'

@@ -21,7 +21,7 @@ import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
-import { domainsOf, type Layer, servicesOf, touchedDatabases } from '../layer.ts'
+import { domainsOf, type ReleaseSet, servicesOf, touchedDatabases } from '../release-set.ts'
 import {
   APPLICATION_NAME,
   type Deploy,
@@ -39,8 +39,8 @@ interface ApplicationsDeps {
   readonly log: Log
   readonly stateDir: string
   readonly runDir: string
-  /** The layers with which the agent has started. */
-  readonly layers: Readonly<Record<string, Layer>>
+  /** The release sets with which the agent has started. */
+  readonly releaseSets: Readonly<Record<string, ReleaseSet>>
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
   readonly tags: Pick<NodeTags, 'setDeploy'>
@@ -48,7 +48,7 @@ interface ApplicationsDeps {
   readonly eventLog: Pick<EventLog, 'append'>
 }
 
-type Apply = (application: string, layer: Layer | undefined, user: string) => Promise<void>
+type Apply = (application: string, releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
 
 const PASS_MS = 1_000
 
@@ -165,11 +165,11 @@ export class Applications {
     })
   }
 
-  /** Returns the layer that would be active if a deploy were complete. */
-  layerAfter(
+  /** Returns the release set that would be active if a deploy were complete. */
+  releaseSetAfter(
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
-  ): Layer {
+  ): ReleaseSet {
     const databases = keepsDatabases === true ? this.#get(name).saved.databases : release
     return { complete: release, databases, hasWorkers: true }
   }
@@ -259,7 +259,7 @@ export class Applications {
   }
 
   #open(name: string): Application {
-    const { clock, stateDir, runDir, layers, serf, state, tags, supervisor, eventLog } = this.#deps
+    const { clock, stateDir, runDir, releaseSets, serf, state, tags, supervisor, eventLog } = this.#deps
     const file = new StateFile(pathsOf(stateDir, name).state, SavedApplication)
     const others = () =>
       serf.members().flatMap(member => {
@@ -267,7 +267,7 @@ export class Applications {
         const number = completeNumberIn(member, name)
         return number === undefined || node === serf.local().name ? [] : { number, status }
       })
-    return new Application(name, savedOrNothing(stateDir, name), layers[name], {
+    return new Application(name, savedOrNothing(stateDir, name), releaseSets[name], {
       clock,
       completeInCluster: () => this.#inCluster.get(name),
       setCompleteInCluster: deploy => this.#inCluster.set(name, deploy),
@@ -280,10 +280,10 @@ export class Applications {
             Boolean(spec.application === name && endpoint && difference && now === 'ready'),
           ),
       save: saved => file.write(saved),
-      apply: async (layer, user) => {
-        await this.#apply(name, layer, user)
+      apply: async (releaseSet, user) => {
+        await this.#apply(name, releaseSet, user)
         this.#switched.add(name)
-        noteWorkers(runDir, name, layer?.hasWorkers === true)
+        noteWorkers(runDir, name, releaseSet?.hasWorkers === true)
       },
       announce: (complete, tried) => {
         tags.setDeploy(name, complete, tried)

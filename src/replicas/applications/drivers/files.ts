@@ -1,7 +1,7 @@
 /** Reads the files of applications. The configuration needs them at once, so nothing here is asynchronous. */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
-import type { Layer } from '../layer.ts'
+import type { ReleaseSet } from '../release-set.ts'
 import {
   APPLICATION_NAME,
   applicationsFolderOf,
@@ -32,8 +32,12 @@ export function readRelease(stateDir: string, application: string, id: string): 
   return release
 }
 
-/** Returns the layer with which an agent starts. @throws the errors of `readSaved` */
-export function savedLayerOf(stateDir: string, runDir: string, application: string): Layer | undefined {
+/** Returns the release set with which an agent starts. @throws the errors of `readSaved` */
+export function savedReleaseSetOf(
+  stateDir: string,
+  runDir: string,
+  application: string,
+): ReleaseSet | undefined {
   const { complete, databases } = readSaved(stateDir, application)
   const hasWorkers = existsSync(workersFileOf(runDir, application))
   return complete[0] && { complete: complete[0].release, tried: undefined, databases, hasWorkers }

@@ -68,7 +68,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   async write(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
     try {
       const index = indexAt(this.#index, records.at(-1)?.atMs ?? 0)
-      if (index !== this.#checkedIndex) await this.#offerTemplate(index, signal)
+      if (index !== this.#checkedIndex) await this.#installTemplate(index, signal)
       this.#checkedIndex = index
       return await this.#target.writePage(records, batch => this.#send(batch, signal))
     } catch (failure) {
@@ -134,7 +134,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * lines can be sent without the template.
    * @throws only if the server is unreachable or busy, or refuses the login
    */
-  async #offerTemplate(index: string, signal: AbortSignal): Promise<void> {
+  async #installTemplate(index: string, signal: AbortSignal): Promise<void> {
     const { name, body } = indexTemplate(this.#index)
     const path = `/_index_template/${name}`
     try {

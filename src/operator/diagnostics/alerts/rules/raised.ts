@@ -16,7 +16,7 @@ import {
   APPLICATION_ALERTS,
   type ApplicationAlert,
 } from '../../../../replicas/applications/sentences.ts'
-import { SCHEDULE_ALERTS, type ScheduleAlert } from '../../../../replicas/schedules/sentences.ts'
+import { SCHEDULE_ALERTS, type ScheduleAlert } from '../../../../replicas/cron/sentences.ts'
 import { SINK_ALERTS, type SinkAlert } from './sinks.ts'
 
 export type ModuleAlert =

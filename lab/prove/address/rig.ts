@@ -12,7 +12,7 @@ const WAIT_MS_MAX = 90_000
 const LOOK_EVERY_MS = 100
 
 /** Each method throws the reason of `signal` as soon as that is aborted. */
-export class Stage implements AsyncDisposable {
+export class Rig implements AsyncDisposable {
   readonly tier: AddressTier
   readonly signal: AbortSignal
 
@@ -22,17 +22,17 @@ export class Stage implements AsyncDisposable {
   }
 
   /** Starts three balancers and two servers, and waits until each balancer could take the address. */
-  static async open(signal: AbortSignal): Promise<Stage> {
+  static async open(signal: AbortSignal): Promise<Rig> {
     const balancer = { failover: { drain: `${DRAIN_MS}ms` }, pools: { web: { check: CHECK } } }
     const config = { balancers: 3, servers: 2, webapp: TRANSFER_APP, settings: () => ({ balancer }) }
-    const stage = new Stage(await AddressTier.start(config), signal)
+    const rig = new Rig(await AddressTier.start(config), signal)
     try {
-      await stage.untilSteady()
-      return stage
+      await rig.untilSteady()
+      return rig
     } catch (cause) {
-      await using _ = stage
+      await using _ = rig
       signal.throwIfAborted()
-      throw new Error(`the hosts did not come up: ${messageOf(cause)}; ${stage.keepLogs()}`, { cause })
+      throw new Error(`the hosts did not come up: ${messageOf(cause)}; ${rig.keepLogs()}`, { cause })
     }
   }
 

@@ -1,11 +1,11 @@
 import type { Applications } from '../../replicas/applications/index.ts'
-import { Schedules } from '../../replicas/schedules/index.ts'
+import { Cron } from '../../replicas/cron/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Runs the services with `schedule` at their times, and when an operator asks. */
-export async function runSchedules(node: NewNode, applications: Applications): Promise<Schedules> {
+export async function runSchedules(node: NewNode, applications: Applications): Promise<Cron> {
   const { config, scope, components } = node
-  const schedules = await Schedules.start({ ...node, applications, stateDir: config.state_dir }, scope)
+  const schedules = await Cron.start({ ...node, applications, stateDir: config.state_dir }, scope)
   components.add({
     api: {
       'GET /internal/run-host': ({ service }) => ({ node: schedules.hostFor(service) }),

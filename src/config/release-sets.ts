@@ -4,38 +4,38 @@ import { messageOf } from '../base/tools/index.ts'
 import type { ServiceSpec } from '../host/supervisor/index.ts'
 import {
   applicationsIn,
-  type Layer,
+  type ReleaseSet,
   readRelease,
-  savedLayerOf,
+  savedReleaseSetOf,
   settingsOf,
   splitWritableLayers,
 } from '../replicas/applications/index.ts'
-import { contestedNames } from './application-claims.ts'
+import { contestedNames } from './contested-names.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { isJoinedList } from './source.ts'
 import { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
 
-export type Layers = Readonly<Record<string, Layer>>
+export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
 
-interface ReadLayers {
-  readonly layers: Layers
+interface ReadReleaseSets {
+  readonly releaseSets: ReleaseSets
   readonly sources: readonly SettingsSource[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
   readonly applications: ReadonlyMap<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>
 }
 
 /**
- * Reads the layers. Never throws: errors are in the sources.
+ * Reads the release sets. Never throws: errors are in the sources.
  * @param operators the operator's settings, which name the folders
  * @param wanted default: the complete release of each application. One that cannot be read is then left
  *   out with a warning, so that the agent still starts
  */
-export function readLayers(operators: unknown, wanted: Layers | undefined): ReadLayers {
+export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefined): ReadReleaseSets {
   const { state_dir, run_dir, balancer } = operators as Readonly<Record<string, unknown>>
   const stateDir = FileSchema.shape.state_dir.safeParse(state_dir).data ?? ''
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data ?? ''
-  const layers: Record<string, Layer> = {}
+  const releaseSets: Record<string, ReleaseSet> = {}
   const sources: SettingsSource[] = []
   const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>()
   const claimants: { name: string; balancer: unknown }[] = []
@@ -43,12 +43,13 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
     try {
-      const layer = wanted?.[name] ?? savedLayerOf(stateDir, runDir, name)
-      if (layer === undefined) continue
+      const releaseSet = wanted?.[name] ?? savedReleaseSetOf(stateDir, runDir, name)
+      if (releaseSet === undefined) continue
       const key = JSON.stringify([stateDir, name, balancer])
-      const known = readBefore.get(layer)
-      const read = known?.key === key ? known : { key, ...readLayer(stateDir, name, layer, balancer) }
-      readBefore.set(layer, read)
+      const known = readBefore.get(releaseSet)
+      const read =
+        known?.key === key ? known : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer) }
+      readBefore.set(releaseSet, read)
       const { value, writableLayers } = read
       const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
       const problems = sources
@@ -62,7 +63,7 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
         problems.push(...contestedNames(claimant, other).map(problem => ({ ...problem, where })))
       claimants.push(claimant)
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
-      layers[name] = layer
+      releaseSets[name] = releaseSet
       for (const [service, writableLayer] of writableLayers)
         applications.set(service, { application: name, ...(writableLayer && { writableLayer }) })
     } catch (failure) {
@@ -72,15 +73,18 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
       sources.push({ ...EMPTY_SOURCE, ...(wanted === undefined ? { warnings } : { problems }) })
     }
   }
-  return { layers, sources, applications }
+  return { releaseSets, sources, applications }
 }
 
-/** The settings of the layers that are in use. A release never changes, so a deploy reads only its own. */
-const readBefore = new WeakMap<Layer, ReturnType<typeof readLayer> & { readonly key: string }>()
+/** The settings of the release sets that are in use. A release never changes, so a deploy reads only its own. */
+const readBefore = new WeakMap<
+  ReleaseSet,
+  ReturnType<typeof readReleaseSet> & { readonly key: string }
+>()
 
 /** @param balancer the operator's section. Without it, the host is no balancer */
-function readLayer(stateDir: string, name: string, layer: Layer, balancer: unknown) {
-  const whole = settingsOf(layer, id => readRelease(stateDir, name, id))
+function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet, balancer: unknown) {
+  const whole = settingsOf(releaseSet, id => readRelease(stateDir, name, id))
   const { settings, writableLayers } = splitWritableLayers(whole)
   const { balancer: pools, ...others } = settings
   const own = balancer !== undefined && pools && withFrontendsOf(balancer, pools)

@@ -1,5 +1,5 @@
 /**
- * deploy: gives an application its new release, host by host. The agent runs a deploy as a job, so the
+ * rollout: gives an application its new release, host by host. The agent runs a deploy as a job, so the
  * deploy outlives the command that has started it. This module prints nothing: it keeps a state and events,
  * which commands follow. If the agent ends, the event log records how far the deploy got.
  * - On the host that runs the deploy: `jobs.ts` starts it, and `release-deploy.ts` carries it out through the

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Layer, settingsOf, touchedDatabases } from './layer.ts'
+import { type ReleaseSet, settingsOf, touchedDatabases } from './release-set.ts'
 import type { Release } from './schema.ts'
 
 function releaseOf(v: number, ip: string, more: object = {}): Release {
@@ -17,9 +17,9 @@ const RELEASES: Record<string, Release> = {
   old: releaseOf(1, 'a', { gone: { v: 1 } }),
   next: releaseOf(2, 'b'),
 }
-const settings = (layer: Partial<Layer>) =>
+const settings = (releaseSet: Partial<ReleaseSet>) =>
   settingsOf(
-    { complete: 'old', databases: 'old', hasWorkers: true, ...layer },
+    { complete: 'old', databases: 'old', hasWorkers: true, ...releaseSet },
     id => RELEASES[id] as Release,
   )
 
@@ -74,8 +74,12 @@ test('a redirect stays with its domain while a service is renamed', () => {
     return { databases: [], settings: { services: {}, balancer: { pools } } }
   }
   const redirectsAt = (stage: 'all' | 'domains') => {
-    const layer = { complete: 'web', tried: { release: 'front', stage, tries: [] }, hasWorkers: true }
-    const pools = settingsOf(layer, read).balancer?.pools
+    const releaseSet = {
+      complete: 'web',
+      tried: { release: 'front', stage, tries: [] },
+      hasWorkers: true,
+    }
+    const pools = settingsOf(releaseSet, read).balancer?.pools
     return ['web', 'front'].map(name => pools?.[name]?.['redirect_from'] ?? [])
   }
   expect(redirectsAt('all')).toEqual([['www.a.org'], []])
@@ -117,8 +121,8 @@ test('an outdated host keeps its servers and its database, but no worker', () =>
 test('an outdated host stops a worker with scale.per_host, and leaves shared replicas to placement', () => {
   const services = { fixed: { scale: { per_host: 2 } }, shared: { scale: 2 } }
   const release = { ...releaseOf(1, 'a'), databases: [], settings: { services } } as Release
-  const layer = { complete: 'old', databases: 'old', hasWorkers: false } as const
-  expect(Object.keys(settingsOf(layer, () => release).services)).toEqual(['shared'])
+  const releaseSet = { complete: 'old', databases: 'old', hasWorkers: false } as const
+  expect(Object.keys(settingsOf(releaseSet, () => release).services)).toEqual(['shared'])
 })
 
 test('a new host restarts no database, but a new image does', () => {

@@ -13,7 +13,7 @@ import { deployAgain } from '../applications/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
-/** The stage that the replacement of a service has reached. */
+/** How far the replacement of a service is. */
 export type Rollout =
   | Extract<DrainAlert, { readonly code: 'budget-waits' }>
   /**

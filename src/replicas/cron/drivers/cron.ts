@@ -42,7 +42,7 @@ import {
 import { type ScheduleAlert, timeText, toSentence } from '../sentences.ts'
 import { savedPathOf, SavedSchedules, type SavedService } from './saved.ts'
 
-interface SchedulesDeps {
+interface CronDeps {
   readonly node: string
   readonly clock: Clock
   readonly log: Log
@@ -81,8 +81,8 @@ const UNKNOWN_END: RunEnd = { code: 'exited', status: undefined }
 const UNKNOWN_RESULT = 'its end is not known; its host may have gone down'
 
 /** Runs the scheduled services of this host, and reports those of the cluster. */
-export class Schedules {
-  readonly #deps: SchedulesDeps
+export class Cron {
+  readonly #deps: CronDeps
   readonly #table: Table<RunReport>
   readonly #drains: Drains
   readonly #releases: CompleteReleases
@@ -94,7 +94,7 @@ export class Schedules {
   #knowsCluster = false
   #isStopped = false
 
-  private constructor(deps: SchedulesDeps) {
+  private constructor(deps: CronDeps) {
     this.#deps = deps
     this.#table = deps.state.table('run', RunReport)
     this.#drains = new Drains(deps)
@@ -104,8 +104,8 @@ export class Schedules {
   }
 
   /** Takes over the runs of the previous agent. Never throws. */
-  static async start(deps: SchedulesDeps, scope: Scope): Promise<Schedules> {
-    const schedules = new Schedules(deps)
+  static async start(deps: CronDeps, scope: Scope): Promise<Cron> {
+    const schedules = new Cron(deps)
     await schedules.#restore()
     const wake = () => schedules.#own.size > 0 && schedules.#passAfter(PAUSE_MS.min)
     for (const source of [deps.serf, deps.applications, schedules.#table, schedules.#drains])

@@ -6,7 +6,7 @@ import type { Domain, LeaseReport } from './responses.ts'
 import type { Release } from './schema.ts'
 
 /** The releases of one application that are active on this host. */
-export interface Layer {
+export interface ReleaseSet {
   /** The id of the last complete release. Undefined during the first deploy. */
   readonly complete?: string | undefined
   /** The release of an open lease. The services of `stage` run, and so do those in `tries`. */
@@ -25,24 +25,26 @@ type Service = Settings['services'][string]
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
- * Returns the settings of a layer. An open deploy removes nothing and adds no domain, so that its way back is
+ * Returns the settings of a release set. An open deploy removes nothing and adds no domain, so that its way back is
  * always open. It changes no scheduled service either. In its last stage, a domain can move to another pool, while the old one still has its servers.
  * @param read returns the release with an id
  */
-export function settingsOf(layer: Layer, read: (id: string) => Release): Settings {
-  const [old, next, databases] = [layer.complete, layer.tried?.release, layer.databases].map(id =>
-    id === undefined ? NO_RELEASE : read(id),
-  ) as [Release, Release, Release]
+export function settingsOf(releaseSet: ReleaseSet, read: (id: string) => Release): Settings {
+  const [old, next, databases] = [
+    releaseSet.complete,
+    releaseSet.tried?.release,
+    releaseSet.databases,
+  ].map(id => (id === undefined ? NO_RELEASE : read(id))) as [Release, Release, Release]
   const services = { ...old.settings.services }
-  const { stage, tries = [] } = layer.tried ?? {}
+  const { stage, tries = [] } = releaseSet.tried ?? {}
   for (const [name, service] of Object.entries(next.settings.services))
     if (!isScheduled(service) && (hasReached(stage, stageOf(name, next, old)) || tries.includes(name)))
       services[name] = hasReached(stage, 'all') ? service : withFormerSharing(service, services[name])
   for (const name of databases.databases) services[name] = databases.settings.services[name] ?? {}
   const running = Object.entries(services).filter(
-    ([name, service]) => layer.hasWorkers || tries.includes(name) || !isWorker(service),
+    ([name, service]) => releaseSet.hasWorkers || tries.includes(name) || !isWorker(service),
   )
-  const balancer = balancerOf(old, next, hasReached(layer.tried?.stage, 'domains'))
+  const balancer = balancerOf(old, next, hasReached(releaseSet.tried?.stage, 'domains'))
   return {
     ...next.settings,
     ...old.settings,

@@ -12,10 +12,10 @@ const SHOP = '{ pools: { web: { domains: shop.example.org } } }'
 
 /** Loads the settings of a balancer with these applications. Each has the pool `web`. */
 function load(balancers: Readonly<Record<string, string>>) {
-  const stateDir = mkdtempSync(join(tmpdir(), 'layers-'))
+  const stateDir = mkdtempSync(join(tmpdir(), 'releaseSets-'))
   onTestFinished(() => rmSync(stateDir, { recursive: true }))
   const host = { destination: 'lb', ip: '10.0.0.1', stateDir, isBalancer: true }
-  const layers = Object.entries(balancers).map(([name, balancer]) => {
+  const releaseSets = Object.entries(balancers).map(([name, balancer]) => {
     const text = `{ name: ${name}, hosts: lb, services: { web: { image: a, port: 80, pool: web } }, balancer: ${balancer} }`
     const release = releaseFor(
       readApplication([{ path: 'muster.yaml', text }], {}),
@@ -29,7 +29,10 @@ function load(balancers: Readonly<Record<string, string>>) {
   })
   const own = `{ state_dir: ${stateDir}, balancer: { frontends: { http: { bind: ":80" } }, pools: {} } }`
   const files = [{ kind: 'file', path: '/muster.yaml' }] as const
-  return loadConfig({ files, layers: Object.fromEntries(layers) }, fakeWorld({ '/muster.yaml': own }))
+  return loadConfig(
+    { files, releaseSets: Object.fromEntries(releaseSets) },
+    fakeWorld({ '/muster.yaml': own }),
+  )
 }
 
 function routed(route: string): string {
