@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { readApplication, withSecrets } from '../src/config/application.ts'
+import { readApplication, withSecrets } from '../src/application/index.ts'
 
 test('the example with PostgreSQL is a valid file of an application', () => {
   const text = readFileSync(new URL('postgres/muster.yaml', import.meta.url), 'utf8')

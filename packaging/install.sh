@@ -13,7 +13,8 @@ shift
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
 
 # Another deploy may have installed this build meanwhile. A second handover would end that deploy's job.
-if [ "$(dpkg-query -W -f '${db:Status-Status}' muster 2>/dev/null)" = installed ] && cmp -s dist/main.js /usr/lib/muster/dist/main.js; then
+if [ "$(dpkg-query -W -f '${db:Status-Status}' muster 2>/dev/null)" = installed ] && cmp -s dist/main.js /usr/lib/muster/dist/main.js &&
+  diff -r packaging/scripts /usr/lib/muster/packaging/scripts >/dev/null; then
   version=-
 fi
 

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { Document, parse } from 'yaml'
-import { readApplication, withSecrets } from '../src/config/application.ts'
+import { readApplication, withSecrets } from '../src/application/index.ts'
 import { COMMON_SETTINGS, configurationDocument, schemaDocument } from './document.ts'
 
 const root = fileURLToPath(new URL('../', import.meta.url))
@@ -20,5 +20,7 @@ test("the examples of the common settings are together a valid application's fil
   const file = new Document({})
   for (const [key, example] of COMMON_SETTINGS) file.setIn(key.split('.'), parse(example))
   const application = readApplication([{ path: 'muster.yaml', text: file.toString() }], {})
-  expect(withSecrets(application, { SHOP_API_KEY: 'a-secret' }, () => '').secrets).toEqual(['a-secret'])
+  expect(withSecrets(application, { SHOP_API_KEY: 'a-secret' }, () => '').application.secrets).toEqual([
+    'a-secret',
+  ])
 })

@@ -6,7 +6,7 @@ import {
   APPLICATION_KEYS,
   ApplicationFileSchema,
   POOL_KEYS,
-} from '../src/config/application-file.ts'
+} from '../src/application/file/file.ts'
 
 /** The part of JSON Schema that is read here. */
 export interface JsonSchema {

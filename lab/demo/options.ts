@@ -1,7 +1,7 @@
+import { UsageError } from '../../src/base/tools/index.ts'
 import { toChoice } from '../../src/cli/options/to-choice.ts'
 import { toInteger } from '../../src/cli/options/to-integer.ts'
 import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
-import { UsageError } from '../../src/cli/output/usage-error.ts'
 
 const SETTINGS = ['template', 'seconds', 'rate'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const

@@ -1,7 +1,6 @@
-import { parseDuration } from '../../src/base/tools/index.ts'
+import { parseDuration, UsageError } from '../../src/base/tools/index.ts'
 import { type Kind, KINDS } from '../load/kinds.ts'
 import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
-import { UsageError } from '../../src/cli/output/usage-error.ts'
 import { toChoice } from '../../src/cli/options/to-choice.ts'
 import { toInteger } from '../../src/cli/options/to-integer.ts'
 

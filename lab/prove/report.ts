@@ -1,4 +1,4 @@
-import { type Clock, systemClock } from '../../src/base/tools/index.ts'
+import { type Clock, printable, systemClock } from '../../src/base/tools/index.ts'
 import {
   type ActStats,
   KINDS,
@@ -8,7 +8,7 @@ import {
   type ProcessLag,
 } from '../load/index.ts'
 import { print, printJson, printMessage, type Format } from '../../src/cli/output/output.ts'
-import { formatTable, printable } from '../../src/cli/output/table.ts'
+import { formatTable } from '../../src/cli/output/table.ts'
 
 /** The result of one act of a scenario. */
 export interface ActResult {

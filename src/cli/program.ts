@@ -268,8 +268,8 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
     }
   }
   // Only `muster deploy` uses it, so the help and the completion leave it out.
-  if (isNeeded('stage') && !isNeeded('status'))
-    define(muster.command('stage <application>'), (await import('./commands/stage.ts')).command)
+  if (isNeeded('receive') && !isNeeded('status'))
+    define(muster.command('receive <application>'), (await import('./commands/receive.ts')).command)
   return muster.helpCommand('help [command]', 'print the help of a command; --all lists all commands')
 }
 
@@ -328,7 +328,7 @@ function define(command: Command, spec: CommandSpec): void {
   )
   command.action(async () => {
     if (spec.remote !== undefined && (await isForApplication(command.opts())))
-      return await (await import('./application/remote-commands.ts')).runRemotely(command, spec.remote)
+      return await (await import('./client/remote-commands.ts')).runRemotely(command, spec.remote)
     // If no agent answers, `run` throws the error.
     if (spec.connection === 'api')
       await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
@@ -351,5 +351,7 @@ async function isForApplication({ file, host, socket, rpcAddr }: OptionValues): 
   const { MUSTER_FILE, MUSTER_API_SOCKET, MUSTER_RUN_DIR, SERF_RPC_ADDR } = process.env
   if (MUSTER_FILE !== undefined) return true
   if (MUSTER_API_SOCKET || MUSTER_RUN_DIR || SERF_RPC_ADDR) return false
-  return existsSync('muster.yaml') && (await import('./application/files.ts')).hasApplicationFile()
+  return (
+    existsSync('muster.yaml') && (await import('./options/application-files.ts')).hasApplicationFile()
+  )
 }

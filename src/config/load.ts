@@ -49,6 +49,8 @@ export interface AgentConfig extends CompleteSettings {
   readonly warnings: readonly string[]
   /** The releases whose settings were added, by application. */
   readonly releaseSets: ReleaseSets
+  /** The secret values in those releases. */
+  readonly secrets: readonly string[]
   /** The files that were read, in this order. */
   readonly files: readonly string[]
   /** The contents of `files` and of each `env_file`, by path. */
@@ -93,7 +95,12 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   ].map(source => withIpAddresses(source, world))
   const operators = mergeSources(given).value
   const directories = servicesDirSource(operators, world)
-  const { releaseSets, applications, sources: releases } = readReleaseSets(operators, input.releaseSets)
+  const {
+    releaseSets,
+    applications,
+    secrets,
+    sources: releases,
+  } = readReleaseSets(operators, input.releaseSets)
   const sources = [...releases, directories, ...given]
   // Check each source alone: a wrong value is an error even if a later source replaces it.
   problems.push(...sources.flatMap(problemsAlone))
@@ -125,6 +132,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
       ...applications.get(spec.replicaOf ?? spec.name),
     })),
     releaseSets,
+    secrets,
     mainService,
     warnings,
     files,

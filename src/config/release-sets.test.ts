@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
 import { pathsOf } from '../replicas/applications/schema.ts'
-import { readApplication, releaseFor } from './application.ts'
+import { readApplication, releaseFor } from '../application/index.ts'
 import { loadConfig } from './load.ts'
 
 const ID = 'a'.repeat(12)

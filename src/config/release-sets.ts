@@ -21,8 +21,12 @@ export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
 interface ReadReleaseSets {
   readonly releaseSets: ReleaseSets
   readonly sources: readonly SettingsSource[]
+  readonly secrets: readonly string[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
-  readonly applications: ReadonlyMap<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>
+  readonly applications: ReadonlyMap<
+    string,
+    Pick<ServiceSpec, 'application' | 'writableLayer' | 'secrets'>
+  >
 }
 
 /**
@@ -37,7 +41,8 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data ?? ''
   const releaseSets: Record<string, ReleaseSet> = {}
   const sources: SettingsSource[] = []
-  const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer'>>()
+  const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer' | 'secrets'>>()
+  const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   // Another order would be another file for HAProxy, and cost a reload.
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
@@ -62,10 +67,15 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       for (const other of claimants)
         problems.push(...contestedNames(claimant, other).map(problem => ({ ...problem, where })))
       claimants.push(claimant)
+      secrets.push(...read.secrets)
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       releaseSets[name] = releaseSet
       for (const [service, writableLayer] of writableLayers)
-        applications.set(service, { application: name, ...(writableLayer && { writableLayer }) })
+        applications.set(service, {
+          application: name,
+          secrets: read.secrets,
+          ...(writableLayer && { writableLayer }),
+        })
     } catch (failure) {
       const message = messageOf(failure)
       const warnings = [`${name} does not run until its next deploy, because ${message}`]
@@ -73,7 +83,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       sources.push({ ...EMPTY_SOURCE, ...(wanted === undefined ? { warnings } : { problems }) })
     }
   }
-  return { releaseSets, sources, applications }
+  return { releaseSets, sources, secrets, applications }
 }
 
 /** The settings of the release sets that are in use. A release never changes, so a deploy reads only its own. */
@@ -84,11 +94,16 @@ const readBefore = new WeakMap<
 
 /** @param balancer the operator's section. Without it, the host is no balancer */
 function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet, balancer: unknown) {
-  const whole = settingsOf(releaseSet, id => readRelease(stateDir, name, id))
+  const secrets: string[] = []
+  const whole = settingsOf(releaseSet, id => {
+    const release = readRelease(stateDir, name, id)
+    secrets.push(...(release.origin?.secrets ?? []))
+    return release
+  })
   const { settings, writableLayers } = splitWritableLayers(whole)
   const { balancer: pools, ...others } = settings
   const own = balancer !== undefined && pools && withFrontendsOf(balancer, pools)
-  return { value: { ...others, ...(own && { balancer: own }) }, writableLayers }
+  return { value: { ...others, ...(own && { balancer: own }) }, writableLayers, secrets }
 }
 
 /** Names the operator's frontends first. The first frontend gets the domains of all applications. */

@@ -88,6 +88,19 @@ export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
   return found
 }
 
+/** Lists the commands in settings, each with its first word. */
+export function programsIn(
+  settings: unknown,
+  schema: z.ZodType,
+): { setting: string; program: string }[] {
+  const found: { setting: string; program: string }[] = []
+  mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
+    if (kindOf(schemas)?.isPath === 'command')
+      found.push({ setting: setting.join('.'), program: String(leaf).replace(/\s.*/, '') })
+  })
+  return found
+}
+
 function kindOf(schemas: readonly z.ZodType[]) {
   return schemas.map(schema => pathSchemas.get(schema)).find(Boolean)
 }

@@ -9,13 +9,14 @@ const REFERENCE = /\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?:(:?[-?])([^{}]*))?\
  * Replaces `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?message}` and `$$` in all texts
  * and keys of a value, as Compose does. But a variable without a default must not be empty: a CI system
  * gives an empty text for a secret that it lacks.
+ * @param report gets each problem. `unset` is the variable's name, if its only problem is that nobody has set it
  * @param onValue is called with each value that is used
  */
 export function substitute(
   value: unknown,
   path: Path,
   variables: Variables,
-  report: (path: Path, message: string) => void,
+  report: (path: Path, message: string, unset?: string) => void,
   onValue: (value: string) => void = () => undefined,
 ): unknown {
   const inside = (child: unknown, key: PropertyKey) =>
@@ -40,8 +41,12 @@ export function substitute(
     const advice =
       found === ''
         ? `Give it a value. If it may be empty, write \${${name}:-}`
-        : 'For a plain $, write $$'
-    report(path, `${name === undefined ? 'write ${NAME} or ${NAME:-default}' : lack}. ${advice}`)
+        : `${name ? 'Set it in .env.muster, or in the environment. ' : ''}For a plain $, write $$`
+    report(
+      path,
+      `${name === undefined ? 'write ${NAME} or ${NAME:-default}' : lack}. ${advice}`,
+      found === undefined && sign === '' ? name : undefined,
+    )
     return ''
   })
 }

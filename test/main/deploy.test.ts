@@ -16,7 +16,9 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
 
   await using load = loadOn(fleet.tier)
   fleet.commit('shop', 'v2')
-  await deploy(fleet)
+  const second = await deploy(fleet)
+  const ownLines = second.split('\n').filter(line => line !== '' && !line.includes('***')) // the others are the migration's
+  expect(ownLines.length, second).toBeLessThanOrEqual(10)
   await untilAllRun(fleet, [1, 2], 'v2')
   expect((await get(`${fleet.tier.site}assets/v1.js`)).status).toBe(200)
 

@@ -14,7 +14,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
 /** These modules join the levels into one program. */
-const PROGRAM = ['config', 'agent', 'cli']
+const PROGRAM = ['config', 'init', 'application', 'deploy', 'agent', 'cli']
 const MODULES = [
   ...Object.entries(LEVELS).flatMap(([level, modules]) => modules.map(name => `${level}/${name}`)),
   ...PROGRAM,
@@ -75,7 +75,10 @@ const order: Record<string, readonly string[]> = {
     '.',
     'components',
   ],
-  cli: ['output', 'options', 'host', 'client', 'init', 'application', 'offer', 'commands', '.'],
+  cli: ['output', 'options', 'host', 'client', 'commands', '.'],
+  init: ['.', 'drivers'],
+  application: ['file', 'release', 'detect'],
+  deploy: ['protocol', 'plan', 'host', 'drivers'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
 const labMayImport: Record<string, readonly string[]> = {
@@ -184,7 +187,7 @@ test('no file imports itself through other files, not even for types', () => {
 // api/responses/ has the schemas that the responses of internal routes embed.
 // sentences.ts holds the words of a module. It loads nothing else of the module, so short commands can use it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
-// config/application.ts reads the application's file, which no agent needs.
+// deploy/host/index.ts is the half of a deploy that runs on a server. It loads nothing of the laptop's half.
 // api/server.ts loads zod, which the clients of the API must not.
 // rollout/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
@@ -193,7 +196,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
     to.startsWith('cluster/api/responses/') ||
     [
       'config/settings.ts',
-      'config/application.ts',
+      'deploy/host/index.ts',
       'cluster/api/server.ts',
       'replicas/rollout/client.ts',
     ].includes(to)
@@ -211,6 +214,16 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
       ),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+test('the laptop and a server share only the protocol of a deploy, and its planner uses no driver', () => {
+  const wrong = local.filter(({ file, to }) => {
+    if (file.endsWith('.test.ts') || moduleOf(file) !== 'deploy' || moduleOf(to) !== 'deploy')
+      return false
+    if (folderOf(file) === 'plan' && to.includes('/drivers/')) return true
+    return folderOf(to) !== 'protocol' && (folderOf(file) === 'host') !== (folderOf(to) === 'host')
+  })
+  expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
 test('only cluster/tags knows how the tags of pools and the role of balancers are written', () => {

@@ -7,7 +7,7 @@ import { parse, parseAllDocuments, stringify } from 'yaml'
 import { checkAgainst } from '../../src/config/check.ts'
 import { assertNoProblems } from '../../src/config/problems.ts'
 import { FileSchema } from '../../src/config/schema.ts'
-import { readApplication, withSecrets } from '../../src/config/application.ts'
+import { readApplication, withSecrets } from '../../src/application/index.ts'
 import { yamlSource } from '../../src/config/source.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
@@ -66,7 +66,7 @@ function checkApplication(texts: readonly string[]): void {
   const names = texts.join().match(/(?<=\$\{)\w+/g) ?? []
   const variables = Object.fromEntries(names.map(name => [name, 'a-secret']))
   const sources = texts.map(text => ({ path: 'muster.yaml', text }))
-  withSecrets(readApplication(sources, variables), variables, () => '')
+  expect(withSecrets(readApplication(sources, variables), variables, () => '').unset).toEqual([])
 }
 
 /** Returns a page's YAML blocks, and the applications' files that its shell blocks write. */

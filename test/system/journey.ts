@@ -25,6 +25,8 @@ const TIMEOUT_MS = 70_000
 const OUTAGE_TIMEOUT_MS = 10_000
 /** A step begins after so many responses. It ends when each host has given as many again. */
 const RESPONSES_MIN = 15
+/** The output of a second deploy. */
+const LINES_MAX = 10
 const JOURNAL_LINES_SHOWN = 60
 
 const hosts = [1, 2].map(number => new Host(`host-${number}`, 10 + number, { network: PUBLIC_NETWORK }))
@@ -43,12 +45,15 @@ async function travel(): Promise<void> {
   await Promise.all([writeShop(), ...hosts.map(host => host.setUp())])
 
   say('the first deploy sets them up')
-  await deploy('1')
+  await change('1')
+  await runAsPlanned('deploy')
   for (const host of hosts) await untilBalances(host)
   await expectVersion('1')
 
   await withoutLoss('a second deploy', async () => {
-    await deploy('2')
+    await change('2')
+    const lines = await runAsPlanned('deploy')
+    assert(lines.length < LINES_MAX, 'the output is too LONG') // without JSON, the address is one more line
     await expectVersion('2')
   })
 
@@ -62,12 +67,13 @@ async function travel(): Promise<void> {
   })
 
   await withoutLoss('a bad deploy changes nothing', async () => {
-    assert.match(await deploy('bad', 1), /cannot log in with/)
+    await change('bad')
+    assert.match(await type('deploy', 1), /cannot log in with/)
     await expectVersion('2')
   })
 
   await withoutLoss('a rollback', async () => {
-    await type('rollback')
+    await runAsPlanned('rollback')
     await expectVersion('1')
   })
 
@@ -111,15 +117,30 @@ function secretOf(version: string): string {
   return `password-of-${version}`
 }
 
-async function deploy(version: string, wantedStatus = 0): Promise<string> {
+async function change(version: string): Promise<void> {
   process.env['SHOP_SECRET'] = secretOf(version)
   await commit('shop', version)
-  return await type('deploy', wantedStatus)
+}
+
+/** Checks that the steps of the dry run are the steps that run. @returns the lines for people */
+async function runAsPlanned(command: string): Promise<string[]> {
+  const typeWith = async (options: string) => {
+    const output = await type(`${command} ${options}`)
+    const [json = ''] = /^\{\n[^]*^\}\n/m.exec(output) ?? []
+    const text = output.replace(json, '').trim()
+    console.log(`$ muster ${command} ${options}\n${text}`)
+    return { steps: JSON.parse(json).steps as object[], lines: text.split('\n') }
+  }
+  const [planned, ran] = [await typeWith('-o json --dry-run'), await typeWith('-o json')]
+  assert(ran.steps.length > 0, 'NO step has run')
+  assert.deepEqual(ran.steps, planned.steps)
+  say(`the ${ran.steps.length} steps of the dry run have run`)
+  return ran.lines
 }
 
 /** Types a command on the laptop. @returns its output */
 async function type(command: string, wantedStatus = 0): Promise<string> {
-  const { status, output } = await muster('shop', command)
+  const { status, output } = await muster('shop', ...command.split(' '))
   assert.equal(status, wantedStatus, `muster ${command} has ended with status ${status}:\n${output}`)
   assert(!output.includes(secretOf('')), `muster ${command} shows a SECRET:\n${output}`)
   return output

@@ -1,7 +1,13 @@
 /** `muster prove address --faults`: one fault causes at most one move, and leaves one active balancer. */
-import { messageOf, seededRandom, shuffle, systemRandom } from '../../../src/base/tools/index.ts'
+import {
+  messageOf,
+  printable,
+  seededRandom,
+  shuffle,
+  systemRandom,
+} from '../../../src/base/tools/index.ts'
 import { print, printJson, printMessage } from '../../../src/cli/output/output.ts'
-import { formatTable, printable } from '../../../src/cli/output/table.ts'
+import { formatTable } from '../../../src/cli/output/table.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { median } from '../../harness/median.ts'
 import { type Fault, type FaultOptions, FAULTS, type Split, SPLITS } from '../options.ts'

@@ -1,9 +1,16 @@
-/** Runs the real `rollOut` of `muster deploy`. SSH and `muster stage` are models. */
+/** Plans and runs the real switch of `muster deploy`. SSH and `muster receive` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
-import type { Member } from '../../../src/cli/application/application-hosts.ts'
-import type { Target } from '../../../src/cli/application/targets.ts'
-import { rollOut } from '../../../src/cli/application/rollout.ts'
+import { runSwitch } from '../../../src/deploy/drivers/switch.ts'
+import { type Caller, onEach, type Output } from '../../../src/deploy/drivers/work.ts'
+import { switchFor, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
 import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
+
+const SILENT: Output = {
+  wording: { application: APP, file: '', fileOption: '', manual: '' },
+  say() {},
+  progress() {},
+  remark() {},
+}
 
 export class Laptop {
   readonly ctrlC = new AbortController()
@@ -16,25 +23,19 @@ export class Laptop {
 
   /** Deploys a release to some hosts, and plans again if another deploy comes first. @returns the outcome, or the error */
   async deploy(id: string, hosts: readonly Host[], isBack = false): Promise<string> {
-    const applicationHosts = {
-      members: [] as unknown[],
-      refresh: async () => {
-        applicationHosts.members = await Promise.all(hosts.map(host => this.#memberOf(host)))
-      },
-    }
-    const terminal = { say: () => undefined, progress: () => undefined }
-    const work = { application: { name: APP, services: [] }, terminal, signal: this.ctrlC.signal }
-    const atOnce = 1 + this.#fleet.random.below(2)
-    const options = { atOnce, watchFor: undefined, isBack, mayRestart: () => true }
+    const offer = { release: id, user: 'ada', keepsDatabases: isBack }
+    const pace = { atOnce: 1 + this.#fleet.random.below(2) }
+    const connectionTo = (label: string) => ({
+      call: (_: string, verb: string, request: object) =>
+        this.#call(hosts.find(({ name }) => name === label) as Host, verb, request),
+    })
+    const work = { application: APP, output: SILENT, signal: this.ctrlC.signal, connectionTo } as Caller
     try {
       for (let tries = 0; tries < 3; tries++) {
-        await applicationHosts.refresh()
-        const outcome = await rollOut(
-          applicationHosts as never,
-          await this.#targetOf(id, hosts),
-          options,
-          work as never,
-        )
+        await this.#store(hosts)
+        const members = await Promise.all(hosts.map(host => this.#memberOf(host)))
+        const input = switchFor(members, offer, () => releaseOf(id))
+        const outcome = input === undefined ? 'unchanged' : await runSwitch(input, pace, work)
         if (outcome !== 'overtaken') return outcome
       }
       return 'overtaken'
@@ -44,18 +45,20 @@ export class Laptop {
   }
 
   /** One host builds, and the others get the files from it. So each needs that host until it has them. */
-  async #targetOf(id: string, hosts: readonly Host[]): Promise<Target> {
+  async #store(hosts: readonly Host[]): Promise<void> {
     const builder = hosts[this.#fleet.random.below(hosts.length)] as Host
-    await this.#stage(builder, 'build', {} as never)
-    const bring = async ({ connection }: Member) => {
-      await this.#stage(builder, 'readTree', {} as never)
-      await connection.stage(APP, 'endTree', { tree: id })
-      return []
-    }
-    return { id, commit: undefined, releaseOf: () => releaseOf(id), bring }
+    await this.#call(builder, 'build')
+    await onEach(
+      hosts.map(own => ({ host: own.name, own })),
+      async ({ own }) => {
+        await this.#call(builder, 'readTree')
+        await this.#call(own, 'endTree')
+        await this.#call(own, 'store')
+      },
+    )
   }
 
-  async #memberOf(host: Host) {
+  async #memberOf(host: Host): Promise<SwitchMember> {
     const { cluster, hosts } = this.#fleet
     const application = (await this.#reach(host)).report()
     const agent = {
@@ -65,18 +68,16 @@ export class Laptop {
       application,
       releases: [],
     }
-    const stage = (_: string, verb: string, request: never) => this.#stage(host, verb, request)
-    return { label: host.name, agent, connection: { stage } }
+    return { label: host.name, agent }
   }
 
-  async #stage(host: Host, verb: string, request: Job['deploy'] & Parameters<Host['begin']>[0]) {
+  async #call(host: Host, verb: string, given: object = {}): Promise<unknown> {
+    const request = given as Job['deploy'] & Parameters<Host['begin']>[0]
     const { cluster, jobs, step } = this.#fleet
     step(`the laptop asks ${host.name}: ${verb}`)
     const application = await this.#reach(host)
     const job = jobs.find(({ record }) => record.state.id === request.id)
     switch (verb) {
-      case 'store':
-        return { databases: [] }
       case 'offer':
         host.releases.add(request.release)
         await application.offer({ ...request, atMs: cluster.clock.wallMs() })
@@ -89,7 +90,7 @@ export class Laptop {
         while (job?.lives()) await sleep(cluster.clock, 1_000)
         return { end: 'agent-killed', ...job?.record.report() }
       default:
-        return []
+        return { outcomes: [] }
     }
   }
 

@@ -67,10 +67,9 @@ export function followReleases(
           application,
           applications.releaseSetAfter(application, deploy),
         )
-        const databases = applications.touchedDatabases(application, deploy.release)
         if (isReplaced) await applications.reload(application)
         if (number !== undefined) await applications.offer(application, { ...deploy, number, user })
-        return { databases }
+        return {}
       },
       'GET /internal/single-points': async ({ application }) => {
         const all = [...applications.activeReleases()].filter(

@@ -1,6 +1,7 @@
 import { poll } from '../../base/tools/index.ts'
 import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
 import { type Applications, readRelease } from '../../replicas/applications/index.ts'
 import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import type { Cron } from '../../replicas/cron/index.ts'
@@ -58,7 +59,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   }
   report = await startReport(node, parts, sources)
   const { reporter, traffic } = report ?? {}
-  if (report === undefined) notifyWithoutBalancer(node, sources, () => parts.configuring.active.notify)
+  if (report === undefined) notifyWithoutBalancer(node, sources, () => parts.configuring.active)
   const askForMetrics = async () => {
     const query = { range: '10m' } as const
     if (traffic !== undefined) return await traffic.metrics(query)
@@ -88,15 +89,12 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
 }
 
 /** Most hosts have no `notify`, so the code is loaded only when the setting is there. */
-function notifyWithoutBalancer(
-  node: NodeContext,
-  sources: Sources,
-  command: () => string | undefined,
-): void {
+function notifyWithoutBalancer(node: NodeContext, sources: Sources, config: () => AgentConfig): void {
+  const command = () => config().notify
   node.scope.run(async signal => {
     if (!(await poll(async () => command(), { pauseMs: 1_000, clock: node.clock, signal }))) return
     const { standIn } = await loadStandIn()
-    await standIn({ ...node, sources, command }, signal)
+    await standIn({ ...node, sources, command, secrets: () => config().secrets }, signal)
   })
 }
 

@@ -103,7 +103,7 @@ export const CERTIFICATE_SENTENCES: Sentences<
   'certificate-expired': ({ name, until, orderedBy }) =>
     say`the certificate ${name} has expired at ${utc(until)}${ifKnown`; ${orderedBy} renews it now`}`,
   'certificate-unused': ({ name }) =>
-    say`HAProxy does not use the certificate ${name}: no bind line of the template has acme.crt (docs/guides/https.md)`,
+    say`HAProxy does not use the certificate ${name}: no bind line of the template has acme.crt (the guide to HTTPS in the manual of Muster)`,
   'certificate-own': 'renew the file, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
     say`${name} has no address in DNS (${detail}). Add a record for each balancer${nextOrder(retryInMs)}`,
@@ -153,7 +153,10 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
     next: (message: CertificateMessage): NextStep =>
       isOwn(message)
         ? ['Renew the file, then load it', 'muster apply']
-        : ['See docs/guides/https.md. To look again', shell`muster why ${message.name}`],
+        : [
+            'See the guide to HTTPS in the manual of Muster. To look again',
+            shell`muster why ${message.name}`,
+          ],
   } as const
 }
 

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
-import { deferred, silentLog } from '../../base/tools/index.ts'
-import { FailoverHook, type HookRole } from './hook.ts'
+import { deferred, silentLog, systemClock } from '../../base/tools/index.ts'
+import { callHook, FailoverHook, type HookRole } from './hook.ts'
 
 const ACTIVE = { isActive: true, isContested: false, isSplit: false, hasServers: true }
 const SPLIT = { ...ACTIVE, isSplit: true }
@@ -115,3 +115,21 @@ test('a balancer that stops kills its call for the visitors, and says that it is
   await released
   expect([last(), hook.routedSinceMs]).toEqual(['deactivate', undefined])
 })
+
+test.for(['', 'x'.repeat(140)])(
+  'the last line of a hook has no value of failover.env, also if it is cut',
+  async padding => {
+    const env = { DNS_KEY: 'a1b2c3d4e5f6-"g7h8"-i9j0k1l2' }
+    const input = {
+      command: `echo "${padding}refused: $DNS_KEY"; exit 1`,
+      env,
+      ip: '10.0.0.1',
+      node: 'a',
+      publicIps: [],
+      domains: [],
+    }
+    expect(await callHook('check', input, systemClock, new AbortController().signal)).toBe(
+      `exit status 1: "${padding}refused: ***"`,
+    )
+  },
+)

@@ -86,7 +86,8 @@ export function callHook(
     MUSTER_PUBLIC_IPV6: publicIps.find(own => own.includes(':')) ?? '',
     MUSTER_DOMAINS: domains.join(' '),
   }
-  return runHook({ command, env, signal, timeoutMs: TIMEOUT_MS + namesMsOf(input) }, clock)
+  const secrets = Object.values(input.env)
+  return runHook({ command, env, secrets, signal, timeoutMs: TIMEOUT_MS + namesMsOf(input) }, clock)
 }
 
 /**

@@ -12,6 +12,11 @@ export abstract class MusterError extends Error {
   }
 }
 
+/** The user must correct the command, or what it reads. Nothing was done. */
+export class UsageError extends MusterError {
+  readonly code = 'CLI_USAGE'
+}
+
 /** A bug in Muster. Do not catch it: the state may be inconsistent. */
 export class AssertionError extends Error {
   override readonly name = 'AssertionError'

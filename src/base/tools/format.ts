@@ -101,3 +101,18 @@ export function shell(
 export function shellQuote(word: string): string {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }
+
+/** Replaces control characters, because text of other members must not change the screen. */
+export function printable(text: string): string {
+  return text.replace(CONTROL_CHARACTERS, '\uFFFD')
+}
+
+/** Like `printable`, but keeps tabs. For one line of a program's output. */
+export function printableLine(text: string): string {
+  return text.split('\t').map(printable).join('\t')
+}
+
+/** Like `printable`, but keeps newlines and tabs. */
+export function printableLines(text: string): string {
+  return text.replace(CONTROL_CHARACTERS, char => (char === '\n' || char === '\t' ? char : '\uFFFD'))
+}

@@ -31,6 +31,8 @@ export {
   valueFor,
 } from './alert-type.ts'
 export { type Backoff, backoffMs, crowdPauseMs } from './backoff.ts'
+export { newKey } from './drivers/new-key.ts'
+export { isRestartOfUnit, startUnit, stopOwnUnit, systemctl, unitState } from './drivers/systemd.ts'
 export { isPlausibleTime } from './plausible-time.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
@@ -46,14 +48,18 @@ export {
 } from './domain.ts'
 export { parseDuration, writeDuration } from './duration.ts'
 export { parseEnvFile } from './env-file.ts'
-export { assert, hasCode, MusterError, messageOf } from './errors.ts'
+export { assert, hasCode, MusterError, messageOf, UsageError } from './errors.ts'
 export { Feed } from './feed.ts'
 export {
   CONTROL_CHARACTERS,
   formatAge,
-  formatNumber,
   formatBytes,
   formatCount,
+  formatDuration,
+  formatNumber,
+  printable,
+  printableLine,
+  printableLines,
   quote,
   quoteAgent,
   quoteLine,
@@ -90,6 +96,7 @@ export {
   hideSecrets,
   hideSecretsInJson,
   hideSetting,
+  hideValues,
   isSecretSetting,
   mayShowSecret,
   withoutSecrets,

@@ -2,6 +2,7 @@
  * Finds and hides secrets. All text for people goes through these functions: the log, the event log, the
  * responses of the API, and errors about files.
  */
+import { memoize } from './memoize.ts'
 
 const HIDDEN = '***'
 const NEW_HIDDEN = '***new***'
@@ -105,3 +106,26 @@ export function mayShowSecret(line: string): boolean {
 }
 
 const SECRET_LINE = new RegExp(`${WORDS}|\\b(?:env|environment|key)\\b`, 'i')
+
+/** A shorter value is not hidden, because it would match ordinary words. */
+const VALUE_LENGTH_MIN = 6
+
+/**
+ * Replaces known secrets by `***`, also each of their lines, and also as JSON spells them. Call it where a
+ * program's output enters. After a text is cut or quoted, it no longer has the whole value.
+ */
+export function hideValues(text: string, secrets: readonly string[] = NO_SECRETS): string {
+  return spellingsOf(secrets).reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
+}
+
+const NO_SECRETS: readonly string[] = []
+
+/** The longest comes first, because hiding a part of a secret would leave its rest visible. */
+const spellingsOf = memoize((secrets: readonly string[]) => {
+  const lines = secrets
+    .flatMap(secret => secret.split(/\p{Cc}/u))
+    .map(line => line.trim())
+    .filter(line => line.length >= VALUE_LENGTH_MIN)
+  const escaped = lines.map(line => JSON.stringify(line).slice(1, -1))
+  return [...new Set([...lines, ...escaped])].sort((a, b) => b.length - a.length)
+})

@@ -1,9 +1,8 @@
 import { AgentUnreachableError } from '../../cluster/api/index.ts'
 import type { DrainList, DrainReport } from '../../cluster/api/index.ts'
-import { type Clock, poll } from '../../base/tools/index.ts'
+import { type Clock, poll, printable } from '../../base/tools/index.ts'
 import { joinNames, progressText } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
-import { printable } from '../output/table.ts'
 import { isAgentStarting } from './agent-state.ts'
 
 const POLL_MS = 2_000

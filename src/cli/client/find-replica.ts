@@ -1,7 +1,6 @@
-import { shell } from '../../base/tools/index.ts'
+import { printable, shell } from '../../base/tools/index.ts'
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import { replicaNumber } from '../../host/supervisor/index.ts'
-import { printable } from '../output/table.ts'
 
 /** A replica, by the name that it has on its host. */
 export interface Replica {

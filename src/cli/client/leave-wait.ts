@@ -1,8 +1,7 @@
 import { apiRequest } from '../../cluster/api/index.ts'
-import { poll } from '../../base/tools/index.ts'
+import { poll, printable } from '../../base/tools/index.ts'
 import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 
 const FIRST_POLL_MS = 1_000
 const POLL_MS = 2_000

@@ -1,9 +1,8 @@
 import { AgentUnreachableError, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
-import { sleep, systemClock } from '../../base/tools/index.ts'
+import { printableLines, sleep, systemClock } from '../../base/tools/index.ts'
 import type { LogPrinter } from './log-printer.ts'
 import type { HostLogSource } from './log-source.ts'
 import { printMessage } from '../output/output.ts'
-import { printableLines } from '../output/table.ts'
 
 /** How long an agent may wait for a new line before it answers. */
 const WAIT_MS = 5_000

@@ -1,8 +1,7 @@
-import { systemClock, type Timer } from '../../base/tools/index.ts'
+import { printableLine, systemClock, type Timer } from '../../base/tools/index.ts'
 import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
 import { print } from '../output/output.ts'
-import { printableLine } from '../output/table.ts'
 
 /** Prints the lines of several hosts in the order of their times, although some arrive late. */
 export class LogPrinter {

@@ -1,8 +1,7 @@
 import { type AddressMoved, apiRequest } from '../../cluster/api/index.ts'
-import { messageOf, poll, shell, systemClock } from '../../base/tools/index.ts'
+import { messageOf, poll, printable, shell, systemClock } from '../../base/tools/index.ts'
 import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 
 /**
  * The progress of moving a shared address from one balancer to another. The state `returned` means that

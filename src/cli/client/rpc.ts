@@ -1,8 +1,7 @@
 import { apiRequest, rpcSocketOf } from '../../cluster/api/index.ts'
-import { parseHostPort } from '../../base/tools/index.ts'
+import { parseHostPort, UsageError } from '../../base/tools/index.ts'
 import { connectRpc, type RpcClient } from '../../gossip/serf/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { waitForAgent } from './wait-for-agent.ts'
 
 /** The options of the commands that use Serf's RPC. */

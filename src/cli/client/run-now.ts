@@ -1,10 +1,9 @@
-import { sleep, systemClock } from '../../base/tools/index.ts'
+import { printable, sleep, systemClock } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { askThrough, isSilence } from '../../replicas/rollout/client.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 
 const POLL_MS = 250
 /** The agent of the run may restart meanwhile. */

@@ -4,9 +4,8 @@ import {
   NotFoundError,
   type ScaleList,
 } from '../../cluster/api/index.ts'
-import { poll, systemClock } from '../../base/tools/index.ts'
+import { poll, printable, systemClock } from '../../base/tools/index.ts'
 import { printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 import { isAgentStarting } from './agent-state.ts'
 
 type ScaleState = ScaleList['scale'][number]

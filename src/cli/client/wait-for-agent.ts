@@ -1,10 +1,8 @@
 import { readFile } from 'node:fs/promises'
 import { AgentUnreachableError, apiRequest, LateResponseError } from '../../cluster/api/index.ts'
-import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
+import { hideSecrets, messageOf, poll, printableLines, unitState } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
-import { unitState } from '../host/systemd.ts'
-import { printableLines } from '../output/table.ts'
 import { isAgentStarting } from './agent-state.ts'
 
 const WAIT_MS_MAX = 10_000

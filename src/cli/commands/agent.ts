@@ -14,8 +14,11 @@ import {
   formatAddress,
   isMainOfContainer,
   messageOf,
+  printable,
+  stopOwnUnit,
   systemClock,
   systemRandom,
+  UsageError,
 } from '../../base/tools/index.ts'
 import { statusAfter } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
@@ -23,12 +26,9 @@ import { takeOwnVariables } from '../host/own-variables.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'
-import { stopOwnUnit } from '../host/systemd.ts'
 import { type CommandSpec, option, splitAtDashes } from '../options/command-spec.ts'
 import { dirsForContainer } from '../options/standard-dirs.ts'
 import { toInteger } from '../options/to-integer.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command = agentCommand(
   'muster agent -node web-1 -bind 10.0.0.5 -tag role=backend -join 10.0.0.2',

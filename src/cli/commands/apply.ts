@@ -1,15 +1,12 @@
-import { alertText, isFault } from '../../base/tools/index.ts'
-import { apiRequest } from '../../cluster/api/index.ts'
-import { waitForCertificates } from '../client/certificate-wait.ts'
+import { alertText, isFault, printable, UsageError } from '../../base/tools/index.ts'
+import { apiRequest, waitForCertificates } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
 import { hasBalancer, printResult } from '../output/plan-text.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { waitAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [

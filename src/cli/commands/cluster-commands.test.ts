@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
+import { UsageError } from '../../base/tools/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 import { changeLine, changesBetween } from '../output/members-text.ts'
 import { tagsFrom } from '../options/tag-options.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
   const versions = {

@@ -1,10 +1,9 @@
 import { apiRequest, type KeyReport, type NewKey } from '../../cluster/api/index.ts'
-import { type Address, formatAddress, shell } from '../../base/tools/index.ts'
+import { type Address, formatAddress, printable, shell, UsageError } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { localIso } from '../output/local-time.ts'
 import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
-import { formatTable, printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
+import { formatTable } from '../output/table.ts'
 import { userName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 

@@ -1,10 +1,9 @@
 import { apiRequest } from '../../cluster/api/index.ts'
-import { alertText, isFault, joinNames } from '../../base/tools/index.ts'
+import { alertText, isFault, joinNames, printableLines } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { IN_CLEAR } from '../init/sentences.ts'
-import { printableLines } from '../output/table.ts'
+import { IN_CLEAR } from '../../init/sentences.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const NEEDS_KEY =

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import { UsageError } from '../../base/tools/index.ts'
 import type { DrainReport } from '../../cluster/api/index.ts'
 import { runDrain } from './drain.ts'
 import { drainsText, progressText } from '../output/drain-text.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 const lb = (name: string, more: object = {}) => ({
   name,

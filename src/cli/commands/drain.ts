@@ -1,4 +1,13 @@
-import { alertText, isFault, parseDuration, poll, shell, systemClock } from '../../base/tools/index.ts'
+import {
+  alertText,
+  isFault,
+  parseDuration,
+  poll,
+  printable,
+  shell,
+  systemClock,
+  UsageError,
+} from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
@@ -10,8 +19,6 @@ import {
 } from '../client/drain-wait.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, report, printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { userName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 

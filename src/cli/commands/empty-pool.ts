@@ -1,6 +1,6 @@
+import { printable } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 
 /**
  * Prints a warning if a failed restart has left one of `pools` without servers.

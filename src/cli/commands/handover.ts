@@ -1,7 +1,7 @@
+import { UsageError } from '../../base/tools/index.ts'
 import { apiRequest, ApiResponseError } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { report } from '../output/output.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -3,8 +3,17 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { balancerConfigOf } from '../../agent/index.ts'
 import { type AgentConfig, ConfigError, loadConfig, systemWorld } from '../../config/index.ts'
-import { hideSecrets, makeDirectory, shell, writeFileAtomic } from '../../base/tools/index.ts'
+import {
+  hideSecrets,
+  makeDirectory,
+  newKey,
+  printableLines,
+  shell,
+  unitState,
+  writeFileAtomic,
+} from '../../base/tools/index.ts'
 import * as haproxy from '../../balancer/haproxy/index.ts'
+import { joinCommand, ownIps, shellDirectory } from '../../init/index.ts'
 import {
   addToMusterYaml,
   type ImportDifference,
@@ -15,13 +24,9 @@ import {
   importFile,
   yamlWithoutSecrets,
 } from '../../operator/import/index.ts'
-import { ownIps, shellDirectory } from '../init/host.ts'
-import { joinCommand } from '../init/cluster.ts'
-import { KEY_FILE_OPTION, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
+import { KEY_FILE_OPTION, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { sourceFile, thisHost } from '../host/import-host.ts'
-import { unitState } from '../host/systemd.ts'
-import { printableLines } from '../output/table.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -1,13 +1,17 @@
+import { startUnit, UsageError } from '../../base/tools/index.ts'
+import {
+  assertIsNewHost,
+  CONFIG_FILE,
+  configureHost,
+  DEFAULTS,
+  type InitOptions,
+  joinCommand,
+  stopIdleHaproxy,
+  waitForStart,
+} from '../../init/index.ts'
 import { socketOf } from '../options/api-options.ts'
-import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
-import { assertIsNewHost, CONFIG_FILE, configureHost } from '../init/configure.ts'
-import { DEFAULTS, type InitOptions } from '../init/options.ts'
-import { joinCommand } from '../init/cluster.ts'
-import { waitForStart } from '../init/start.ts'
 import { KEY_FILE_OPTION, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
-import { startUnit } from '../host/systemd.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -1,5 +1,5 @@
+import { newKey } from '../../base/tools/index.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
-import { newKey } from '../options/key-input.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
 
 export const command: CommandSpec = {

@@ -1,12 +1,11 @@
 import { RefusedError } from '../../cluster/api/index.ts'
-import { formatCount } from '../../base/tools/index.ts'
+import { formatCount, newKey, printable, UsageError } from '../../base/tools/index.ts'
 import { type KeySummary, type RpcClient, RpcKeyError } from '../../gossip/serf/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { newKey, readKeys } from '../options/key-input.ts'
+import { readKeys } from '../options/key-input.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { formatTable, printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
+import { formatTable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [

@@ -1,12 +1,11 @@
 import { apiRequest, type RequestOf } from '../../cluster/api/index.ts'
-import { formatAge } from '../../base/tools/index.ts'
+import { formatAge, printable } from '../../base/tools/index.ts'
 import type { RpcClient } from '../../gossip/serf/index.ts'
 import { printConnections } from '../client/leave-wait.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { printMessage, report } from '../output/output.ts'
-import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [

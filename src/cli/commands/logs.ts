@@ -1,3 +1,4 @@
+import { printable, printableLines, UsageError } from '../../base/tools/index.ts'
 import {
   AgentUnreachableError,
   apiRequest,
@@ -13,8 +14,6 @@ import { aliveNodes, LogFollower } from '../client/log-follower.ts'
 import { LogPrinter, textFormat } from '../client/log-printer.ts'
 import { type HostLine, linesByTime, HostLogSource } from '../client/log-source.ts'
 import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
-import { printable, printableLines } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 

@@ -1,12 +1,10 @@
 import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
-import { joinNames } from '../../base/tools/index.ts'
+import { joinNames, printable, UsageError } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [option('--message <TEXT>', "one line for the visitors (default: the pool's error_page)")],

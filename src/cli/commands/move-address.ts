@@ -5,7 +5,15 @@ import {
   NotFoundError,
   RefusedError,
 } from '../../cluster/api/index.ts'
-import { ipFromBytes, ipToBytes, joinNames, parseDuration, shell } from '../../base/tools/index.ts'
+import {
+  ipFromBytes,
+  ipToBytes,
+  joinNames,
+  parseDuration,
+  printable,
+  shell,
+  UsageError,
+} from '../../base/tools/index.ts'
 import { addressSentence } from '../../balancer/vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
@@ -13,8 +21,6 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [

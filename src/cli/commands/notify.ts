@@ -1,9 +1,8 @@
+import { printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { report } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [option('--test', "run a balancer's command notify with a test message")],

@@ -1,10 +1,8 @@
-import { formatCount, parseDuration } from '../../base/tools/index.ts'
+import { formatCount, parseDuration, printable, UsageError } from '../../base/tools/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import { formatOf, print, report } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [

@@ -1,6 +1,13 @@
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import type { RolloutOutcome } from '../../replicas/rollout/responses.ts'
-import { joinNames, messageOf, shell, systemClock } from '../../base/tools/index.ts'
+import {
+  joinNames,
+  messageOf,
+  printable,
+  shell,
+  systemClock,
+  UsageError,
+} from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/rollout/client.ts'
 import { findReplica } from '../client/find-replica.ts'
 import { findHosts, instancesIn } from '../client/service-hosts.ts'
@@ -9,8 +16,6 @@ import { userName } from '../options/user-name.ts'
 import { outcomeText, stopsFirstText } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage, report } from '../output/output.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { warnIfPoolIsEmpty } from './empty-pool.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 

@@ -1,6 +1,7 @@
+import { UsageError } from '../../base/tools/index.ts'
+import { manualFolder } from '../../deploy/index.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { UsageError } from '../output/usage-error.ts'
-import { DEPLOY_OPTIONS, deploy } from '../application/deploy.ts'
+import { DEPLOY_OPTIONS, deploy } from '../client/deploy.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -10,7 +11,7 @@ export const command: CommandSpec = {
   notes: `RELEASE is the beginning of a release's id, or of its commit. Default: the release before the active one; the next rollback goes further back.
 The code, the settings and the secrets go back together. It builds nothing, runs no pre_deploy, and leaves databases as they are.
 
-Exit status 0: each host that was not skipped runs that release. See docs/guides/deploying.md#go-back`,
+Exit status 0: each host that was not skipped runs that release. See ${manualFolder()}/guides/deploying.md#go-back`,
   examples: ['muster rollback', 'muster rollback 4f2a9c1 --dry-run'],
   connection: 'none',
   async run(options, [release]) {

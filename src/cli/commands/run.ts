@@ -2,14 +2,13 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
-import { OOM_SCORES, shellQuote, systemProgram } from '../../base/tools/index.ts'
+import { OOM_SCORES, shellQuote, systemProgram, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { runNow } from '../client/run-now.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [],

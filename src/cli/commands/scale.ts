@@ -1,5 +1,5 @@
 import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
-import { parseDuration, shell } from '../../base/tools/index.ts'
+import { parseDuration, printable, shell, UsageError } from '../../base/tools/index.ts'
 import { type ScaleEnd, waitForNumber } from '../client/scale-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -7,8 +7,6 @@ import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
 import { scaleTextWithAlerts } from '../output/scale-text.ts'
-import { printable } from '../output/table.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
   options: [

@@ -7,7 +7,14 @@ import {
   type CertificateReport,
   type SinkReport,
 } from '../../cluster/api/index.ts'
-import { count, formatAge, messageOf, shell } from '../../base/tools/index.ts'
+import {
+  count,
+  formatAge,
+  messageOf,
+  printable,
+  printableLines,
+  shell,
+} from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
@@ -18,7 +25,7 @@ import { EXIT } from '../output/exit.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { scaleText } from '../output/scale-text.ts'
-import { formatTable, printable, printableLines } from '../output/table.ts'
+import { formatTable } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

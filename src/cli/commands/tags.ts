@@ -1,10 +1,10 @@
+import { printable } from '../../base/tools/index.ts'
 import { readableTags } from '../../cluster/tags/tags.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
 import { sortedRecord } from '../output/sorted.ts'
-import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [

@@ -1,6 +1,6 @@
+import { UsageError } from '../../base/tools/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -5,7 +5,7 @@ import {
   whyLines,
   type WhyReport,
 } from '../../cluster/api/index.ts'
-import { formatAge, isFault } from '../../base/tools/index.ts'
+import { formatAge, isFault, printable } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
@@ -13,7 +13,7 @@ import { failureLines, failuresTitle, slowLines } from '../output/failures-text.
 import { NEEDS_KEY } from './doctor.ts'
 import { historyTable } from './history.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { formatTable, printable } from '../output/table.ts'
+import { formatTable } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -1,6 +1,5 @@
 import type { Agent } from '../../agent/index.ts'
-import { isMainOfContainer, type Log } from '../../base/tools/index.ts'
-import { isRestartOfUnit } from './systemd.ts'
+import { isMainOfContainer, isRestartOfUnit, type Log } from '../../base/tools/index.ts'
 
 /**
  * Handles the signals of the process, also while the agent is still starting:

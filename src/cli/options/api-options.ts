@@ -1,7 +1,7 @@
+import { UsageError } from '../../base/tools/index.ts'
 import { reasonProblem } from '../../cluster/api/index.ts'
 import type { OutputOptions } from '../output/output.ts'
 import { defaultSocket } from './standard-dirs.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 /** The options of the commands that use the agent's HTTP API. */
 export interface ApiOptions extends OutputOptions {

@@ -1,5 +1,4 @@
-import { nearest } from '../../base/tools/index.ts'
-import { UsageError } from '../output/usage-error.ts'
+import { nearest, UsageError } from '../../base/tools/index.ts'
 
 /**
  * Adds a second dash to long options, because Commander reads Serf's form `-node` as

@@ -1,6 +1,5 @@
-import { parseDuration } from '../../base/tools/index.ts'
+import { parseDuration, UsageError } from '../../base/tools/index.ts'
 import { localIso } from '../output/local-time.ts'
-import { UsageError } from '../output/usage-error.ts'
 
 /** The forms of a time, for the help. */
 export const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21T12:03:07'

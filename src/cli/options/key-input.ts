@@ -1,7 +1,6 @@
 import { text } from 'node:stream/consumers'
 import { systemWorld } from '../../config/index.ts'
-import { messageOf, systemRandom } from '../../base/tools/index.ts'
-import { UsageError } from '../output/usage-error.ts'
+import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { option } from './command-spec.ts'
 
 export const KEY_FILE_OPTION = option(
@@ -37,11 +36,4 @@ export async function readKeys(path: string): Promise<string[]> {
   } catch (failure) {
     throw new UsageError(`cannot read a key from ${name}: ${messageOf(failure)}`)
   }
-}
-
-const KEY_BYTES = 32
-
-/** Returns a new random key in base64. */
-export function newKey(): string {
-  return Buffer.from(systemRandom.bytes(KEY_BYTES)).toString('base64')
 }

@@ -1,4 +1,4 @@
-import { UsageError } from '../output/usage-error.ts'
+import { UsageError } from '../../base/tools/index.ts'
 
 /** Parses arguments of the form `KEY=VALUE`. @throws UsageError for other forms */
 export function tagsFrom(texts: readonly string[]): Record<string, string> {

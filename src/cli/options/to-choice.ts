@@ -1,4 +1,4 @@
-import { UsageError } from '../output/usage-error.ts'
+import { UsageError } from '../../base/tools/index.ts'
 
 /**
  * Checks a value that must be in a list.

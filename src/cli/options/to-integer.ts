@@ -1,4 +1,4 @@
-import { UsageError } from '../output/usage-error.ts'
+import { UsageError } from '../../base/tools/index.ts'
 
 /**
  * Parses the value of an option. Returns undefined if the option is not given.

@@ -1,6 +1,13 @@
 import { type Alert, alertHeadline, type Summary } from '../../cluster/api/index.ts'
-import { bySeverity, formatAge, groupBy, isFault, alertText, stepText } from '../../base/tools/index.ts'
-import { printable } from './table.ts'
+import {
+  alertText,
+  bySeverity,
+  formatAge,
+  groupBy,
+  isFault,
+  printable,
+  stepText,
+} from '../../base/tools/index.ts'
 
 /** At most this many alerts with the same code are shown. */
 const ALIKE_MAX = 3

@@ -10,9 +10,9 @@ import {
   type RequestCounts,
   type ScheduleReport,
 } from '../../cluster/api/index.ts'
-import { formatNumber, groupBy } from '../../base/tools/index.ts'
+import { formatNumber, groupBy, printable } from '../../base/tools/index.ts'
 import { alertsText, headlineText } from './alerts-text.ts'
-import { formatTable, printable } from './table.ts'
+import { formatTable } from './table.ts'
 
 const DEPLOYS_SHOWN = 4
 

@@ -1,7 +1,7 @@
 import type { DrainList, DrainReport } from '../../cluster/api/index.ts'
-import { formatAge, formatCount } from '../../base/tools/index.ts'
+import { formatAge, formatCount, printable } from '../../base/tools/index.ts'
 import { connectionsText } from '../../balancer/vip/sentences.ts'
-import { formatTable, printable } from './table.ts'
+import { formatTable } from './table.ts'
 
 /** Says why a drain is not done, for example `12 sessions left on lb-1, oldest 3 m`. */
 export function progressText(drain: DrainReport): string {

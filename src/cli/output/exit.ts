@@ -1,7 +1,6 @@
 import { constants } from 'node:os'
 import type { Agent } from '../../agent/index.ts'
-import { hideSecrets, messageOf } from '../../base/tools/index.ts'
-import { printableLines } from './table.ts'
+import { hideSecrets, messageOf, printableLines } from '../../base/tools/index.ts'
 
 export const EXIT = {
   ok: 0,

@@ -1,6 +1,6 @@
 import type { FailureList } from '../../cluster/api/index.ts'
-import { formatAge, formatCount } from '../../base/tools/index.ts'
-import { formatTable, printable } from './table.ts'
+import { formatAge, formatCount, printable } from '../../base/tools/index.ts'
+import { formatTable } from './table.ts'
 
 /** Says how many requests have failed. */
 export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string {

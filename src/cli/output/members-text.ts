@@ -1,9 +1,9 @@
-import { formatAddress } from '../../base/tools/index.ts'
+import { formatAddress, printable } from '../../base/tools/index.ts'
 import { readableTags } from '../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { usesColour } from './output.ts'
 import { sortedRecord } from './sorted.ts'
-import { formatTable, printable } from './table.ts'
+import { formatTable } from './table.ts'
 
 /** Formats members like `serf members`, but sorted by name, and without the tags that only agents read. */
 export function membersText(members: readonly SerfMember[], isDetailed: boolean): string {

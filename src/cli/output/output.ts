@@ -1,5 +1,5 @@
+import { UsageError } from '../../base/tools/index.ts'
 import { EXIT } from './exit.ts'
-import { UsageError } from './usage-error.ts'
 
 export interface OutputOptions {
   /** The value of `-o`. */

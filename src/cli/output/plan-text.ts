@@ -1,7 +1,8 @@
 /** The output of `plan` and `apply`. */
+import { printable, printableLines } from '../../base/tools/index.ts'
 import type { ApplyReport, PlanReport } from '../../cluster/api/index.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
-import { formatTable, printable, printableLines } from './table.ts'
+import { formatTable } from './table.ts'
 
 /** The options that decide how a plan is printed. */
 export interface PlanTextOptions extends OutputOptions {

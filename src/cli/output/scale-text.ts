@@ -1,5 +1,5 @@
+import { printableLines } from '../../base/tools/index.ts'
 import { placesOf, type ScaleList, type ScaleReport } from '../../cluster/api/index.ts'
-import { printableLines } from './table.ts'
 
 /** Formats the number of replicas with its reason. A second line lists the replicas on each host. */
 export function scaleText({ sentence, hosts }: ScaleReport): string {

@@ -1,4 +1,4 @@
-import { CONTROL_CHARACTERS } from '../../base/tools/index.ts'
+import { printable } from '../../base/tools/index.ts'
 
 /** A longer cell does not widen its column. Otherwise one long sentence would make each row wrap. */
 const COLUMN_WIDTH_MAX = 60
@@ -21,19 +21,4 @@ export function formatTable(
       return paint(printable(cell).padEnd(width), column)
     })
   return rows.map(row => formatRow(row).join('  ')).join('\n')
-}
-
-/** Replaces control characters, because text of other members must not change the screen. */
-export function printable(text: string): string {
-  return text.replace(CONTROL_CHARACTERS, '\uFFFD')
-}
-
-/** Like `printable`, but keeps tabs. For one line of a program's output. */
-export function printableLine(text: string): string {
-  return text.split('\t').map(printable).join('\t')
-}
-
-/** Like `printable`, but keeps newlines and tabs. */
-export function printableLines(text: string): string {
-  return text.replace(CONTROL_CHARACTERS, char => (char === '\n' || char === '\t' ? char : '\uFFFD'))
 }

@@ -3,6 +3,7 @@
  * unix socket. The types are derived from the tables of routes. This file does not load zod, so that
  * commands start quickly. The HTTP servers are exported by `server.ts`.
  */
+export { waitForCertificates } from './drivers/certificate-wait.ts'
 export {
   HISTORY_KINDS,
   isProgramRole,

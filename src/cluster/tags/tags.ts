@@ -67,6 +67,11 @@ export function applicationOf(fullName: string): string {
   return fullName.slice(0, Math.max(0, fullName.indexOf('_')))
 }
 
+/** Returns the name that a service or a pool has in its application's file, such as `web`. */
+export function shortNameOf(fullName: string): string {
+  return fullName.slice(fullName.indexOf('_') + 1)
+}
+
 /** True for a valid name of a pool. It has no dots, because the pool's second backend is called `<pool>.unsafe`. */
 export function isPoolName(text: unknown): text is string {
   return typeof text === 'string' && /^[A-Za-z0-9_-]{1,48}$/.test(text)

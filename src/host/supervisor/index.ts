@@ -8,6 +8,7 @@
  * service. `runtime.ts` is the interface to processes and containers.
  */
 export type { ServiceLogPage, LogQuery } from '../logs/index.ts'
+export { pairs } from './container-schema.ts'
 export { guardHostMemory, watchMemoryLimits } from './drivers/memory-limits.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { CommandRun } from './drivers/command-run.ts'

@@ -1,4 +1,5 @@
 import { stripVTControlCharacters } from 'node:util'
+import { hideValues } from '../../base/tools/index.ts'
 
 /** The most characters that are kept. They are enough for a Java exception with many causes. */
 const CHARS_MAX = 64 * 1024
@@ -8,7 +9,7 @@ const CHARS_MAX = 64 * 1024
  */
 const LINES_MAX = 4_000
 
-/** The last lines that one instance has written, without colours. */
+/** The last lines that one instance has written, without colours and secrets. */
 export class LastOutput {
   readonly #lines: string[] = []
   #chars = 0
@@ -17,8 +18,9 @@ export class LastOutput {
     return this.#lines
   }
 
-  add(written: string): void {
-    const line = written.includes('\x1b') ? stripVTControlCharacters(written) : written
+  add(written: string, secrets?: readonly string[]): void {
+    const plain = written.includes('\x1b') ? stripVTControlCharacters(written) : written
+    const line = hideValues(plain, secrets)
     this.#lines.push(line)
     this.#chars += line.length + 1
     while (this.#chars > CHARS_MAX || this.#lines.length > LINES_MAX)

@@ -441,6 +441,8 @@ export const service = settings({
 })
 
 export type ServiceSettings = z.output<typeof service>
+/** The settings as a file has them: without defaults, and with durations as text. */
+export type WrittenService = z.input<typeof service>
 
 /** The settings of a service that runs all the time. */
 const NOT_SCHEDULED = [

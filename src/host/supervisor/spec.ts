@@ -29,6 +29,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
   readonly name: string
   /** The application whose release has this service. Undefined for a service of the operator. */
   readonly application?: string | undefined
+  /** The values that no status, alert or deploy may quote from its output. */
+  readonly secrets?: readonly string[] | undefined
   /** The folder of the writable layer in which a process of an application runs. It needs a `user`. */
   readonly writableLayer?: string | undefined
   /** The address for the readiness probe. */
@@ -350,6 +352,7 @@ function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
       published: undefined,
       port,
       ownsData: undefined,
+      secrets: undefined,
     }
   }
   return isDeepStrictEqual(relevant(a), relevant(b))

@@ -330,7 +330,7 @@ export class Application {
  * Returns the other complete deploys. A rollback leaves all that came after its target, so the next one goes
  * further back. A return to a release that was left undoes a rollback, and leaves nothing.
  */
-function historyBefore(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
+export function historyBefore(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
   const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)
   const target = complete.find(isTarget)
   const isRollback =

@@ -12,9 +12,10 @@ export { singlePointsOf } from './single-points.ts'
 export {
   domainsOf,
   hasReached,
-  type ReleaseSet,
   OWN_IMAGES,
+  type ReleaseSet,
   servicesOf,
   settingsOf,
   splitWritableLayers,
+  touchedDatabases,
 } from './release-set.ts'

@@ -4,8 +4,8 @@ import type { Release } from './schema.ts'
 
 function releaseOf(v: number, ip: string, more: object = {}): Release {
   const services = {
-    web: { pool: 'web', v },
-    jobs: { v },
+    web: { pool: 'web', weight: v },
+    jobs: { weight: v },
     db: { image: `pg:${v}` },
     ...more,
   }
@@ -14,7 +14,7 @@ function releaseOf(v: number, ip: string, more: object = {}): Release {
 }
 
 const RELEASES: Record<string, Release> = {
-  old: releaseOf(1, 'a', { gone: { v: 1 } }),
+  old: releaseOf(1, 'a', { gone: { weight: 1 } }),
   next: releaseOf(2, 'b'),
 }
 const settings = (releaseSet: Partial<ReleaseSet>) =>
@@ -25,16 +25,16 @@ const settings = (releaseSet: Partial<ReleaseSet>) =>
 
 test('an open deploy switches servers before workers, removes nothing, and moves no domain', () => {
   const { services, balancer } = settings({ tried: { release: 'next', stage: 'servers', tries: [] } })
-  expect(services).toMatchObject({ web: { v: 2 }, jobs: { v: 1 }, gone: { v: 1 } })
+  expect(services).toMatchObject({ web: { weight: 2 }, jobs: { weight: 1 }, gone: { weight: 1 } })
   expect(balancer?.pools).toEqual({ web: { domains: ['1.org'], allow_servers: ['a', 'b'] } })
   expect(settings({ tried: { release: 'next', stage: 'all', tries: [] } }).services).toMatchObject({
-    jobs: { v: 2 },
+    jobs: { weight: 2 },
   })
   expect(Object.keys(settings({ complete: 'next' }).services)).not.toContain('gone')
 })
 
 test('an open deploy neither adds nor changes a scheduled service', () => {
-  const scheduled = (v: number) => ({ schedule: '@daily', v })
+  const scheduled = (v: number) => ({ schedule: '@daily', weight: v })
   const [old, next] = [
     releaseOf(1, 'a', { mail: scheduled(1) }),
     releaseOf(2, 'a', { mail: scheduled(2), backup: scheduled(2) }),
@@ -88,7 +88,7 @@ test('a redirect stays with its domain while a service is renamed', () => {
 
 test('a host that tries a worker switches it before its servers', () => {
   const { services } = settings({ tried: { release: 'next', stage: 'prepared', tries: ['jobs'] } })
-  expect(services).toMatchObject({ web: { v: 1 }, jobs: { v: 2 } })
+  expect(services).toMatchObject({ web: { weight: 1 }, jobs: { weight: 2 } })
 })
 
 test.each([
@@ -109,7 +109,7 @@ test.each([
 
 test('a changed database stays when the rest goes back', () => {
   expect(settings({ databases: 'next' }).services).toMatchObject({
-    web: { v: 1 },
+    web: { weight: 1 },
     db: { image: 'pg:2' },
   })
 })

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
 import type { Domain, LeaseReport } from './responses.ts'
-import type { Release } from './schema.ts'
+import type { Release, WrittenPool } from './schema.ts'
 
 /** The releases of one application that are active on this host. */
 export interface ReleaseSet {
@@ -59,7 +59,7 @@ export function splitWritableLayers(settings: Settings) {
   const writableLayers = new Map<string, string | undefined>()
   for (const [name, { writable_layer, ...service }] of Object.entries(settings.services)) {
     services[name] = service
-    writableLayers.set(name, writable_layer as string | undefined)
+    writableLayers.set(name, writable_layer)
   }
   return { settings: { ...settings, services }, writableLayers }
 }
@@ -72,9 +72,9 @@ export function servicesOf(
 ): LeaseReport['services'] {
   return Object.entries(next.settings.services).map(([name, service]) => ({
     name,
-    pool: typeof service['pool'] === 'string' ? service['pool'] : undefined,
+    pool: service.pool,
     stage: stageOf(name, next, old),
-    hasPreDeploy: service['pre_deploy'] !== undefined,
+    hasPreDeploy: service.pre_deploy !== undefined,
     isScheduled: isScheduled(service),
     isNew: !Object.hasOwn(old.settings.services, name),
     isChanged: !isSame(service, old.settings.services[name]),
@@ -94,7 +94,10 @@ export function domainsOf(next: Release, old: Release = NO_RELEASE): Domain[] {
 }
 
 /** Returns the databases that would be restarted or stopped if `next` replaced `running`. */
-export function touchedDatabases(running: Release, next: Release): string[] {
+export function touchedDatabases(
+  running: Pick<Release, 'databases' | 'settings'>,
+  next: Release,
+): string[] {
   return running.databases.filter(
     name => !isSame(running.settings.services[name], next.settings.services[name]),
   )
@@ -107,7 +110,7 @@ export function hasReached(stage: Stage | undefined, wanted: Stage): boolean {
 /** The migration may need a database, or a new cache. Workers come last, because traffic cannot judge them. One host tries each of them earlier. */
 function stageOf(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
-  if (service['pool'] !== undefined) return 'servers'
+  if (service.pool !== undefined) return 'servers'
   const isNewImage = !Object.hasOwn(old.settings.services, name) && isPulled(service)
   return isNewImage || next.databases.includes(name) ? 'prepared' : 'all'
 }
@@ -122,7 +125,7 @@ function isPulled({ image }: Service): boolean {
 /** Balancers keep outdated servers out of traffic, and placement stops outdated replicas. Nobody else stops a worker. */
 function isWorker(service: Service): boolean {
   if (isPulled(service) || isScheduled(service)) return false
-  return service['pool'] === undefined && sharedMaxOf(service) === undefined
+  return service.pool === undefined && sharedMaxOf(service) === undefined
 }
 
 function isScheduled({ schedule }: Service): boolean {
@@ -135,19 +138,19 @@ function isScheduled({ schedule }: Service): boolean {
  */
 function withFormerSharing(service: Service, old: Service | undefined): Service {
   const [max, oldMax] = [sharedMaxOf(service), sharedMaxOf(old ?? {})]
-  const fits = max !== 0 && oldMax !== 0 && (old ?? service)['port'] === service['port']
+  const fits = max !== 0 && oldMax !== 0 && (old ?? service).port === service.port
   if ((max === undefined) === (oldMax === undefined) || !fits) return service
   const { scale: _, ...others } = service
-  return old?.['scale'] === undefined ? others : { ...others, scale: old['scale'] }
+  return old?.scale === undefined ? others : { ...others, scale: old.scale }
 }
 
 /** Returns the most replicas that the hosts share. Undefined if each host has its own. */
-function sharedMaxOf({ scale }: Service): unknown {
-  return typeof scale === 'object' ? (scale as { readonly max?: unknown } | null)?.max : scale
+function sharedMaxOf({ scale }: Service): number | undefined {
+  return typeof scale === 'object' ? scale.max : scale
 }
 
-function perHostOf({ scale }: Service): unknown {
-  return (scale as { readonly per_host?: unknown } | undefined)?.per_host
+function perHostOf({ scale }: Service): number | undefined {
+  return typeof scale === 'object' ? scale.per_host : undefined
 }
 
 /** True if no instance is replaced for the difference between two services. */
@@ -192,7 +195,7 @@ function balancerOf(before: Release, after: Release, movesDomains: boolean): Set
 /** Lists the setting `domains` of all pools. */
 function claimsOf({ settings }: Release) {
   return Object.entries(settings.balancer?.pools ?? {}).flatMap(([pool, { domains }]) =>
-    ([domains ?? []].flat() as string[]).map(written => {
+    [domains ?? []].flat().map(written => {
       const { host, path, isHttps } = splitDomain(written)
       return { pool, written, host, name: host + path, isHttps }
     }),
@@ -200,7 +203,7 @@ function claimsOf({ settings }: Release) {
 }
 
 /** Returns `pool`, with the `allow_servers` of both. Hosts come and go with a release. */
-function withServersOfBoth(pool: Service, other: Service): Service {
+function withServersOfBoth(pool: WrittenPool, other: WrittenPool): WrittenPool {
   const key = 'allow_servers'
   const both = [pool[key] ?? [], other[key] ?? []].flat()
   return pool[key] === undefined ? pool : { ...pool, [key]: [...new Set(both)] }

@@ -27,10 +27,6 @@ export const SinglePoints = z.object({
   publicMembers: texts, // the other members that this host reaches at a public address, so in clear
 })
 
-export const OfferReport = z.object({
-  databases: texts, // the running databases that the release restarts or stops
-})
-
 const Domain = z.object({
   name: text.regex(/^[\w.*-]{1,253}(\/[\w.~/-]{1,250})?$/), // without `http://`, but with its path
   isHttps: boolean,

@@ -26,7 +26,7 @@ export const APPLICATION_ROUTES = {
       keepsDatabases: params.flag,
       isReplaced: params.flag, // root has replaced the file of this release
     }),
-    response: async () => (await responses()).OfferReport,
+    response: async () => z.object({}),
   },
   /** Says what the loss of which host would cost one application, or all. */
   'GET /internal/single-points': {

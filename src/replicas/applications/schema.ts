@@ -1,5 +1,6 @@
-/** The files of an application on a host. `muster stage` writes the releases, and the agent writes the state. */
+/** The files of an application on a host. `muster receive` writes the releases, and the agent writes the state. */
 import * as z from 'zod'
+import type { WrittenService } from '../../host/supervisor/schema.ts'
 
 /** The name has no `_`, because that ends it in the names of services. With `muster-` before it, it is a user's name. */
 export const APPLICATION_NAME = /^[a-z](?:[a-z0-9-]{0,22}[a-z0-9])?$/
@@ -44,7 +45,50 @@ export const SavedApplication = z.object({
 })
 export type SavedApplication = z.output<typeof SavedApplication>
 
-const Settings = z.record(z.string(), z.unknown())
+/** A service as an application's file declares it. */
+export interface DeclaredService {
+  readonly name: string
+  readonly build: string | DockerBuild | undefined
+  readonly domains: readonly string[] | undefined
+  readonly assets: string | undefined
+  readonly static?: string | undefined
+  readonly php?: string | undefined
+  readonly data?: true | readonly string[] | undefined
+  /** The settings that a host's own file also takes. */
+  readonly settings: WrittenService
+}
+
+export interface DockerBuild {
+  readonly dockerfile: string
+  readonly context: string
+  readonly target?: string | undefined
+  readonly args: Readonly<Record<string, string>>
+}
+
+/** A service as one host runs it. A process also has the path of its writable layer. */
+export type ReleasedService = WrittenService & { readonly writable_layer?: string }
+
+/** The sections of a file besides `services`. The type names the keys that a deploy reads. */
+export interface Sections {
+  readonly [key: string]: unknown
+  readonly balancer?: WrittenBalancer | undefined
+}
+
+export interface WrittenBalancer {
+  readonly [key: string]: unknown
+  readonly address?: unknown
+  readonly failover?: { readonly hook?: string; readonly env?: unknown } | undefined
+  readonly frontends?: { readonly http?: { readonly bind?: unknown } } | undefined
+  readonly pools?: Readonly<Record<string, WrittenPool>> | undefined
+}
+
+export interface WrittenPool {
+  readonly [key: string]: unknown
+  readonly domains?: string | readonly string[]
+}
+
+/** Keeps a map as it was written, because its digest depends on the order of its keys. `config` and `deploy/protocol` check the content. */
+const asWritten = <T>() => z.custom<T>(value => typeof value === 'object' && value !== null)
 
 /** All that a rollback needs to make a release again for other hosts. */
 export const Origin = z.object({
@@ -61,7 +105,9 @@ export const Origin = z.object({
   /** The trees of all hosts, by their part and by the kind of host that they fit. */
   trees: z.record(z.string(), TreeName),
   /** The sections that this host gets, as they were written. */
-  sections: Settings,
+  sections: asWritten<Sections>(),
+  /** The values in these settings that have come from variables, or from an `env_file`. */
+  secrets: z.array(z.string()).optional(),
   /** The port of its host for each container that other services reach by name. */
   ports: z.record(z.string(), z.int().min(1).max(65_535)).optional(),
   services: z.array(
@@ -75,7 +121,7 @@ export const Origin = z.object({
       /** The names in its `env`. */
       variables: z.array(z.string()).optional(),
       /** The service as it was written. If this host does not run it, its settings have only `pool`. */
-      written: Settings,
+      written: asWritten<DeclaredService>(),
     }),
   ),
 })
@@ -98,10 +144,10 @@ export const Release = z.object({
   lacks: z.array(z.string().max(100)).max(200).optional(),
   /** The services that run a pulled image and write to a volume. */
   databases: z.array(z.string()),
-  /** Settings as in `muster.yaml`, with absolute paths. A process also has `writable_layer`, a path. */
+  /** Settings as in `muster.yaml`, with absolute paths. */
   settings: z.looseObject({
-    services: z.record(z.string(), Settings),
-    balancer: z.looseObject({ pools: z.record(z.string(), Settings) }).optional(),
+    services: z.record(z.string(), asWritten<ReleasedService>()),
+    balancer: z.looseObject({ pools: z.record(z.string(), asWritten<WrittenPool>()) }).optional(),
   }),
 })
 export type Release = z.output<typeof Release>

@@ -45,7 +45,7 @@ function lossesOf(application: string, release: Release, hasFailover: boolean): 
     return [{ host, what: `${name} of ${application}`, effect: hasVolumes ? 'data' : 'down' }]
   })
   if (all.length === 1) return [{ host: all[0] ?? '', what: application, effect: 'down' }, ...alone]
-  const [domain] = services.flatMap(({ written }) => (written['domains'] ?? []) as string[])
+  const [domain] = services.flatMap(({ written }) => written.domains ?? [])
   const name = domain && hostOf(domain)
   const what = name === '*' ? application : name
   const entries = all.filter(host => balancers.includes(ips[host] ?? ''))

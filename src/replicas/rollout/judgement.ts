@@ -1,5 +1,5 @@
 import { type Clock, JobQueue, poll, splitDomain, sumOf, withTimeout } from '../../base/tools/index.ts'
-import { applicationOf, fullNameOf } from '../../cluster/tags/tags.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
 import type { Domain, LeaseReport } from '../applications/responses.ts'
 import { ErrorRates, errorsText, urlOf } from './error-rates.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
@@ -295,7 +295,7 @@ export class Judgement {
   }
 
   #fail(pool: string, problem: string): void {
-    const name = pool.replace(fullNameOf(applicationOf(pool), ''), '')
+    const name = shortNameOf(pool)
     this.#deps.fail(`${name}: ${problem}. To switch in spite of errors, add --ignore-errors`)
   }
 }

@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events'
 import { assert, type Clock, formatAge, messageOf, poll } from '../../base/tools/index.ts'
 import type { AskOptions, RequestOf, Stage } from '../../cluster/api/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
 import type { DeployEnd, HostOutcome, RolloutOutcome } from './responses.ts'
 import type { LeaseReport } from '../applications/responses.ts'
 import { hasReached, LEASE_MS } from '../applications/index.ts'
@@ -150,7 +151,8 @@ export class ReleaseDeploy {
     }
     for (const host of this.#hosts)
       for (const { name } of this.#trialsOn(host))
-        if (!this.#seenRunning.has(name)) throw new Error(`${name} has not run: ${host.node} was lost`)
+        if (!this.#seenRunning.has(name))
+          throw new Error(`${shortNameOf(name)} has not run: ${host.node} was lost`)
     this.#isProved = true
     await this.#advance(this.#hosts, 'all')
     await this.#judgement?.askDomains()
@@ -263,7 +265,8 @@ export class ReleaseDeploy {
         onEvent: event => record.add(event),
       })
       record.update({ preDeploy })
-      if (preDeploy !== 'done') throw new Error(`the pre_deploy of ${service} has not ended well`)
+      if (preDeploy !== 'done')
+        throw new Error(`the pre_deploy of ${shortNameOf(service)} has not ended well`)
       this.#signal.throwIfAborted()
     }
   }
@@ -327,7 +330,8 @@ export class ReleaseDeploy {
     const { node, signal } = host
     const waitForOne = async ({ name }: Host['services'][number]) => {
       const onProgress = (sentence: string) =>
-        reports && record.add({ code: 'host-progress', node, sentence: `${name}: ${sentence}` })
+        reports &&
+        record.add({ code: 'host-progress', node, sentence: `${shortNameOf(name)}: ${sentence}` })
       let outcome = await waitForRollout(this.#target(host, name), signal, onProgress).catch(
         (failure: unknown): RolloutOutcome => ({
           ...outcomeOf(name),
@@ -342,7 +346,7 @@ export class ReleaseDeploy {
       if (outcome.why.code !== 'rollout-no-replica') this.#seenRunning.add(name)
       if (outcome.state === 'done') return
       this.#noteHost({ ...outcome, node })
-      this.#fail(`${name} does not work on ${node}`)
+      this.#fail(`${shortNameOf(name)} does not work on ${node}`)
     }
     await Promise.all(services.map(waitForOne))
   }
@@ -437,7 +441,7 @@ export class ReleaseDeploy {
       const replaced = switchedOn(host).filter(({ isNew, stage }) => !isNew && stage !== 'prepared')
       for (const { name } of replaced) {
         const { state, sentence } = await waitForRollout(this.#target(host, name), agentStop)
-        if (state !== 'done') throw new Error(`${name}: ${sentence}`)
+        if (state !== 'done') throw new Error(`${shortNameOf(name)}: ${sentence}`)
       }
     }
     await Promise.all(

@@ -24,7 +24,7 @@ export type PreDeployReport = Infer<typeof PreDeployReport>
 export const DeployNoted = z.object({ stoppedBy: text.optional() })
 
 /** The replacement of a service, as somebody who has waited for it saw it last. */
-const RolloutOutcome = RolloutReport.extend({
+export const RolloutOutcome = RolloutReport.extend({
   /** `stuck`: nothing has failed, but nothing has gone on for a minute. */
   state: z.enum(['running', 'done', 'failed', 'stuck']),
 })

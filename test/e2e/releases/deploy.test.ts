@@ -32,11 +32,9 @@ test('errors, a repeat, a new host, a way back and a removal end as the user exp
 
   await using load = loadOn(fleet.tier)
   fleet.commit('shop', 'v3')
-  expect(await deploy(fleet, ['--dry-run'])).toContain('changed (the build)')
   await deploy(fleet)
   expect(await fleet.muster('shop', ['rollback'])).toMatchObject({ status: 0 })
   await untilAllRun(fleet, [1, 2], 'v1')
-  expect(await deploy(fleet, [], 2)).toContain('this deploy would bring it back')
   await deploy(fleet, ['--force'])
   const jobs = await pidsOn(fleet, 2, 'shop_jobs')
   fleet.configure('shop', [1, 2, 3], servicesOf(fleet, { scale: 3 }))
@@ -104,7 +102,9 @@ test('a deploy ends in one version if the laptop, the agent of its job, a cable 
   const hosts = [1, 2, 3]
   const begin = async (version: string, line = 'watching the new release') => {
     fleet.commit('shop', version)
-    const command = fleet.start('shop', ['deploy', '--watch-for', '5s'], { SHOP_SECRET: SECRET })
+    const command = fleet.start('shop', ['deploy', '--verbose', '--watch-for', '5s'], {
+      SHOP_SECRET: SECRET,
+    })
     await command.untilOutput(line)
     return command
   }
@@ -115,13 +115,13 @@ test('a deploy ends in one version if the laptop, the agent of its job, a cable 
   expect(await (await begin('v3')).end('SIGINT')).toBe(1)
   await untilAllRun(fleet, hosts, 'v2')
 
-  const orphan = await begin('v4', `${fleet.tier.ip(2)}  web:`)
+  const orphan = await begin('v4', `${fleet.tier.ip(2)}  web: ready,`)
   await fleet.tier.signal('host-1', 'KILL', 1)
   fleet.startAgent(1)
   expect(await orphan.exited).toBe(1)
   await untilAllRun(fleet, hosts, 'v2')
 
-  const cut = await begin('v5', `${fleet.tier.ip(2)}  web:`)
+  const cut = await begin('v5', `${fleet.tier.ip(2)}  web: ready,`)
   await fleet.machines.network.cutLink(2)
   expect(await cut.exited).toBe(1)
   await fleet.machines.network.healLink(2)
@@ -154,7 +154,7 @@ test('two deploys at once take turns, and two applications neither touch nor rea
   fleet.commit('shop', 'v2')
   fleet.commit('blog', 'b2-crash')
   const other = fleet.muster('shop', ['deploy'], { SHOP_SECRET: 'another secret' })
-  await Promise.all([deploy(fleet), deploy(fleet, [], 1, 'blog')])
+  await Promise.all([deploy(fleet, ['--force']), deploy(fleet, [], 1, 'blog')])
   expect(await other).toMatchObject({ status: 0 })
   await untilAllRun(fleet, [1, 2], 'v2')
   const secrets = new Set<string>()

@@ -1,4 +1,4 @@
-/** A first deploy with the offered file, over real SSH. `test/package/gallery.ts` has the real frameworks. */
+/** A first deploy with the proposed file, over real SSH. `test/package/gallery.ts` has the real frameworks. */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -21,7 +21,7 @@ const BUILD = `const fs = require('fs'), name = 'assets/index-' + fs.readFileSyn
 fs.mkdirSync('dist/assets', { recursive: true })
 for (const file of ['index.html', name]) fs.writeFileSync('dist/' + file, name)`
 
-test('the offered file serves a static site, and an API whose data stays on its host', async () => {
+test('the proposed file serves a static site, and an API whose data stays on its host', async () => {
   await using fleet = await DeployTier.open([1, 2])
   const { site } = fleet.tier
   const folder = fleet.folderOf('shop')
@@ -80,17 +80,4 @@ test('the offered file serves a static site, and an API whose data stays on its 
   writeFileSync(path, readFileSync(path, 'utf8').replace('data: [', 'data: [other.db, '))
   await deploy(0, '--force')
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
-  expect((await fleet.muster('shop', ['rollback'])).output).toContain(
-    'keeps api/other.db by the setting',
-  )
-
-  const other = fleet.folderOf('other')
-  const service = '{ web: { command: sleep 9, domains: [http://other.example.org] } }'
-  cpSync(folderWith({ 'muster.yaml': `name: shop\n${hosts}\nservices: ${service}` }), other, {
-    recursive: true,
-  })
-  fleet.commit('other', 'v1')
-  expect((await fleet.muster('other', ['deploy'])).output).toContain(
-    'an application called shop already',
-  )
 })

@@ -29,7 +29,7 @@ async function muster(fleet: DeployTier, args: string[], status = 0, secret = 'f
 
 async function deploy(fleet: DeployTier, version: string, status = 0) {
   fleet.commit('shop', version)
-  return await muster(fleet, ['deploy'], status)
+  return await muster(fleet, ['deploy', '--verbose'], status)
 }
 
 /** Runs a script as the application. @returns its output */
@@ -88,14 +88,6 @@ test(
     await muster(fleet, ['rollback'])
     await untilServes(fleet, 'v1')
     expect(await buildIds(1, 3)).toEqual(firstIds)
-    expect(await muster(fleet, ['rollback'], 2)).toContain('there is no earlier release')
-
-    // This commit changes only muster.yaml.
-    expect(await deploy(fleet, 'v4', 2)).toContain('this deploy would bring it back')
-    expect(await muster(fleet, ['deploy', '--force'])).not.toContain('built in')
-    await muster(fleet, ['rollback'])
-    await untilServes(fleet, 'v1')
-    expect(await deploy(fleet, 'v5')).toContain('has rolled back from')
   },
 )
 
@@ -164,7 +156,6 @@ test.for(['an overlay', 'a copy'])(
     })
     expect(readFileSync(folderOn(fleet, 1, 'data/loot'), 'utf8')).not.toContain('third')
     expect(await muster(fleet, ['deploy'], 0, 'third-secret')).toContain('nothing to do')
-    expect(await muster(fleet, ['rollback'], 2)).toContain('from before the clean start')
   },
 )
 

@@ -33,7 +33,7 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
   const pids = await pidsOn(2)
 
   fleet.commit('shop', 'v2-badjobs')
-  const deploy = fleet.start('shop', ['deploy'])
+  const deploy = fleet.start('shop', ['deploy', '--verbose'])
   let status: number | null | undefined
   void deploy.exited.then(code => (status = code))
   await until(async () => {

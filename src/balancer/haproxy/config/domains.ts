@@ -18,7 +18,14 @@ export interface DomainSettings {
 type Pools = Readonly<Record<string, DomainSettings>>
 
 /** Returns the names by which visitors find these pools, in order. */
-export function hostNamesOf(pools: Readonly<Record<string, Partial<DomainSettings>>>): string[] {
+export function hostNamesOf(
+  pools: Readonly<
+    Record<
+      string,
+      { readonly [Key in 'domains' | 'redirect_from']?: string | readonly string[] | null | undefined }
+    >
+  >,
+): string[] {
   const all = Object.values(pools).flatMap(pool =>
     [pool.domains ?? [], pool.redirect_from ?? []].flat(),
   )

@@ -1,8 +1,8 @@
 import type { Clock } from '../clock.ts'
 import { messageOf } from '../errors.ts'
 import { formatAge, quoteLine } from '../format.ts'
-import { hideSecrets } from '../secrets.ts'
-import { runScript } from './script.ts'
+import { hideSecrets, hideValues } from '../secrets.ts'
+import { OUTPUT_BYTES_MAX, runScript } from './script.ts'
 
 /** One run of a command line from the configuration, such as `failover.hook`. */
 export interface HookCall {
@@ -13,6 +13,8 @@ export interface HookCall {
    * some values come from other members.
    */
   readonly env?: Readonly<Record<string, string>>
+  /** The values that the result must not show. */
+  readonly secrets?: readonly string[] | undefined
   /** The text for stdin. Default: none. */
   readonly input?: string
   /** After this time, the command and its children are killed. Default: 30 s. */
@@ -53,7 +55,10 @@ export async function runHook(call: HookCall, clock: Clock): Promise<string | un
     const result = await script.ended
     if (result.exitStatus === 0) return undefined
     const how = killedBecause ?? result.signal ?? `exit status ${result.exitStatus}`
-    const lastLine = Buffer.from(result.output).toString().trim().split('\n').at(-1) ?? ''
+    const lines = Buffer.from(result.output).toString().trim().split('\n')
+    // The first line of a long output can begin inside a secret.
+    if (result.output.length >= OUTPUT_BYTES_MAX) lines.shift()
+    const lastLine = hideValues(lines.at(-1) ?? '', call.secrets)
     return [how, quoteLine(hideSecrets(lastLine))].filter(Boolean).join(': ')
   } catch (failure) {
     return messageOf(failure)

@@ -28,7 +28,7 @@ export interface RunningScript {
 }
 
 /** The maximum size of a script's output that is kept. Serf has the same limit. */
-const OUTPUT_BYTES_MAX = 8192
+export const OUTPUT_BYTES_MAX = 8192
 
 /**
  * Runs `/bin/sh -c SCRIPT` in its own process group. As in Serf, `ended` resolves when the

@@ -39,7 +39,7 @@ export class CommandRun {
       ending: () => undefined,
       ended: reason => this.#exit.resolve(reason),
       output: line => {
-        this.#output.add(line)
+        this.#output.add(line, spec.secrets)
         this.#lineCount++
       },
     })

@@ -526,7 +526,7 @@ export class Service implements ManagedService {
   }
 
   #onOutput(line: string): void {
-    this.#output.add(line)
+    this.#output.add(line, this.spec.secrets)
     this.#deps.onOutput(line)
   }
 

@@ -2,6 +2,7 @@
  * Shows the four traffic metrics, each with a chart. They cover all pools, or only the selected pool.
  */
 import { useSignal } from '@preact/signals'
+import { applicationOf, shortNameOf } from '../../../cluster/tags/tags.ts'
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
@@ -93,7 +94,7 @@ function Heading() {
         <nav aria-label="The pools of the application">
           {pools.map(pool => (
             <a key={pool} href={linkTo({ application, pool })} aria-current={pool === openPool.value}>
-              {pool.replace(`${application}_`, '')}
+              {applicationOf(pool) === application ? shortNameOf(pool) : pool}
             </a>
           ))}
         </nav>

@@ -32,6 +32,7 @@ function openCluster(...nodes: string[]) {
       eventLog: { append: () => undefined as never },
       file: { read: async () => files.get(node), write: async saved => void files.set(node, saved) },
       command: () => (broken.has(node) ? 'exit 1' : `cat >>${path}`),
+      secrets: () => [],
       summaryOf: async alerts => summaryWith(alerts, { requests: 4_310, failed: 12, missing: [] }),
       serversSummary: () => '2 of 2 servers take traffic.',
     })

@@ -52,6 +52,8 @@ interface NotifierDeps {
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is active. */
   readonly command: () => string | undefined
+  /** The values that an error of the command must not show. */
+  readonly secrets: () => readonly string[]
   /** Makes the summary of some alerts, with a fresh count. Never rejects. */
   readonly summaryOf: (alerts: readonly Alert[]) => Promise<Summary>
   /** Says how many servers take traffic. A drain or a removal ends an alert, too, but brings no host back. */
@@ -265,7 +267,8 @@ export class Notifier {
     const text = `${node}: ${summary}\n${detail}`.trim().replaceAll('<', '‹').replaceAll(MENTION, '＠')
     const input = `${JSON.stringify({ text, node, ...message })}\n`
     const startedMs = clock.nowMs()
-    const problem = await runHook({ command, env, input, signal: this.#stopped.signal }, clock)
+    const secrets = this.#deps.secrets()
+    const problem = await runHook({ command, env, secrets, input, signal: this.#stopped.signal }, clock)
     const tookMs = Math.round(clock.nowMs() - startedMs)
     const record = { actor: NOTIFY, command: `${status}: ${summary}`, outcome: problem ?? 'done' }
     if (!this.#stopped.signal.aborted) eventLog.append({ kind: 'command', ...record, tookMs })

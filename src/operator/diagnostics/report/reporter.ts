@@ -64,6 +64,7 @@ export interface ReporterDeps {
     readonly run_dir: string
     readonly state_dir: string
     readonly notify?: string | undefined
+    readonly secrets: readonly string[]
     readonly dashboard: Pick<HealthReport, 'name' | 'colour'>
   }
   readonly deploys: () => readonly ReportJob[]
@@ -150,6 +151,7 @@ export class Reporter {
       node: serf.local().name,
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
+      secrets: () => config().secrets,
       summaryOf: alerts => this.#summaryOf(alerts),
       serversSummary: () => this.#serversSummary,
     })

@@ -14,6 +14,8 @@ interface StandInDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   /** The setting `notify` that is active. */
   readonly command: () => string | undefined
+  /** The values that an error of the command must not show. */
+  readonly secrets: () => readonly string[]
 }
 
 /** Each host waits for those before it, which may lack `notify`. The others wait no longer than this one. */
@@ -21,7 +23,7 @@ const POSITION_MAX = 12
 
 /** Runs `notify` on a host that is no balancer, until the signal aborts. */
 export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<void> {
-  const { sources, state, eventLog, command } = deps
+  const { sources, state, eventLog, command, secrets } = deps
   const { clock, log, serf } = sources
   const node = serf.local().name
   const table = state.table('notified', NOTIFIED)
@@ -32,6 +34,7 @@ export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<v
     node,
     eventLog,
     command,
+    secrets,
     file: {
       read: async () => last(),
       write: async notified => {

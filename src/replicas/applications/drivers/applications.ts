@@ -21,7 +21,7 @@ import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
-import { domainsOf, type ReleaseSet, servicesOf, touchedDatabases } from '../release-set.ts'
+import { domainsOf, type ReleaseSet, servicesOf } from '../release-set.ts'
 import {
   APPLICATION_NAME,
   type Deploy,
@@ -172,13 +172,6 @@ export class Applications {
   ): ReleaseSet {
     const databases = keepsDatabases === true ? this.#get(name).saved.databases : release
     return { complete: release, databases, hasWorkers: true }
-  }
-
-  /** Returns the running databases that a release would restart or stop. @throws if a file cannot be read */
-  touchedDatabases(name: string, release: string): string[] {
-    const { databases, complete } = this.#get(name).saved
-    if (databases === undefined || complete.length === 0) return []
-    return touchedDatabases(this.#read(name, databases), this.#read(name, release))
   }
 
   /** @throws the errors of `Application.offer` */

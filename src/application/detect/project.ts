@@ -1,0 +1,183 @@
+/** Reads what a folder of an application's code says about itself. It runs nothing, and follows no link. */
+import { posix } from 'node:path'
+import { messageOf, UsageError } from '../../base/tools/index.ts'
+
+/** A version that a file asks for. */
+export interface Requirement {
+  /** The file's path in the repository. */
+  readonly from: string
+  /** The range of versions, in the words of that file. */
+  readonly range: string
+}
+
+/** The part of `package.json` that Muster reads. */
+export interface Manifest {
+  readonly main?: string
+  readonly packageManager?: string
+  readonly engines?: Readonly<Record<string, string>>
+  readonly scripts?: Readonly<Record<string, string>>
+  readonly dependencies?: Readonly<Record<string, string>>
+  readonly devDependencies?: Readonly<Record<string, string>>
+}
+
+/** A larger file is data, or was generated. Only a lock file may be as large as this. */
+const BYTES_MAX = { source: 256 * 1024, any: 32 * 2 ** 20 }
+const SOURCES_MAX = 5_000
+const SOURCE = /\.([cm]?[jt]sx?|py|rb|php|go|prisma|svelte|vue|astro)$/
+const NOT_SOURCE =
+  /^(\.|(node_modules|vendor|venv|env|dist|build|tests?|__tests__|spec|e2e|docs?|examples?)$)|[._](test|spec|min)\./
+/** The lock files, by the order in which they count. */
+const LOCK_FILES = {
+  'pnpm-lock.yaml': 'pnpm',
+  'yarn.lock': 'yarn',
+  'package-lock.json': 'npm',
+} as const
+
+/** Reads the files of a repository. Each path is relative to its root. */
+export interface ProjectFiles {
+  /** Returns undefined if there is nothing at that path. It follows no link. */
+  stat(
+    path: string,
+  ): { isFile(): boolean; isDirectory(): boolean; isSymbolicLink(): boolean; size: number } | undefined
+  read(path: string): Buffer
+  list(path: string): string[]
+}
+
+export class Project {
+  /** The path of this folder in the repository. `.` is its root. */
+  readonly path: string
+  readonly #files: ProjectFiles
+  #sources: ReadonlyMap<string, string> | undefined
+
+  constructor(files: ProjectFiles, path = '.') {
+    this.#files = files
+    this.path = path
+  }
+
+  in(folder: string): Project {
+    return new Project(this.#files, posix.join(this.path, folder))
+  }
+
+  has(name: string): boolean {
+    return this.#stats(name) !== undefined
+  }
+
+  isLink(name: string): boolean {
+    return this.#stats(name)?.isSymbolicLink() === true
+  }
+
+  /** Returns the first of these files or folders that exists. */
+  first(...names: string[]): string | undefined {
+    return names.find(name => this.has(name))
+  }
+
+  /** Returns this folder, or the nearest one above it, that has one of these files. */
+  nearest(...names: string[]): Project | undefined {
+    if (this.first(...names) !== undefined) return this
+    return /^[./]/.test(this.path) ? undefined : this.in('..').nearest(...names)
+  }
+
+  /** Returns the texts of those files that exist, one after the other. */
+  text(...names: string[]): string {
+    const read = (name: string) => {
+      const stats = this.#stats(name)
+      if (!stats?.isFile() || stats.size > BYTES_MAX.any) return []
+      const bytes = this.#files.read(posix.join(this.path, name))
+      // `pip freeze` writes UTF-16 in PowerShell.
+      return bytes.toString(bytes[0] === 0xff ? 'utf16le' : 'utf8').replace(/^\uFEFF|\r/g, '')
+    }
+    return names.flatMap(read).join('\n')
+  }
+
+  /** Returns an empty object if the file is missing. @throws UsageError */
+  json<T extends object>(name: string): Partial<T> {
+    try {
+      return JSON.parse(this.text(name) || '{}') ?? {}
+    } catch (failure) {
+      throw new UsageError(`${posix.join(this.path, name)} is no JSON: ${messageOf(failure)}`)
+    }
+  }
+
+  /** Returns the names of the files and folders in a folder, in order. */
+  list(folder = '.'): string[] {
+    return this.#stats(folder)?.isDirectory()
+      ? this.#files.list(posix.join(this.path, folder)).sort()
+      : []
+  }
+
+  /** Returns each match in the application's own source files. Those near the root come first. */
+  search(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
+    this.#sources ??= this.#readSources()
+    const everywhere = new RegExp(pattern, `g${pattern.flags}`)
+    return [...this.#sources].flatMap(([file, text]) =>
+      [...text.matchAll(everywhere)].map(match => ({ file, match })),
+    )
+  }
+
+  get manifest(): Manifest {
+    return this.json<Manifest>('package.json')
+  }
+
+  /** The files of version managers beat `engines`, which is often wider than what was ever tried. */
+  nodeVersion(): Requirement | undefined {
+    const files = ['.nvmrc', '.node-version']
+    const own = this.nearest(...files)
+    const name = own?.first(...files) ?? ''
+    const pinned = /^\s*([^#\s]+)/m.exec(own?.text(name) ?? '')?.[1]
+    if (own && pinned) return { from: posix.join(own.path, name), range: pinned }
+    const range = this.manifest.engines?.['node']
+    if (typeof range === 'string') return { from: posix.join(this.path, 'package.json'), range }
+    return /^[./]/.test(this.path) ? undefined : this.in('..').nodeVersion()
+  }
+
+  /** Returns the package manager, and the folder of its lock file. The range is empty if any version will do. */
+  packageManager(): Requirement & {
+    readonly name: 'npm' | 'pnpm' | 'yarn'
+    readonly locked: Project | undefined
+  } {
+    const folder = this.nearest(...Object.keys(LOCK_FILES)) ?? this
+    const [, named, exact = ''] =
+      /^(npm|pnpm|yarn)@(\d+\.\d+\.\d+)/.exec(String(folder.manifest.packageManager)) ?? []
+    const [file = '', byLock = 'npm'] =
+      Object.entries(LOCK_FILES).find(([lock, name]) => folder.has(lock) && (named ?? name) === name) ??
+      []
+    const name = (named ?? byLock) as typeof byLock
+    const locked = file === '' ? undefined : folder
+    const range = exact || (name !== 'npm' && folder.manifest.engines?.[name])
+    if (range) return { name, locked, range, from: posix.join(folder.path, 'package.json') }
+    return {
+      name,
+      locked,
+      from: posix.join(folder.path, file),
+      range: rangeOfLock(name, folder.text(file)),
+    }
+  }
+
+  #stats(name: string) {
+    return this.#files.stat(posix.join(this.path, name))
+  }
+
+  #readSources(): Map<string, string> {
+    const sources = new Map<string, string>()
+    const folders = ['.']
+    for (let folder = folders.shift(); folder && sources.size < SOURCES_MAX; folder = folders.shift())
+      for (const name of this.list(folder).filter(each => !NOT_SOURCE.test(each))) {
+        const path = posix.join(folder, name)
+        const stats = this.#stats(path)
+        if (stats?.isDirectory()) folders.push(path)
+        else if (SOURCE.test(name) && stats && stats.size < BYTES_MAX.source)
+          sources.set(path, this.text(path))
+      }
+    return sources
+  }
+}
+
+/** Returns the versions of a package manager that read a lock file without changing it. */
+function rangeOfLock(name: string, lock: string): string {
+  if (name === 'yarn') {
+    const format = /^__metadata:\n +version: (\d+)/m.exec(lock)?.[1]
+    return format === undefined ? '1.22' : Number(format) >= 8 ? '4' : '3'
+  }
+  const format = /^lockfileVersion: '?(\d+)/m.exec(lock)?.[1] ?? ''
+  return name === 'pnpm' ? ({ 5: '7', 6: '8' }[format] ?? '10') : ''
+}

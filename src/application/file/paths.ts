@@ -1,0 +1,69 @@
+/** Finds the files of a repository that the settings of its application name. Pure. */
+import { posix } from 'node:path'
+import { type NamedPath, type Path, pathsIn } from '../../config/index.ts'
+import { isWritable } from '../../host/supervisor/index.ts'
+import type { ApplicationService, ApplicationSpec } from './file.ts'
+import { FileSchema } from '../../config/schema.ts'
+
+/** Lists all paths in the code that a host or `docker build` will open, as they were written. */
+export function pathsInCode({ sections, services }: ApplicationSpec): NamedPath[] {
+  const all = [...pathsIn(sections, FileSchema), ...services.flatMap(pathsOfService)]
+  return all.filter(({ path }) => !path.startsWith('/'))
+}
+
+/** Reports the paths that lead to no part of the code, and the volumes that could change it. */
+export function checkPaths(
+  application: ApplicationSpec,
+  report: (setting: Path, message: string) => void,
+): void {
+  const paths = pathsInCode(application)
+  for (const { setting, path, isSecret } of paths) {
+    const secret = paths.find(other => other.isSecret && isWithin(other.path, path))
+    if (isWithin('..', path)) report(setting, `${path} leads out of the application's folder`)
+    else if (isSecret && isWithin(path, '.'))
+      report(setting, 'takes a file or a folder of its own, because the application must not read it')
+    else if (!isSecret && secret !== undefined)
+      report(
+        setting,
+        `${path} is not in the code, because ${secret.setting.join('.')} makes it a secret. Use a copy of it`,
+      )
+  }
+  for (const { name, settings } of application.services) {
+    const { volumes = [] } = settings
+    const hasData = volumes.some(volume => !volume.startsWith('.') && isWritable(volume))
+    for (const [index, volume] of volumes.entries()) {
+      if (!volume.startsWith('.')) continue
+      const problem = (message: string) => report(['services', name, 'volumes', index], message)
+      const [source = '', target] = volume.split(':')
+      if (isWritable(volume))
+        problem(
+          `a container must not change the code. To read it, write ${source}:${target}:ro. To keep data, use a named volume, such as data:${target}`,
+        )
+      else if (hasData && settings.image !== undefined)
+        problem(
+          'a path in the code changes with each deploy, and would restart the database; use a named volume',
+        )
+    }
+  }
+}
+
+function pathsOfService({ name, settings, build, assets }: ApplicationService): NamedPath[] {
+  const named = (path: string, ...keys: string[]) => ({
+    setting: ['services', name, ...keys],
+    path,
+    isSecret: false,
+  })
+  const { env_file: _, ...ofHost } = settings
+  const paths = pathsIn({ services: { [name]: ofHost } }, FileSchema)
+  if (typeof build === 'object')
+    paths.push(named(build.dockerfile, 'build', 'dockerfile'), named(build.context, 'build', 'context'))
+  else if (assets !== undefined && !assets.startsWith('/'))
+    paths.push(named(`${settings.cwd ?? '.'}/${assets}`, 'assets'))
+  return paths
+}
+
+/** True if the relative `path` is `folder`, or lies in it. */
+function isWithin(folder: string, path: string): boolean {
+  const start = posix.normalize(`${folder}/`)
+  return start === './' || posix.normalize(`${path}/`).startsWith(start)
+}

@@ -1,0 +1,46 @@
+/**
+ * application: knows what an application is. `file/` reads its `muster.yaml`, `release/` makes each host's
+ * part of a release, and `detect/` reads what its code says about itself. All of it is pure.
+ */
+export { type Answers, Draft } from './detect/draft.ts'
+export { Project, type Requirement } from './detect/project.ts'
+export { propose, SOURCE_KINDS, type SourceKind } from './detect/propose.ts'
+export { fits, type Minimum, minimumsOf, processFoldersOf } from './detect/versions.ts'
+export { hasAddress, hostPortsFor, withAddresses } from './file/addresses.ts'
+export {
+  APPLICATION_FILE,
+  APPLICATION_KEYS,
+  type ApplicationSpec,
+  fileOptionOf,
+  findHost,
+  type HostSpec,
+  isContainer,
+  labelOf,
+  poolOf,
+  readApplication,
+  type ServerFiles,
+  textsIn,
+  VARIABLES_FILE,
+  writableVolumesOf,
+} from './file/file.ts'
+export { pathsInCode } from './file/paths.ts'
+export { packageOf, type Runtime, runtimeOf, RUNTIMES_FOLDER } from './file/runtimes.ts'
+export { applicationFrom, originFor, originOf, saltedHash } from './release/origin.ts'
+export {
+  assetsFolderOf,
+  assetsOf,
+  type AssetsPlan,
+  type BuildCommand,
+  buildCommandsOf,
+  dataPathsOf,
+  dockerBuildOf,
+  imageNameOf,
+  isApartFromCode,
+  isDatabase,
+  ownNameOf,
+  type PlacedHost,
+  releaseFor,
+  secretsPartOf,
+} from './release/release.ts'
+export { type UnsetVariable, withSecrets } from './release/secrets.ts'
+export { HASHED } from './release/servers.ts'

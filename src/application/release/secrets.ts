@@ -1,0 +1,247 @@
+/** Puts the secrets into an application's settings, and checks them. Pure. */
+import { isDeepStrictEqual } from 'node:util'
+import { messageOf, parseEnvFile } from '../../base/tools/index.ts'
+import { applicationOf, shortNameOf } from '../../cluster/tags/tags.ts'
+import {
+  assertNoProblems,
+  checkAgainst,
+  type ConfigProblem,
+  EMPTY_SOURCE,
+  type Path,
+  substitute,
+  type Variables,
+} from '../../config/index.ts'
+import { FileSchema } from '../../config/schema.ts'
+import { isRecord } from '../../config/settings.ts'
+import { pairs } from '../../host/supervisor/index.ts'
+import { splitWritableLayers } from '../../replicas/applications/index.ts'
+import { Release, type Sections } from '../../replicas/applications/schema.ts'
+import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
+import {
+  type ApplicationService,
+  type ApplicationSpec,
+  isContainer,
+  POOL_KEYS,
+  poolOf,
+  textsIn,
+  writableVolumesOf,
+} from '../file/file.ts'
+import { checkPaths } from '../file/paths.ts'
+import { dataPathsOf, isDatabase, releaseFor } from './release.ts'
+
+type Settings = Record<string, unknown>
+type Report = (path: Path, message: string) => void
+
+/** A secret that has no value on this computer. */
+export interface UnsetVariable {
+  readonly variable: string
+  /** Such as `['services', 'web', 'env', 'DATABASE_URL']`. */
+  readonly setting: readonly string[]
+}
+
+const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
+
+/**
+ * Replaces the variables in `env`, `domains`, `basic_auth`, `redirect_from`, `failover.env` and `notify`, reads each `env_file`,
+ * and checks all settings.
+ * @param readText reads a file beside the application's file
+ * @returns the application with its secrets, and those that are not set. With any of those, it is not checked, and must not be deployed
+ * @throws ConfigError with all problems
+ */
+export function withSecrets(
+  application: ApplicationSpec,
+  variables: Variables,
+  readText: (path: string) => string,
+): { readonly application: ApplicationSpec; readonly unset: readonly UnsetVariable[] } {
+  const problems: ConfigProblem[] = []
+  const report: Report = (path, message) =>
+    problems.push({
+      path: path.join('.'),
+      message: `${path.join('.')}: ${message}`,
+      ...application.place(path),
+    })
+  // Staging must not get the database of production by an oversight.
+  const refuseInherited = (path: Path) => {
+    if (application.isInherited(path))
+      report(
+        path,
+        `${application.name} inherits no secret. Set it in the file that you give with -f, to its own value or to the same one`,
+      )
+  }
+  const secrets: string[] = []
+  const unset: UnsetVariable[] = []
+  const reportSecret = (path: Path, message: string, variable?: string) =>
+    variable === undefined ? report(path, message) : unset.push({ variable, setting: path.map(String) })
+  // `withAddresses` and `settingsOf` replace these, when the hosts are known.
+  const addresses = ['DATA_DIR', ...application.services.filter(hasAddress).flatMap(addressVariablesOf)]
+  const known = new Proxy(variables, {
+    get: (all, name: string) => (addresses.includes(name) ? `\${${name}}` : all[name]),
+  })
+  const withValues = (value: unknown, path: Path, name: string) => {
+    const used: string[] = []
+    const replaced = substitute(value, path, known, reportSecret, found => {
+      if (!addresses.includes(found.slice(2, -1))) used.push(found)
+    })
+    if (used.length > 0) refuseInherited([...path, name])
+    secrets.push(...used)
+    return replaced as Settings
+  }
+  const services = application.services.map(service => {
+    const at = (key: string) => ['services', service.name, key]
+    const { env_file, environment, env, ...others } = service.settings
+    const all: Record<string, string> = {}
+    for (const path of [env_file ?? []].flat())
+      try {
+        Object.assign(all, parseEnvFile(readText(path)))
+      } catch (failure) {
+        report(at('env_file'), `cannot read it on this computer: ${messageOf(failure)}`)
+      }
+    if (env_file !== undefined) refuseInherited(at('env_file'))
+    secrets.push(...Object.values(all))
+    for (const [key, given] of Object.entries({ environment, env }))
+      for (const [name, text] of Object.entries(pairs.parse(given) ?? {}))
+        Object.assign(all, withValues({ [name]: text }, at(key), name))
+    const written = textsIn([environment, env])
+    const isUsed = (name: string) => written.some(text => text.includes(`\${${name}}`))
+    for (const other of application.services.filter(each => !hasAddress(each)))
+      if (addressVariablesOf(other).some(isUsed))
+        report(
+          at('env'),
+          `${other.name} has no address. That needs a "port" and one host in "hosts", and neither "domains" nor "scale"`,
+        )
+    if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
+      report(at('env'), 'a container has no DATA_DIR. Give it "volumes"')
+    const domains = substitute(service.domains, at('domains'), variables, report) as
+      | string[]
+      | undefined
+    checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
+    return { ...service, domains, settings: { ...others, env: all } }
+  })
+  checkPaths(application, report)
+  const sections = withPoolKeys(application, report, (key, value, path) => {
+    if (key === 'redirect_from') return substitute(value, path, variables, report)
+    if (key !== 'basic_auth' || !isRecord(value)) return value
+    const users = Object.keys(value).map(user => withValues({ [user]: value[user] }, path, user))
+    return Object.assign({}, ...users)
+  })
+  const failover = sections.balancer?.failover
+  if (isRecord(failover?.env)) {
+    const path = ['balancer', 'failover', 'env']
+    const all = Object.entries(failover.env).map(([name, text]) =>
+      withValues({ [name]: text }, path, name),
+    )
+    sections.balancer = {
+      ...sections.balancer,
+      failover: { ...failover, env: Object.assign({}, ...all) },
+    }
+  }
+  if (typeof sections['notify'] === 'string') {
+    // The agent sets these variables for each message.
+    const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
+    sections['notify'] = substitute(escaped, ['notify'], variables, reportSecret, value =>
+      secrets.push(value),
+    )
+  }
+  assertNoProblems(problems)
+  const complete = { ...application, sections, services, secrets }
+  if (unset.length > 0) return { application: complete, unset }
+  const hosts = application.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
+  for (const host of hosts)
+    assertValid(
+      application,
+      releaseFor(complete, host, hosts, part => part),
+    )
+  return { application: complete, unset }
+}
+
+/**
+ * Returns the sections, with the `POOL_KEYS` of each service in its pool. Only balancers get the section
+ * `balancer`, so no other host has a password.
+ * @param valueOf replaces the variables in a setting of a pool
+ */
+function withPoolKeys(
+  { sections, services, poolSettings }: ApplicationSpec,
+  report: Report,
+  valueOf: (key: string, written: unknown, path: Path) => unknown,
+): { -readonly [Key in keyof Sections]: Sections[Key] } {
+  const { balancer } = sections
+  const pools = { ...balancer?.pools }
+  const move = (settings: unknown, path: Path, pool: string | undefined) => {
+    for (const [key, written] of Object.entries(isRecord(settings) ? settings : {})) {
+      if (!Object.hasOwn(POOL_KEYS, key)) continue
+      const value = valueOf(key, written, [...path, key])
+      const other = path[0] === 'services' ? pools[pool ?? '']?.[key] : undefined
+      if (pool === undefined) report([...path, key], 'needs "domains", because it is about requests')
+      else if (other !== undefined && !isDeepStrictEqual(other, value))
+        report([...path, key], `pool ${pool} has another value already; write it once`)
+      else pools[pool] = { ...pools[pool], [key]: value }
+    }
+  }
+  for (const [pool, settings] of Object.entries(pools))
+    move(settings, ['balancer', 'pools', pool], pool)
+  for (const service of services)
+    move(poolSettings[service.name], ['services', service.name], poolOf(service))
+  return { ...sections, ...(Object.keys(pools).length > 0 && { balancer: { ...balancer, pools } }) }
+}
+
+function checkService(
+  service: ApplicationService,
+  report: (key: string, message: string) => void,
+): void {
+  const { build, assets, hosts, data, settings } = service
+  const { image, command, user, port, scale } = settings
+  const server = (['static', 'php'] as const).find(key => service[key] !== undefined)
+  if (
+    server !== undefined &&
+    (isContainer(service) || [command, service.static, service.php].filter(Boolean).length > 1)
+  )
+    report(
+      server,
+      'brings its own server. Remove "command", "image", a Dockerfile, or the other of "static" and "php"',
+    )
+  if (server !== undefined && poolOf(service) === undefined) report(server, 'needs "domains"')
+  if (data !== undefined && scale !== undefined)
+    report('scale', 'a service with "data" runs once; remove this line')
+  if (
+    data !== undefined &&
+    isContainer(service) &&
+    (data !== true || writableVolumesOf(settings).length === 0)
+  )
+    report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
+  if (dataPathsOf(service).some(path => /^(\.\/?$|\/)/.test(path)))
+    report('data', 'takes files and folders in the code, and not all of it')
+  if (image !== undefined && build !== undefined)
+    report('build', '"build" and "image" exclude each other')
+  if (!isContainer(service) && (command ?? server) === undefined)
+    report('', '"command" is missing, or "static", "php", "image", or a Dockerfile in "build"')
+  if (!isContainer(service) && user !== undefined)
+    report('user', 'each application has a user of its own; remove this line')
+  if (isContainer(service) && poolOf(service) !== undefined && port === undefined)
+    report('', '"port" is missing: the port on which the container listens')
+  if (assets !== undefined && (image !== undefined || assets.startsWith('/') !== isContainer(service)))
+    report('assets', 'takes a folder of the code, or with a Dockerfile an absolute path in the image')
+  if (settings.schedule !== undefined && service.domains !== undefined)
+    report('domains', 'a service with a "schedule" takes no requests')
+  if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
+    report('hosts', 'a service with data runs on one host; name it in "hosts"')
+}
+
+/** Checks one host's settings, and points to the lines that the user has written. */
+function assertValid(application: ApplicationSpec, release: Release): void {
+  const { settings } = splitWritableLayers(release.settings)
+  const place = (path: Path, wrongKey?: string) => {
+    const own = path.map(key =>
+      applicationOf(String(key)) === application.name ? shortNameOf(String(key)) : key,
+    )
+    const [, , pool, key] = own.map(String)
+    const isOfService =
+      key === 'domains' || application.poolSettings[pool ?? '']?.[key ?? ''] !== undefined
+    return application.place(isOfService ? ['services', ...own.slice(2, 4)] : own, wrongKey)
+  }
+  const source = { ...EMPTY_SOURCE, value: settings, place }
+  // The settings of a balancer can depend on those of its operator. So each host checks them later.
+  assertNoProblems(checkAgainst(FileSchema, source, true).problems)
+  assertNoProblems(
+    checkAgainst(FileSchema, { ...source, value: { services: settings.services } }).problems,
+  )
+}

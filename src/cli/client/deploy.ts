@@ -1,0 +1,253 @@
+/** The options and the output of `muster deploy` and `muster rollback`. */
+import { readFileSync } from 'node:fs'
+import { ifKnown, parseDuration, UsageError } from '../../base/tools/index.ts'
+import {
+  ConnectionError,
+  Deployment,
+  DeployRefusedError,
+  execute,
+  type Goal,
+  type Intent,
+  type Outcome,
+  type Plan,
+  planFor,
+  readServerFiles,
+  type Refusal,
+  releaseText,
+  type Remark,
+  remarkText,
+  type Step,
+  stepText,
+  withoutInput,
+} from '../../deploy/index.ts'
+import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
+import {
+  type ApplicationSpec,
+  findHost,
+  labelOf,
+  VARIABLES_FILE,
+  withSecrets,
+} from '../../application/index.ts'
+import { EMPTY_RELEASE, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { fileOption, listOption, option } from '../options/command-spec.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { userName } from '../options/user-name.ts'
+import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
+import { formatOf, interruptSignal, type OutputOptions, print, printJson } from '../output/output.ts'
+import { filesOf, loadApplication, variables } from '../options/application-files.ts'
+import { Terminal } from '../output/terminal.ts'
+
+/** The options that `muster deploy` and `muster rollback` share. */
+export const DEPLOY_OPTIONS = [
+  fileOption(),
+  option('--dry-run', 'print the plan, and change nothing'),
+  listOption('--skip <HOST>', 'go on without a host that is down'),
+  option(
+    '--watch-for <TIME>',
+    'watch the first host for this long (default: 3s to 10s, by the traffic)',
+  ),
+  option('--ignore-errors', 'switch even if the new servers answer requests with errors'),
+  option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
+  option('--verbose', 'print each step, and the whole output of apt and of the builds'),
+]
+
+interface DeployOptions extends OutputOptions {
+  readonly file?: string
+  readonly dryRun?: boolean
+  /** The beginning of an earlier release's id or commit. True: the release before the active one. */
+  readonly rollbackTo?: string | true
+  readonly skip?: readonly string[]
+  readonly remove?: boolean
+  /** True if this command has written the file. Its name is then only that of the folder. */
+  readonly isFirst?: boolean
+  readonly dirty?: boolean
+  readonly clean?: boolean
+  readonly force?: boolean
+  readonly restart?: readonly string[]
+  readonly empty?: readonly string[]
+  readonly watchFor?: string
+  readonly atOnce?: string
+  readonly ignoreErrors?: boolean
+  readonly verbose?: boolean
+}
+
+/** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
+export async function deploy(options: DeployOptions): Promise<void> {
+  const { rollbackTo, remove, clean: isClean = false, isFirst = false } = options
+  const written = { ...loadApplication(options), serverFiles: readServerFiles() }
+  const { application, unset } =
+    rollbackTo || remove
+      ? { application: written, unset: [] }
+      : withSecrets(written, variables(), path => readFileSync(path, 'utf8'))
+  const common = commonIntentOf(application, options)
+  const [pace, signal] = [paceOf(options), interruptSignal()]
+  process.umask(0o022) // the modes of the code must not depend on this computer
+  using terminal = new Terminal(application, options)
+  using deployment = new Deployment(application.name, pace, terminal, signal)
+  const readIntent = async (): Promise<Intent> => {
+    if (remove) return { ...common, kind: 'remove' }
+    if (rollbackTo)
+      return { ...common, kind: 'rollback', to: rollbackTo === true ? undefined : rollbackTo }
+    const code = await deployment.readSource(
+      application,
+      [...filesOf(options), VARIABLES_FILE],
+      options.dirty === true,
+    )
+    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst }
+  }
+  let result: Awaited<ReturnType<typeof execute>>
+  try {
+    const intent = await readIntent()
+    if (options.dryRun)
+      return printPlan(planFor(intent, await deployment.observe(intent)), options, terminal)
+    result = await execute(intent, deployment)
+  } catch (failure) {
+    if (failure instanceof DeployRefusedError)
+      printRefusals(failure.refusals, deployment.begun, options, terminal)
+    else printFailure(failure, signal.aborted, deployment.begun, terminal)
+    return
+  }
+  await printEnd(result.outcome, result.goal, deployment, options, terminal)
+}
+
+function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
+  const { force: isForced = false, restart: mayRestart = [], empty: mayBeEmpty = [] } = options
+  const skipped = skippedOf(application, options)
+  if (options.clean && (skipped.length > 0 || options.remove))
+    throw new UsageError(
+      '--clean takes neither --remove nor --skip. A host that is down would keep the intruder: take it out of "hosts"',
+    )
+  const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
+  return { application, user, skipped, isForced, mayRestart, mayBeEmpty }
+}
+
+function paceOf({ watchFor, atOnce, ignoreErrors }: DeployOptions) {
+  const ms = watchFor === undefined ? undefined : watchFor === '0' ? 0 : parseDuration(watchFor)
+  if (watchFor !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
+    throw new UsageError(`--watch-for: "${watchFor}" is not a time of at most 1h, such as 30s`)
+  return {
+    watchFor: ms === undefined ? undefined : Math.round(ms),
+    atOnce: toInteger('at-once', atOnce, 1, 100),
+    ignoresErrors: ignoreErrors === true,
+  }
+}
+
+function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): string[] {
+  const all = application.hosts.map(({ destination }) => destination)
+  const skipped = skip.map(name => {
+    const found = findHost(all, name)
+    if (found === undefined) throw new UsageError(`--skip: ${name} is none of ${all.join(', ')}`)
+    return labelOf(found)
+  })
+  if (new Set(skipped).size === all.length) throw new UsageError('--skip leaves no host')
+  return skipped
+}
+
+/** @throws DeployRefusedError, as the real run would */
+function printPlan(
+  { steps, refusals, notes, later, goal }: Plan,
+  options: DeployOptions,
+  terminal: Terminal,
+): void {
+  if (refusals.length > 0) throw new DeployRefusedError(...refusals)
+  for (const note of notes) terminal.remark(note)
+  for (const step of steps) terminal.say(stepText(step), 'host' in step ? step.host : undefined)
+  if (steps.length === 0) terminal.say('nothing to do')
+  for (const unknown of later) terminal.remark(unknown)
+  terminal.say(`this was a dry run${ifKnown` with commit ${goal?.commit}`}; nothing has changed`)
+  printData({ outcome: 'planned', commit: goal?.commit, steps, notes, later }, options, terminal)
+}
+
+function printRefusals(
+  refusals: readonly Refusal[],
+  steps: readonly Step[],
+  options: DeployOptions,
+  terminal: Terminal,
+): void {
+  for (const refusal of refusals) terminal.remark(refusal)
+  terminal.say(stateText(steps, terminal))
+  printData({ outcome: 'refused', steps, refusals }, options, terminal)
+  process.exitCode = refusals.some(({ code }) => code === 'unreachable') ? EXIT.failed : EXIT.usage
+}
+
+function printFailure(
+  failure: unknown,
+  isInterrupted: boolean,
+  steps: readonly Step[],
+  terminal: Terminal,
+): void {
+  terminal.say(isInterrupted ? 'interrupted' : `muster: ${errorText(failure)}`)
+  terminal.say(
+    stateText(steps, terminal) +
+      (isLostConnection(failure) ? ' A repeat of this command goes on from here.' : ''),
+  )
+  if (terminal.logPath !== undefined && steps.length > 0)
+    terminal.say(`The whole output: ${terminal.logPath}`)
+  process.exitCode = exitCodeOf((failure as Error).cause ?? failure)
+}
+
+/** Says what runs after these steps have begun, and the command has stopped. */
+function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
+  if (steps.some(({ kind }) => kind === 'stop'))
+    return `${application} may be stopped, and is not clean yet. Run this command again.`
+  return steps.length === 0 ? 'Nothing was changed.' : 'No release was switched, so all runs as before.'
+}
+
+function isLostConnection(failure: unknown): boolean {
+  return (
+    failure instanceof ConnectionError || (failure instanceof Error && isLostConnection(failure.cause))
+  )
+}
+
+/** Says what runs now, and what to do next. */
+async function printEnd(
+  outcome: Outcome,
+  { id, commit, former, entrance }: Goal,
+  deployment: Deployment,
+  options: DeployOptions,
+  terminal: Terminal,
+): Promise<void> {
+  const { application, fileOption } = terminal.wording
+  const runs = `${application} runs ${releaseText({ release: id, commit })}`
+  const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
+  const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'does not run'}`
+  const sentences: Record<Outcome, string> = {
+    unchanged: options.remove ? `${application} is removed already` : `nothing to do: ${before}`,
+    complete: options.remove
+      ? `${application} is removed. Its data and its volumes are still on the hosts`
+      : runs,
+    incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
+    failed: hasRun ? `${before}, as before` : before,
+    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOption}`,
+  }
+  terminal.say(sentences[outcome])
+  const isActive = outcome !== 'failed' && outcome !== 'unknown'
+  const { addresses = [], works = true } =
+    isActive && entrance ? await deployment.visit(entrance, outcome === 'unchanged') : {}
+  if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
+  printData(
+    { outcome, release: releaseNameOf(id), commit, addresses, steps: deployment.begun },
+    options,
+    terminal,
+  )
+  if (formatOf(options) === 'text') for (const address of addresses) print(address)
+}
+
+/** Prints the result for `-o json`. Each refusal and note also gets its sentence, as `text`. */
+function printData(
+  { steps = [], refusals, notes, later, ...others }: Partial<Plan> & Record<string, unknown>,
+  options: DeployOptions,
+  terminal: Terminal,
+): void {
+  const { wording } = terminal
+  const worded = (all?: readonly Remark[]) =>
+    all?.map(each => ({ ...each, text: remarkText(each, wording) }))
+  const remarks = { refusals: worded(refusals), notes: worded(notes), later: worded(later) }
+  if (formatOf(options) === 'json')
+    printJson({
+      application: wording.application,
+      ...others,
+      steps: steps.map(withoutInput),
+      ...remarks,
+    })
+}

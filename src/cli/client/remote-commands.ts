@@ -1,0 +1,179 @@
+/** In an application's folder, the daily commands run on its hosts, by SSH. Kamal's commands do the same. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import type { Command, OptionValues } from 'commander'
+import { APPLICATION_FILE, type ApplicationSpec, findHost, poolOf } from '../../application/index.ts'
+import {
+  formatAddress,
+  hintFor,
+  joinNames,
+  messageOf,
+  printable,
+  printableLines,
+  shell,
+  UsageError,
+} from '../../base/tools/index.ts'
+import type { NewKey } from '../../cluster/api/index.ts'
+import { applicationOf, fullNameOf } from '../../cluster/tags/tags.ts'
+import { Connection, Session } from '../../deploy/index.ts'
+import { type Remote, splitAtDashes } from '../options/command-spec.ts'
+import { interruptSignal, print, printMessage } from '../output/output.ts'
+import { filesWithOwnHosts, loadApplication, secondFileOf } from '../options/application-files.ts'
+
+/** With only these words, `muster dashboard` prints a link for a person. */
+const LINK_WORDS = ['dashboard', '--view', '--output=text']
+
+/**
+ * Runs a command as root on one host of the application, and passes its input, output and exit status on.
+ * @throws UsageError or ConfigError before anything is changed; an error if no host answers
+ */
+export async function runRemotely(command: Command, remote: Remote): Promise<void> {
+  const application = loadApplication(command.opts())
+  const words = remoteWordsOf(command, remote, application)
+  using session = new Session()
+  const connect = (hosts: readonly string[]) =>
+    session.connectAny(hosts, problem => printMessage(printableLines(problem)))
+  const connection = await connect(await hostsFor(command, remote, application, connect))
+  // The root folder has no application's file, so the command stays on that host.
+  const whole = ['env', '-C', '/', 'muster', ...words]
+  const printsLink = command.name() === 'dashboard' && words.every(word => LINK_WORDS.includes(word))
+  if (printsLink) await openDashboard(connection, whole)
+  else process.exitCode = await connection.interact(whole)
+}
+
+/**
+ * Returns the command as the host must get it: with the names that services have there.
+ * @throws UsageError if the command changes something, and may be meant for another application
+ */
+export function remoteWordsOf(
+  command: Command,
+  remote: Remote,
+  application: ApplicationSpec,
+): string[] {
+  const options = command.opts()
+  const [first, ...others] = command.args
+  const name = first !== undefined && remote.takesService ? nameOnHosts(first, application) : first
+  const changes = remote.changes?.(options, command.args)
+  if (changes === 'service' && name !== undefined) refuseForeignService(name, application)
+  if (changes === 'cluster') refuseUnclearCluster(options)
+  const flags = typedOptionsOf(command, application)
+  const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
+  if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
+  const args = name === undefined ? [] : [name, ...others]
+  if (remote.takesApplication && name === undefined && !namesHost) args.push(application.name)
+  if (remote.takesPoolSecond) args[1] = ownPoolOf(others[0], application)
+  const { args: own, program } = splitAtDashes(command)
+  if (program !== undefined) args.splice(own.length, 0, '--')
+  return [command.name(), ...flags, ...args]
+}
+
+/** Returns the options that the user has typed, except those that choose the application and its host. */
+function typedOptionsOf(command: Command, application: ApplicationSpec): string[] {
+  return command.options.flatMap(option => {
+    const key = option.attributeName()
+    if (command.getOptionValueSource(key) !== 'cli' || key === 'file' || key === 'host') return []
+    if (!option.required) return `${option.long}`
+    const values = [command.getOptionValue(key) as string | string[]].flat()
+    return values.map(
+      value => `${option.long}=${key === 'pool' ? nameOnHosts(value, application) : value}`,
+    )
+  })
+}
+
+/** Adds the application's name to a service, a replica such as `web.2`, or a pool. Other names stay. */
+function nameOnHosts(name: string, application: ApplicationSpec): string {
+  const isOwn = application.services.some(service =>
+    [service.name, poolOf(service)].includes(name.replace(/\.\d+$/, '')),
+  )
+  return isOwn ? fullNameOf(application.name, name) : name
+}
+
+/** Returns a service's pool as the hosts call it, or the application if no service is named. @throws UsageError */
+function ownPoolOf(typed: string | undefined, application: ApplicationSpec): string {
+  if (typed === undefined) return application.name
+  const service = application.services.find(({ name }) => name === typed)
+  const pool = nameOnHosts((service && poolOf(service)) ?? typed, application)
+  refuseForeignService(pool, application)
+  return pool
+}
+
+/**
+ * The hints of a host name a service with its application, such as `shop-staging_web`. So a hint about
+ * staging ends here if the user has left `--file` out.
+ */
+function refuseForeignService(name: string, application: ApplicationSpec): void {
+  if (applicationOf(name) === application.name) return
+  const hint = hintFor(
+    name,
+    application.services.map(service => service.name),
+  )
+  throw new UsageError(
+    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's folder"}`,
+  )
+}
+
+/** A hint such as `muster drain web-1` names no application, and two clusters can both have a `web-1`. */
+function refuseUnclearCluster(options: OptionValues): void {
+  const others = secondFileOf(options) === undefined ? filesWithOwnHosts() : []
+  if (others.length === 0) return
+  const choices = [APPLICATION_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
+  throw new UsageError(
+    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each have their own hosts. To say which you mean, add ${choices}`,
+  )
+}
+
+/** Returns the hosts to try, in order. Balancers know most, so they come first. @throws UsageError */
+async function hostsFor(
+  command: Command,
+  remote: Remote,
+  application: ApplicationSpec,
+  connect: (hosts: readonly string[]) => Promise<Connection>,
+): Promise<readonly string[]> {
+  const all = application.hosts.map(({ destination }) => destination)
+  const { host } = command.opts<{ host?: string }>()
+  if (host !== undefined) {
+    const chosen = findHost(all, host)
+    if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
+    return [chosen]
+  }
+  const name = nameOnHosts(command.args[0] ?? '', application)
+  const service = application.services.find(other => fullNameOf(application.name, other.name) === name)
+  const any = [...new Set([...(application.balancers ?? []), ...all])]
+  if (!remote.needsServiceHost || service === undefined) return any
+  if (!application.floating.includes(service.name) || all.length === 1) return service.hosts
+  // Only the active release says which host has the service's data.
+  const { agent } = await (await connect(any))
+    .call(application.name, 'survey', {})
+    .catch((cause: unknown) => {
+      throw new Error(
+        `the hosts do not say where ${service.name} runs. Add --host, or upgrade them by a deploy. ${messageOf(cause)}`,
+        { cause },
+      )
+    })
+  const labels = agent?.releases[0]?.origin?.services.find(past => past.name === service.name)?.hosts
+  const found = (labels ?? []).flatMap(label => findHost(all, label) ?? [])
+  return found.length > 0 ? found : all
+}
+
+/** Prints a link that leads through the connection, and keeps that open. */
+async function openDashboard(connection: Connection, command: readonly string[]): Promise<void> {
+  const output = await connection.run([...command, '-o', 'json'])
+  const { address, secret, origin } = JSON.parse(output) as NewKey
+  if (address === undefined) return print(printable(`${origin}/#code=${secret}`))
+  const port = await freeLocalPort()
+  await connection.forward(
+    port,
+    formatAddress(/^(0\.0\.0\.0|::)$/.test(address.ip) ? { ...address, ip: '127.0.0.1' } : address),
+  )
+  print(printable(`http://localhost:${port}/#code=${secret}`))
+  printMessage('The link works once, within 10 minutes. The page works until you press Ctrl-C here.')
+  await once(interruptSignal(), 'abort')
+}
+
+async function freeLocalPort(): Promise<number> {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await once(server.close(), 'close')
+  return port
+}

@@ -1,0 +1,29 @@
+import { UsageError } from '../../base/tools/index.ts'
+import { receive } from '../../deploy/host/index.ts'
+import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  notes: 'It reads requests until its input ends. They can have secrets, so they are no arguments.',
+  examples: ['muster receive shop'],
+  connection: 'none',
+  printsJson: false,
+  run,
+}
+
+async function run(options: ApiOptions, [application = '']: readonly string[]): Promise<void> {
+  if (!APPLICATION_NAME.test(application)) throw new UsageError('only muster deploy uses this command')
+  process.umask(0o022)
+  // Without the laptop, this process still cleans up.
+  process.stdout.removeAllListeners('error').on('error', () => undefined)
+  const { stdin: input, stdout: output } = process
+  await receive({ application, socket: socketOf(options), input, output, describe })
+}
+
+function describe(failure: unknown) {
+  const reason = (['usage', 'refused'] as const).find(kind => EXIT[kind] === exitCodeOf(failure))
+  return { error: errorText(failure), reason }
+}

@@ -1,0 +1,114 @@
+/** The output of a deploy: one line for each host and step. The whole output goes into a file. */
+import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import {
+  APPLICATION_FILE,
+  type ApplicationSpec,
+  fileOptionOf,
+  labelOf,
+} from '../../application/index.ts'
+import { formatDuration, hideValues, printableLines, shorten } from '../../base/tools/index.ts'
+import {
+  cacheFolder,
+  isLater,
+  isRefusal,
+  manualFolder,
+  type Output,
+  type Remark,
+  remarkText,
+  type Wording,
+} from '../../deploy/index.ts'
+
+/** Without a terminal, a command that has said nothing for so long says what it does now. */
+const HEARTBEAT_MS = 30_000
+
+export class Terminal implements Output, Disposable {
+  readonly wording: Wording
+  /** The file with the whole output of the last deploy. Undefined if it cannot be written. */
+  logPath: string | undefined
+  readonly #isVerbose: boolean
+  readonly #width: number
+  readonly #secrets: readonly string[]
+  readonly #heartbeat = setInterval(() => this.#beat(), HEARTBEAT_MS).unref()
+  readonly #startMs = performance.now()
+  #progress = ''
+
+  /** It hides the application's secrets, also where a build prints them. */
+  constructor(application: ApplicationSpec, options: { readonly verbose?: boolean }) {
+    const { name, secondFile = APPLICATION_FILE, hosts, secrets } = application
+    this.wording = {
+      application: name,
+      file: secondFile,
+      fileOption: fileOptionOf(application),
+      manual: manualFolder(),
+    }
+    this.#secrets = secrets
+    this.#isVerbose = options.verbose === true
+    this.#width = Math.max(...hosts.map(({ destination }) => labelOf(destination).length))
+    try {
+      const path = join(cacheFolder(), `deploy-${name}.log`)
+      mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
+      writeFileSync(path, '', { mode: 0o600 })
+      this.logPath = path
+    } catch {
+      this.logPath = undefined
+    }
+  }
+
+  /** Prints lines that stay. @param label the host that they are about */
+  say(text: string, label?: string): void {
+    const lines = this.#log(text, label)
+    this.#showProgress('')
+    this.#heartbeat.refresh()
+    process.stderr.write(`${lines}\n`)
+  }
+
+  remark(remark: Remark): void {
+    const prefix = isRefusal(remark) ? 'refused: ' : isLater(remark) ? 'known only later: ' : ''
+    this.say(prefix + remarkText(remark, this.wording), 'host' in remark ? remark.host : undefined)
+  }
+
+  /** Shows what happens now. On a terminal, the next line replaces it. Elsewhere, `--verbose` prints each. */
+  progress(text: string, label?: string): void {
+    if (this.#isVerbose) this.say(text, label)
+    else this.#showProgress(this.#log(text, label))
+  }
+
+  safe(text: string): string {
+    // eslint-disable-next-line no-control-regex -- the colours of a build
+    const plain = text.replace(/\x1b\[[\d;?]*[A-Za-z]|\r/g, '')
+    return printableLines(hideValues(plain, this.#secrets))
+  }
+
+  [Symbol.dispose](): void {
+    clearInterval(this.#heartbeat)
+  }
+
+  #log(text: string, label: string | undefined): string {
+    const prefix = label === undefined ? '' : `${label.padEnd(this.#width)}  `
+    const lines = this.safe(prefix + this.safe(text).replaceAll('\n', `\n${' '.repeat(prefix.length)}`))
+    try {
+      if (this.logPath !== undefined) appendFileSync(this.logPath, `${lines}\n`)
+    } catch {
+      this.logPath = undefined
+    }
+    return lines
+  }
+
+  #showProgress(line: string): void {
+    const width = (process.stderr.columns || 80) - 1
+    if (canRedraw() && line + this.#progress !== '')
+      process.stderr.write(`\r\x1b[K${line.replace(/[\t\n]/g, ' ').slice(0, width)}`)
+    this.#progress = line
+  }
+
+  #beat(): void {
+    const time = formatDuration(performance.now() - this.#startMs)
+    if (!canRedraw())
+      process.stderr.write(`${shorten(this.#progress || 'still working', 200)} (after ${time})\n`)
+  }
+}
+
+function canRedraw(): boolean {
+  return process.stderr.isTTY === true && process.env['TERM'] !== 'dumb'
+}

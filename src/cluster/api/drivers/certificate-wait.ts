@@ -1,0 +1,50 @@
+import { apiRequest, type CertificateReport } from '../index.ts'
+import { poll, printable } from '../../../base/tools/index.ts'
+
+const POLL_MS = 300
+const NAMES_SHOWN_MAX = 10
+const WAIT_MS_MAX = 90_000
+/**
+ * After a failed order of a certificate, the command keeps waiting if the retry is due within this time.
+ */
+const RETRY_MS_MAX = 10_000
+
+/**
+ * Waits for the certificates that are missing or due for renewal, and prints the outcome.
+ * @param hosts the names to wait for. Default: all
+ * @param awaitsDns true also waits for a name that has a problem, because its record is about to change
+ * @returns false if a certificate was not issued in time. The balancer keeps trying to get it
+ */
+export async function waitForCertificates(
+  socket: string,
+  print: (line: string) => void,
+  hosts?: readonly string[],
+  awaitsDns = false,
+): Promise<boolean> {
+  const read = async () => (await apiRequest(socket, 'GET /v1/status')).balancer?.certificates ?? []
+  let awaited = (await read()).filter(
+    ({ name, isPending }) => isPending && hosts?.includes(name) !== false,
+  )
+  const names = awaited.map(({ name }) => name)
+  if (names.length === 0) return true
+  const more = names.length > NAMES_SHOWN_MAX ? ` and ${names.length - NAMES_SHOWN_MAX} more names` : ''
+  print(
+    printable(`waiting for the certificate of ${names.slice(0, NAMES_SHOWN_MAX).join(', ')}${more}`),
+  )
+  const isSettled = async () => {
+    awaited = (await read()).filter(({ name }) => names.includes(name))
+    return !awaited.some(report => (awaitsDns ? report.isPending : isExpectedSoon(report)))
+  }
+  await poll(isSettled, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })
+  const pendingFirst = awaited.toSorted((a, b) => Number(b.isPending) - Number(a.isPending))
+  for (const { reason } of pendingFirst.slice(0, NAMES_SHOWN_MAX)) print(printable(reason))
+  const areValid = awaited.every(({ why, isPending }) => why.code === 'certificate-valid' && !isPending)
+  if (!areValid)
+    print('the configuration is active, and Muster keeps trying; muster status shows the result')
+  return areValid
+}
+
+function isExpectedSoon({ isPending, why: { also: problem } }: CertificateReport): boolean {
+  if (!isPending) return false
+  return problem === undefined || Number(problem['retryInMs'] ?? Infinity) < RETRY_MS_MAX
+}

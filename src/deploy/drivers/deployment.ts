@@ -1,0 +1,167 @@
+/** One command on the real hosts. It owns the connections, and executes each kind of step. */
+import { join } from 'node:path'
+import { type ApplicationSpec, labelOf } from '../../application/index.ts'
+import { assert, messageOf } from '../../base/tools/index.ts'
+import { type Facts, type Intent, membersOf } from '../plan/facts.ts'
+import { type Note, releaseText } from '../plan/sentences.ts'
+import type { Entrance, Step, StepOf } from '../plan/steps.ts'
+import type { Outcome, World } from './execute.ts'
+import { changeAgent, connectTunnels, installAll, installWireGuard, joinCluster } from './install.ts'
+import { firstFacts, observe } from './observe.ts'
+import { withRuntimes } from './runtimes.ts'
+import { Session } from './session.ts'
+import { collectSource, projectIn } from './source.ts'
+import { Connection } from './ssh.ts'
+import { type Pace, runSwitch } from './switch.ts'
+import { Trees } from './trees.ts'
+import { visitSite } from './visit.ts'
+import { call, onEach, type Output, type Work } from './work.ts'
+
+/** These steps leave a host's system as it is. */
+const OF_RELEASE: readonly Step['kind'][] = ['build', 'build-image', 'store', 'stop', 'switch']
+
+export class Deployment implements World, Disposable {
+  /** The steps that have begun. */
+  readonly begun: Step[] = []
+  readonly #session = new Session()
+  readonly #work: Work
+  readonly #pace: Pace
+  readonly #trees: Trees
+  #connections: Map<string, Connection | Error> | undefined
+  #facts = firstFacts()
+
+  constructor(application: string, pace: Pace, output: Output, signal: AbortSignal) {
+    const connectionTo = (host: string) => {
+      const connection = this.#connections?.get(host)
+      if (connection instanceof Connection) return connection
+      throw connection
+    }
+    this.#work = { application, output, signal, folder: this.#session.folder, connectionTo }
+    this.#pace = pace
+    this.#trees = new Trees(this.#work)
+  }
+
+  /** Reads the code in the current folder. @returns it, and the application with its runtimes. @throws DeployRefusedError, ProgramError */
+  async readSource(
+    application: ApplicationSpec,
+    applicationFiles: readonly string[],
+    isDirty: boolean,
+  ) {
+    const folder = join(this.#session.folder, 'code')
+    const { code, secrets, source } = await collectSource(application, {
+      folder,
+      applicationFiles,
+      isDirty,
+    })
+    for (const [part, tree] of [['code', code], ['app', code], ...secrets] as const)
+      this.#trees.add(part, tree)
+    return {
+      source,
+      application: await withRuntimes(application, projectIn(folder), this.#work.signal),
+    }
+  }
+
+  async observe(intent: Intent): Promise<Facts> {
+    this.#work.output.progress('asking the hosts')
+    const wanted = intent.application.hosts.map(({ destination }) => destination)
+    this.#connections ??= await this.#session.connectAll(
+      wanted.filter(host => !intent.skipped.includes(labelOf(host))),
+    )
+    const hosts = OF_RELEASE.includes(this.begun.at(-1)?.kind ?? 'install') ? this.#facts.hosts : []
+    this.#facts = await observe(
+      intent,
+      { ...this.#facts, hosts, built: [...this.#trees.built] },
+      this.#work,
+    )
+    return this.#facts
+  }
+
+  note(note: Note): void {
+    this.#work.output.remark(note)
+  }
+
+  async run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined> {
+    this.#work.signal.throwIfAborted()
+    this.begun.push(...steps)
+    const [work, trees, { hosts }] = [this.#work, this.#trees, this.#facts]
+    const all = <Kind extends Step['kind']>(...kinds: Kind[]) =>
+      steps.filter((step): step is StepOf<Kind> => kinds.some(kind => kind === step.kind))
+    const holders = Object.fromEntries(membersOf(hosts).map(({ label, agent }) => [label, agent]))
+    await installAll(all('install'), hosts, work)
+    await onEach(all('tunnel-key'), step => installWireGuard(step, work))
+    await connectTunnels(all('tunnel'), hosts, work)
+    // Each of these hosts hands over. They take turns, so that a balancer always has its agent.
+    for (const step of all('renew-join', 'promote', 'demote'))
+      await onEach([step], () => changeAgent(step, work))
+    await onEach(all('first-balancer', 'join'), step => joinCluster(step, hosts, work))
+    for (const step of all('copy')) await this.#copy(step)
+    await onEach(all('build'), step => trees.build(step, holders))
+    for (const step of all('build-image')) await trees.buildImage(step)
+    await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
+    for (const step of all('stop')) await this.#stop(step)
+    const [last] = all('switch')
+    return last && (await this.#switch(last))
+  }
+
+  /** See `visitSite`. */
+  visit(entrance: Entrance, isRepeat: boolean) {
+    return visitSite(entrance, isRepeat, this.#work)
+  }
+
+  [Symbol.dispose](): void {
+    this.#session[Symbol.dispose]()
+  }
+
+  /** Never fails. Only the other application's own deploy could repair a fault, and this one must go on. */
+  async #copy({ host, application, input }: StepOf<'copy'>): Promise<void> {
+    const { hosts, neighbours } = this.#facts
+    const work = { ...this.#work, application }
+    assert(input !== undefined, 'a copy comes after the set-up')
+    const { packages, delivery, offer } = input
+    try {
+      if (packages.length > 0) await installAll([{ host, packages }], hosts, work)
+      await new Trees(work).deliver(host, delivery, neighbours[application] ?? {})
+      if (offer !== undefined) await call(work, host, 'offer', offer)
+      const what =
+        Object.keys(delivery.release.settings.services).length > 0 ? 'runs' : 'has the routes of'
+      work.output.say(`${what} ${application}, with ${releaseText({ release: delivery.id })}`, host)
+    } catch (failure) {
+      work.signal.throwIfAborted()
+      this.note({ code: 'neighbour-not-copied', host, application, problem: messageOf(failure) })
+    } finally {
+      for (const { label } of hosts) work.connectionTo(label).endReceiver(application)
+    }
+  }
+
+  async #stop({ hosts, input }: StepOf<'stop'>): Promise<void> {
+    const work = this.#work
+    const { application, output } = work
+    output.say(
+      `stopping ${application} on all hosts; it does not answer until the new release is ready`,
+    )
+    await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
+    if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, work)) !== 'complete')
+      throw new Error(`${application} has not stopped on all hosts`)
+    await onEach(hosts, async host => {
+      await call(work, host, 'clean', {}, { onLine: line => output.progress(line, host) })
+      output.say('no process of it runs any more', host)
+    })
+  }
+
+  /** It also deletes old releases, and names the single points of failure that are new. */
+  async #switch({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
+    const work = this.#work
+    const readSinglePoints = async () =>
+      (input.job && (await call(work, input.job, 'singlePoints', {}).catch(() => undefined))?.lines) ||
+      []
+    const known = await readSinglePoints()
+    const outcome = await runSwitch(input, this.#pace, work)
+    if (outcome === 'overtaken' || outcome === 'unknown') return outcome
+    await onEach(hosts, host => call(work, host, 'prune', {}, { signal: undefined })).catch(failure =>
+      this.note({ code: 'not-pruned', problem: messageOf(failure) }),
+    )
+    const lines = (await readSinglePoints()).filter(line => !known.includes(line))
+    if (lines.length > 0) this.note({ code: 'single-points', lines })
+    return outcome
+  }
+}

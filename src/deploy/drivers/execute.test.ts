@@ -1,0 +1,112 @@
+/** Runs the real planner and the real loop on hosts in memory. */
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
+import { labelsOf } from '../plan/facts.ts'
+import { withoutInput } from '../plan/steps.ts'
+
+const EVENTS = [
+  'first',
+  'next',
+  'new host',
+  'reinstall',
+  'loss',
+  'new balancer',
+  'upgrade',
+  'rollback',
+  'clean',
+  'remove',
+] as const
+
+const stories = fc.record({
+  networks: fc.array(fc.constantFrom('lan', 'public'), { minLength: 2, maxLength: 4 }),
+  web: fc.constantFrom(WEB, { ...WEB, build: {}, port: 80 }),
+  hasDatabase: fc.boolean(),
+  hasNeighbour: fc.boolean(),
+  victim: fc.nat(3),
+})
+type Story = typeof stories extends fc.Arbitrary<infer T> ? T : never
+
+/** @returns the hosts after the event, and the command that follows it */
+async function prepare(
+  event: (typeof EVENTS)[number],
+  story: Story,
+): Promise<[ModelSite, ModelCommand]> {
+  const site = new ModelSite(...story.networks)
+  const all = labelsOf(site.hosts)
+  const victim = all[story.victim % all.length] ?? ''
+  const others = all.filter(label => label !== victim)
+  const services = { web: story.web, ...(story.hasDatabase && { db: { ...DB, hosts: others[0] } }) }
+  const hosts = event === 'new host' ? all.slice(0, -1) : all
+  const file = { services: event === 'new host' ? { web: story.web } : services, hosts }
+  if (event === 'first') return [site, { file }]
+  await site.run({ file })
+  if (story.hasNeighbour) await site.run({ file: { name: 'blog', hosts } })
+  if (event === 'rollback') await site.run({ file, version: 2 })
+  if (event === 'reinstall') site.reinstall(victim)
+  if (event === 'loss') site.host(victim).isDown = true
+  if (event === 'upgrade') for (const host of site.hosts) host.survey.digest = 'older'
+  site.ran.length = 0
+  const commands: Partial<Record<typeof event, ModelCommand>> = {
+    next: { file, version: 2 },
+    loss: { file: { services, hosts: others } },
+    'new balancer': { file: { services, balancers: [victim] } },
+    rollback: { file, kind: 'rollback', to: 'c1' },
+    clean: { file, isClean: true },
+    remove: { file, kind: 'remove' },
+  }
+  return [site, commands[event] ?? { file: { services } }]
+}
+
+/** Leaves out the keys and the ids, which are random. */
+function stateOf({ hosts }: ModelSite) {
+  return hosts.map(({ agent: { node, ip, isBalancer }, survey, applications }) => ({
+    node,
+    ip,
+    isBalancer,
+    peers: survey.network.tunnel?.peers.map(peer => peer.ip),
+    running: [...applications]
+      .flatMap(([name, { complete, stored }]) => {
+        const { services, balancer } = stored.get(complete[0]?.release ?? '')?.settings ?? {}
+        return services
+          ? [name, complete[0]?.commit, Object.keys(services), balancer !== undefined].join()
+          : []
+      })
+      .sort(),
+  }))
+}
+
+/** For a long search: `RUNS=100 npm test -- execute`. */
+const RUNS = { numRuns: Number(process.env['RUNS'] ?? 3) }
+
+test.for(EVENTS)(
+  '%s: a command that is interrupted after any step ends alike, and with an empty plan',
+  async event => {
+    const property = fc.asyncProperty(stories, async story => {
+      const [start, command] = await prepare(event, story)
+      const whole = start.clone()
+      await whole.run(command)
+      for (let count = 0; count < whole.ran.length; count++) {
+        const site = start.clone()
+        site.stepsLeft = count
+        await expect(site.run(command)).rejects.toThrow('the laptop has died')
+        site.stepsLeft = Number.POSITIVE_INFINITY
+        await site.run(command)
+        expect(site.plan({ ...command, isClean: false })).toMatchObject({ steps: [], refusals: [] })
+        expect(stateOf(site)).toEqual(stateOf(whole))
+      }
+    })
+    await fc.assert(property, RUNS)
+  },
+)
+
+test.for(EVENTS)('%s: the steps of the dry run are the steps that run', async event => {
+  const property = fc.asyncProperty(stories, async story => {
+    const [site, command] = await prepare(event, story)
+    const { steps, later } = site.plan(command)
+    fc.pre(later.every(({ code }) => code === 'release-works'))
+    await site.run(command)
+    expect(site.ran.map(withoutInput)).toEqual(steps.map(withoutInput))
+  })
+  await fc.assert(property, RUNS)
+})

@@ -1,0 +1,43 @@
+import { execFileSync } from 'node:child_process'
+import { expect, test } from 'vitest'
+import { scriptText } from '../protocol/drivers/own-files.ts'
+
+/** `unpack` uploads an `install.sh` that only reports. */
+const HOST = `mount -t tmpfs tmpfs /var/tmp && cd /var/tmp && mkdir bin packaging run && mount --bind run /run
+echo 'echo installed' >packaging/install.sh && tar -czf upload.tgz packaging
+unpack() { sh -ec "$UNPACK" <upload.tgz; }`
+
+function onHost(script: string): string[] {
+  const env = { ...process.env, UNPACK: scriptText('unpack.sh') }
+  const command = ['-m', 'sh', '-ec', `${HOST}\n${script}`]
+  return execFileSync('unshare', command, { env, encoding: 'utf8' }).trim().split('\n')
+}
+
+test('an installation deletes only the folders that a power loss has left', { tags: 'root' }, () => {
+  const lines = onHost(`mkdir muster.before muster.in-use muster.nobody && chown nobody muster.nobody
+    ln -s packaging muster.a-link && exec 7<muster.in-use && flock 7
+    unpack && ls -d muster.*`)
+  expect(lines).toEqual(['installed', 'muster.a-link', 'muster.in-use', 'muster.nobody'])
+})
+
+test('an installation does not delete the folder that another one has just made', {
+  tags: 'root',
+}, () => {
+  // The second one begins right after the mktemp of the first.
+  const lines = onHost(`cat >bin/mktemp <<'END' && chmod +x bin/mktemp
+#!/bin/sh
+/bin/mktemp "$@" && exec 2>/dev/null
+PATH=/usr/bin:/bin timeout -s KILL 1 sh -ec "$UNPACK" <upload.tgz >/dev/null 9<&- || :
+END
+    PATH=$PWD/bin:$PATH unpack`)
+  expect(lines).toEqual(['installed'])
+})
+
+test('an installation goes on if the folder of another one vanishes meanwhile', {
+  tags: 'root',
+}, () => {
+  const lines = onHost(`mkdir muster.first1 muster.second
+    printf '#!/bin/sh\\n/bin/rm -rf "$@" muster.first1 muster.second' >bin/rm && chmod +x bin/rm
+    PATH=$PWD/bin:$PATH unpack && ls`)
+  expect(lines).toEqual(['installed', 'bin', 'packaging', 'run', 'upload.tgz'])
+})

@@ -1,0 +1,209 @@
+/** Collects the facts for the planner. It changes nothing. */
+import { randomBytes, randomUUID } from 'node:crypto'
+import { lookup } from 'node:dns/promises'
+import { assetsOf, dataPathsOf, type HostSpec, labelOf } from '../../application/index.ts'
+import { isPrivate, messageOf, newKey, VERSION } from '../../base/tools/index.ts'
+import { volumesToFind } from '../plan/data.ts'
+import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
+import { neighboursToAsk } from '../plan/neighbours.ts'
+import { hostsToDial } from '../plan/network.ts'
+import { domainsToResolve } from '../plan/roles.ts'
+import { type Site, siteOf } from '../plan/site.ts'
+import { activeDeployOn } from '../plan/switch.ts'
+import { ownDigest, scriptCommand, scriptText } from '../protocol/drivers/own-files.ts'
+import { INSTALL_LOCK, ProgramError } from '../protocol/drivers/programs.ts'
+import { InvalidResponseError, parseSystem, Survey, System } from '../protocol/survey.ts'
+import { compareCommit } from './source.ts'
+import { Connection, hostnameOf } from './ssh.ts'
+import { call, onEach, type Work } from './work.ts'
+
+/** Returns the facts of a command that has not asked anybody yet. */
+export function firstFacts(): Facts {
+  return {
+    hosts: [],
+    failures: [],
+    muster: { version: VERSION, digest: ownDigest() },
+    fresh: { salt: randomBytes(32).toString('hex'), balancerKey: newKey() },
+    built: [],
+    ways: {},
+    dns: {},
+    volumes: {},
+    neighbours: {},
+    runningCommit: 'included',
+  }
+}
+
+/**
+ * @param before the last facts. The `system` of its hosts is not read again, and neither are its `ways`
+ * @throws if a host that has answered is lost meanwhile
+ */
+export async function observe(intent: Intent, before: Facts, work: Work): Promise<Facts> {
+  const wanted = intent.application.hosts.map(spec => ({ ...spec, label: labelOf(spec.destination) }))
+  const found = await Promise.all(
+    wanted
+      .filter(({ label }) => !intent.skipped.includes(label))
+      .map(host =>
+        surveyHost(
+          host,
+          before.hosts.find(({ label }) => label === host.label),
+          intent,
+          work,
+        ).catch((failure: unknown) => ({
+          host: host.label,
+          problem: messageOf(failure),
+          isInvalid: failure instanceof InvalidResponseError,
+        })),
+      ),
+  )
+  work.signal.throwIfAborted()
+  const facts = {
+    ...before,
+    hosts: found.filter(each => 'label' in each),
+    failures: found.filter(each => 'problem' in each),
+  }
+  if (facts.failures.length > 0 || intent.kind === 'remove') return facts
+  const site = siteOf(intent, facts)
+  const volumes = await findVolumes(site, work)
+  if (intent.kind === 'rollback') return { ...facts, volumes }
+  const [ways, dns, neighbours, runningCommit] = await Promise.all([
+    findWays(site, work),
+    mapOver(domainsToResolve(site), resolveName),
+    mapOver(neighboursToAsk(site), name => askAbout(name, site, work)),
+    compareCommit(activeDeployOn(site.members)?.commit),
+  ])
+  return { ...facts, volumes, ways, dns, neighbours, runningCommit }
+}
+
+async function surveyHost(
+  host: HostSpec & { label: string },
+  before: HostFacts | undefined,
+  intent: Intent,
+  work: Work,
+): Promise<HostFacts> {
+  const connection = work.connectionTo(host.label)
+  const ask = (known?: System) =>
+    Promise.all([
+      known ?? surveySystem(connection, intent, work),
+      surveyMuster(host.label, intent, work),
+    ])
+  let [system, muster] = await ask(before?.system)
+  if (system.muster?.isBroken || (system.programs.includes('muster') && muster?.agent === undefined)) {
+    // Another deploy may be installing Muster there, or setting the host up.
+    await connection.run(['sh', '-c', '[ ! -e "$0" ] || flock "$0" true', INSTALL_LOCK], {
+      signal: work.signal,
+    })
+    connection.endReceiver() // it may still run the former Muster
+    ;[system, muster] = await ask()
+  }
+  return {
+    ...host,
+    system,
+    muster,
+    publicIps: before?.publicIps ?? (await publicIpsOf(host, ipsOf({ system, muster }))),
+  }
+}
+
+async function surveySystem(connection: Connection, intent: Intent, { signal }: Work): Promise<System> {
+  const languages =
+    intent.kind === 'deploy' ? intent.source.minimums.map(({ language }) => language) : []
+  const output = await connection.run(['sh', '-s', ...new Set(languages)], {
+    input: scriptText('survey.sh'),
+    signal,
+  })
+  return parseSystem(output, languages)
+}
+
+/** Returns undefined if the host has no Muster, or another build that cannot answer this one. */
+async function surveyMuster(
+  host: string,
+  { application }: Intent,
+  work: Work,
+): Promise<Survey | undefined> {
+  const data = {
+    assets: application.hosts
+      .flatMap(({ destination }) => assetsOf(application, destination))
+      .map(({ folder }) => folder),
+    paths: application.services.flatMap(dataPathsOf),
+  }
+  try {
+    return await call(work, host, 'survey', { data })
+  } catch (failure) {
+    const other =
+      failure instanceof InvalidResponseError &&
+      Survey.pick({ digest: true }).safeParse(failure.response).data
+    if (failure instanceof ProgramError || (other && other.digest !== ownDigest())) return undefined
+    throw failure
+  }
+}
+
+/** Behind a cloud's NAT, a host does not know its public address, but `ssh` does. In a LAN, it has none. */
+async function publicIpsOf(
+  { destination, publicIp }: HostSpec,
+  own: readonly string[],
+): Promise<string[]> {
+  const isIpv4 = (address: string) => !address.includes(':')
+  const ofSsh = async () => {
+    const { address } = await lookup((await hostnameOf(destination)) ?? '', { family: 4 })
+    return isPublic(address) || own.includes(address) ? [address] : []
+  }
+  const known = [publicIp ?? [], own.filter(isPublic)].flat()
+  const all = known.some(isIpv4) ? known : [...known, ...(await ofSsh().catch(() => []))]
+  const usable = all.length > 0 ? all : own
+  return [usable.find(isIpv4), usable.find(address => !isIpv4(address))].flatMap(found => found ?? [])
+}
+
+async function findVolumes(site: Site, { connectionTo, signal }: Work): Promise<Facts['volumes']> {
+  const questions = site.hosts.map(host => ({ host: host.label, volumes: volumesToFind(site, host) }))
+  const found = await onEach(
+    questions.filter(({ volumes }) => volumes.length > 0),
+    async ({ host, volumes }) => {
+      const output = await connectionTo(host).run(scriptCommand('find-volumes.sh', ...volumes), {
+        signal,
+      })
+      return [host, output.split('\n')]
+    },
+  )
+  return Object.fromEntries(found)
+}
+
+async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
+  const { from, to } = hostsToDial(site)
+  const ways = { ...site.facts.ways }
+  if (from?.muster === undefined) return ways
+  const fresh = to.filter(({ label, muster }) => muster !== undefined && ways[label] === undefined)
+  await onEach(
+    fresh.map(host => ({ host: host.label, ips: ipsOf(host).filter(isPrivate) })),
+    async ({ host, ips }) => {
+      const word = randomUUID()
+      const { port } = await call(work, host, 'listen', { word })
+      const { way } = await call(work, from.label, 'dial', { ips, port, word })
+      await call(work, host, 'stopListening', {})
+      ways[host] =
+        way && ips.includes(way.ip) && ipsOf(from).filter(isPrivate).includes(way.from) ? way : null
+    },
+  )
+  return ways
+}
+
+async function resolveName(domain: string): Promise<string[]> {
+  return (await lookup(domain, { all: true }).catch(() => [])).map(({ address }) => address)
+}
+
+/** Only the other application's own deploy could repair a fault there, and this one must go on. */
+function askAbout(application: string, { members }: Site, work: Work) {
+  return mapOver(labelsOf(members), async host => {
+    const survey = await call({ ...work, application }, host, 'survey', {}).catch(() => undefined)
+    work.connectionTo(host).endReceiver(application)
+    return survey?.agent
+  })
+}
+
+/** Asks one after the other, because each application needs a process on each host. */
+async function mapOver<T>(
+  keys: readonly string[],
+  ask: (key: string) => Promise<T>,
+): Promise<Record<string, T>> {
+  const all: Record<string, T> = {}
+  for (const key of keys) all[key] = await ask(key)
+  return all
+}

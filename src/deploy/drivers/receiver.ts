@@ -1,0 +1,85 @@
+/** The laptop's end of one `muster receive`. One process serves all requests, because each start of Node takes a quarter of a second. */
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { UsageError } from '../../base/tools/index.ts'
+import { RefusedError } from '../../cluster/api/index.ts'
+import type { DeployReport } from '../../replicas/rollout/responses.ts'
+import { type Message, readMessages, writeMessage } from '../protocol/channel.ts'
+import { ProgramError } from '../protocol/drivers/programs.ts'
+import { InvalidResponseError } from '../protocol/survey.ts'
+
+export interface CallOptions {
+  readonly signal?: AbortSignal | undefined
+  readonly onLine?: (line: string) => void
+  readonly onReport?: (report: DeployReport) => void
+}
+
+interface Waiting extends CallOptions {
+  readonly resolve: (value: object) => void
+  readonly reject: (failure: unknown) => void
+}
+
+export class Receiver {
+  hasEnded = false
+  readonly #child: ChildProcessWithoutNullStreams
+  readonly #waiting = new Map<number, Waiting>()
+  #count = 0
+
+  constructor([program = '', ...args]: readonly string[]) {
+    this.#child = spawn(program, args, { detached: true }) // Ctrl-C must reach only this process
+    this.#child.stdin.on('error', () => undefined) // the status tells why
+    void this.#read()
+  }
+
+  /** @throws the operation's error, RefusedError, UsageError; ProgramError if the process ends; the reason of `signal` */
+  async ask(operation: string, value: object, options: CallOptions): Promise<object> {
+    const { signal } = options
+    signal?.throwIfAborted()
+    const id = this.#count++
+    const cancel = () => {
+      writeMessage(this.#child.stdin, { id, cancels: true })
+      this.#waiting.get(id)?.reject(signal?.reason)
+    }
+    signal?.addEventListener('abort', cancel)
+    try {
+      return await new Promise((resolve, reject) => {
+        this.#waiting.set(id, { ...options, resolve, reject })
+        writeMessage(this.#child.stdin, { id, operation, value })
+      })
+    } finally {
+      this.#waiting.delete(id)
+      signal?.removeEventListener('abort', cancel)
+    }
+  }
+
+  /** Ends the connection. The host then stops all operations, and cleans up. */
+  end(): void {
+    this.hasEnded = true
+    this.#child.kill()
+  }
+
+  async #read(): Promise<void> {
+    let words = ''
+    this.#child.stderr.on('data', chunk => (words = `${words}${chunk}`.slice(-2_000)))
+    const closed = once(this.#child, 'close').catch(() => [null])
+    let failure: unknown
+    try {
+      for await (const message of readMessages(this.#child.stdout)) this.#deliver(message)
+      const [status] = (await closed) as [number | null]
+      failure = new ProgramError('muster has failed:', status, words.trim().split('\n'))
+    } catch {
+      failure = new InvalidResponseError(undefined, [])
+    }
+    this.end()
+    for (const { reject } of this.#waiting.values()) reject(failure)
+  }
+
+  #deliver({ id, value, line, report, error, reason }: Message): void {
+    const waiting = this.#waiting.get(id)
+    if (line !== undefined) waiting?.onLine?.(line)
+    else if (report !== undefined) waiting?.onReport?.(report)
+    else if (value !== undefined) waiting?.resolve(value)
+    else if (reason === 'refused') waiting?.reject(new RefusedError(String(error)))
+    else waiting?.reject(reason === 'usage' ? new UsageError(String(error)) : new Error(String(error)))
+  }
+}

@@ -1,0 +1,141 @@
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { readApplication } from '../../application/index.ts'
+import { collectSource, compareCommit } from './source.ts'
+
+const START = process.cwd()
+const COMMIT = 'git add -A && git -c user.name=a -c user.email=a@example.org commit -qm a'
+const TLS = 'balancer: { frontends: { http: { tls: { certificates: [./tls/] } } } }'
+
+let directory: string
+
+/** The repository and the copies lie beside the folder `outside`. */
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'source-'))
+  mkdirSync(join(directory, 'repository'))
+  process.chdir(join(directory, 'repository'))
+  sh('git init -q && touch app.js && mkdir ../outside && echo kept >../outside/file')
+})
+afterEach(() => {
+  process.chdir(START)
+  rmSync(directory, { recursive: true })
+})
+
+function sh(script: string): void {
+  execFileSync('sh', ['-ec', script], { stdio: 'pipe' })
+}
+
+function collect(yaml: string, isDirty = false) {
+  const text = `name: shop\nhosts: [a]\n${yaml}\n${yaml.includes('services') ? '' : 'services: {}'}`
+  const folder = join(directory, `code-${readdirSync(directory).length}`)
+  const application = readApplication([{ path: 'muster.yaml', text }], {})
+  return collectSource(application, { folder, applicationFiles: ['muster.yaml'], isDirty })
+}
+
+function filesIn(folder: string): string[] {
+  const found = execFileSync('find', ['.', '!', '-type', 'd'], { cwd: folder, encoding: 'utf8' })
+  return found.replaceAll('./', '').split('\n').filter(Boolean).sort()
+}
+
+function expectOutsideUnchanged(): void {
+  expect(filesIn('../outside')).toEqual(['file'])
+  expect(readFileSync('../outside/file', 'utf8')).toBe('kept\n')
+}
+
+test('a repository cannot write outside of the copy, with links that lead elsewhere there', async () => {
+  sh(`mkdir -p d/d outside && touch d/d/f outside/marker && ln -s d/d b && ln -s b/../../outside a
+    echo 'b export-ignore' >.gitattributes && ${COMMIT}`)
+  await expect(collect('include: [b/f, a/marker]')).rejects.toMatchObject({
+    refusals: [{ code: 'path-is-link', path: 'b' }],
+  })
+  expectOutsideUnchanged()
+})
+
+test.for([
+  { yaml: 'include: [dist]', isDirty: false },
+  { yaml: 'include: [dist/in/file, dist/new]', isDirty: false },
+  { yaml: '', isDirty: true },
+])('files replace the links of the commit that are in their way: %j', async ({ yaml, isDirty }) => {
+  sh(`mkdir dist && ln -s ../../outside dist/in && ln -s ../../outside/new dist/new && ${COMMIT}
+    rm dist/* && mkdir dist/in && echo built | tee dist/new >dist/in/file`)
+  expect(filesIn((await collect(yaml, isDirty)).code.folder)).toEqual([
+    'app.js',
+    'dist/in/file',
+    'dist/new',
+  ])
+  expectOutsideUnchanged()
+})
+
+test('a folder that has become a link is sent as a link, without the files behind it', async () => {
+  sh(`mkdir data && touch data/file && ${COMMIT} && rm -r data && ln -s ../outside data`)
+  expect(filesIn((await collect('', true)).code.folder)).toEqual(['app.js', 'data'])
+  expectOutsideUnchanged()
+})
+
+test('the files of a submodule are sent, and its links stay links', async () => {
+  sh(
+    `git init -q lib && cd lib && touch a.js && ln -s ../../outside out && ${COMMIT} && cd .. && ${COMMIT}`,
+  )
+  expect(filesIn((await collect('')).code.folder)).toEqual(['app.js', 'lib/a.js', 'lib/out'])
+})
+
+test.for([
+  'services: { web: { command: x, env_file: out/file } }',
+  'services: { web: { command: x, cwd: out } }',
+  'services: { web: { command: x, assets: out/../assets } }',
+  'services: { web: { build: { context: out } } }',
+  'services: { web: { build: { dockerfile: out/file } } }',
+  'services: { web: { image: x, volumes: ["./out:/data:ro"] } }',
+  'balancer: { pools: { web: { error_page: out/file } } }',
+  'providers: { consul: { token_file: out/file } }',
+  TLS,
+])('a path through a link is refused in %s', async yaml => {
+  sh(`ln -s ../outside out && mkdir tls && ln -s ../../outside/file tls/out && ${COMMIT}`)
+  await expect(collect(yaml)).rejects.toThrow('path-is-link')
+})
+
+test('secret files are kept apart from the code, and an env_file is not sent at all', async () => {
+  sh(`mkdir tls && touch tls/a.pem ca.pem .env && ${COMMIT} && touch token`)
+  const yaml = `${TLS}
+include: [token]
+log: { ship: { otlp: { url: "https://a", token_file: token, ca_file: ca.pem } } }
+services: { web: { command: x, env_file: [./.env, ../outside/file] } }`
+  const source = await collect(yaml)
+  expect(filesIn(source.code.folder)).toEqual(['app.js', 'ca.pem'])
+  expect([...source.secrets].map(([part, { folder }]) => [part, filesIn(folder)])).toEqual([
+    ['balancer-secrets', ['tls/a.pem']],
+    ['secrets', ['token']],
+  ])
+  expectOutsideUnchanged()
+
+  await expect(collect(yaml.replace('[token]', '[]'))).rejects.toThrow('file-not-sent')
+})
+
+test('a pointer of Git LFS is found, and a changed .gitignore is not worth a word', async () => {
+  sh(`printf 'version https://git-lfs.github.com/spec/v1\\noid sha256:4d7a\\nsize 9\\n' >logo.png && ${COMMIT}
+    echo .env.muster >.gitignore && touch new.js`)
+  expect((await collect('')).source).toMatchObject({
+    lfsPointers: ['logo.png'],
+    uncommitted: ['new.js'],
+  })
+})
+
+test('git tells how the running commit relates to the one here', async () => {
+  const commit = (script: string) =>
+    String(execFileSync('sh', ['-ec', `${script}; ${COMMIT}; git rev-parse --short HEAD`])).trim()
+  const [first, second] = [commit('touch a'), commit('touch b')]
+  expect(await compareCommit(`${first}-dirty`)).toBe('included')
+  sh(`git reset -q --hard ${first}`)
+  expect(await compareCommit(second)).toBe('newer')
+  commit('touch c')
+  expect([await compareCommit(second), await compareCommit('abcdef123')]).toEqual([
+    'diverged',
+    'unknown',
+  ])
+  sh('git clone -q --depth 1 "file://$PWD" ../shallow')
+  process.chdir('../shallow')
+  expect(await compareCommit(first)).toBe('cut-off')
+})

@@ -1,0 +1,162 @@
+/** Offers a stored release to the hosts, starts the agents' job, and tells the user how it ends. */
+import { randomUUID } from 'node:crypto'
+import { messageOf, shell } from '../../base/tools/index.ts'
+import { RefusedError } from '../../cluster/api/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { DeployBegun, type DeployEvent, DeployReport } from '../../replicas/rollout/responses.ts'
+import { judgedLines, preDeployLines, rolloutText } from '../plan/step-text.ts'
+import type { Switch } from '../plan/steps.ts'
+import type { RequestFor } from '../protocol/operations.ts'
+import type { Outcome } from './execute.ts'
+import { call, type Caller, onEach, type Output } from './work.ts'
+
+export type Pace = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
+
+/** Ctrl-C must not end these calls, because the job goes on without them. */
+const UNINTERRUPTED = { signal: undefined }
+/** A worker that runs, or a host without a replica, is no news. */
+const QUIET = ['rollout-running', 'rollout-no-replica', 'switched']
+
+/** @throws if the release cannot be offered. Then nothing that runs has changed */
+export async function runSwitch(
+  input: Switch,
+  pace: Pace,
+  work: Caller,
+): Promise<Outcome | 'overtaken'> {
+  const { offer, behind, job } = input
+  try {
+    await onEach(behind, host => call(work, host, 'offer', offer))
+  } catch (failure) {
+    // The agents have checked the release before. So a refusal now is about its number.
+    if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
+    throw failure
+  }
+  if (job === undefined) return await catchUp(input, work)
+  work.signal.throwIfAborted()
+  try {
+    return await runJob(job, input, pace, work)
+  } catch (failure) {
+    if (failure === work.signal.reason || failure instanceof RefusedError) throw failure
+    work.output.say(messageOf(failure), job)
+    return 'unknown'
+  }
+}
+
+/** Waits for hosts that have missed the active release. They need no migration and no watch. */
+async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
+  const all = await onEach(
+    hosts.map(({ label: host, services }) => ({ host, services })),
+    async ({ host, services }) => {
+      const { outcomes } = await call(work, host, 'settle', { services })
+      for (const outcome of outcomes) work.output.say(rolloutText(outcome), host)
+      return outcomes
+    },
+  )
+  return all.flat().every(({ state }) => state === 'done') ? 'complete' : 'incomplete'
+}
+
+async function runJob(
+  host: string,
+  { offer, hosts }: Switch,
+  pace: Pace,
+  work: Caller,
+): Promise<Outcome | 'overtaken'> {
+  const { output, signal } = work
+  const id = randomUUID()
+  const request = {
+    ...pace,
+    id,
+    number: offer.number,
+    hosts: hosts.map(({ node }) => node),
+    skipsPreDeploy: offer.keepsDatabases === true,
+  }
+  const begun = await call(work, host, 'begin', request, UNINTERRUPTED)
+  if (begun.id !== id) return await awaitOtherJob(host, begun, work)
+  const interrupt = () => {
+    output.say('interrupted; the hosts go back. They do so also if you press Ctrl-C again')
+    call(work, host, 'interrupt', { id }, UNINTERRUPTED).catch(failure =>
+      output.say(`the interrupt has failed, so the deploy may go on: ${messageOf(failure)}`),
+    )
+  }
+  if (signal.aborted) interrupt()
+  signal.addEventListener('abort', interrupt)
+  const labelOf = (node: string) => hosts.find(each => each.node === node)?.label ?? node
+  const onReport = (report: DeployReport) =>
+    report.events.forEach(event => printEvent(event, report, labelOf, output))
+  const report = await call(work, host, 'follow', begun, { ...UNINTERRUPTED, onReport }).finally(() =>
+    signal.removeEventListener('abort', interrupt),
+  )
+  if (report.end === 'agent-killed') return 'unknown'
+  printEnd(report, labelOf, output)
+  if (report.end !== 'done') return 'failed'
+  return report.missed.length === 0 ? 'complete' : 'incomplete'
+}
+
+async function awaitOtherJob(host: string, job: DeployBegun, work: Caller): Promise<'overtaken'> {
+  let hasTold = false
+  const onReport = ({ user }: DeployReport) => {
+    if (!hasTold) work.output.say(`waiting for the deploy of ${user}, which runs now`)
+    hasTold = true
+  }
+  // After an error, the next round asks the hosts again.
+  await call(work, host, 'follow', job, { onReport }).catch(() => work.signal.throwIfAborted())
+  return 'overtaken'
+}
+
+function printEnd(report: DeployReport, labelOf: (node: string) => string, output: Output): void {
+  const { end, missed, hosts, error, stoppedBy = 'you', preDeploy } = report
+  const later =
+    end === 'done'
+      ? 'It switches by itself when it is back'
+      : 'If it has not gone back yet, it does so within a minute'
+  for (const { node, problem } of missed) output.say(`${problem}. ${later}`, labelOf(node))
+  if (end === 'done') return
+  const stop = end === 'agent-stopped' ? 'the agent that ran it has stopped' : `stopped by ${stoppedBy}`
+  const failed = hosts.find(({ state }) => state === 'failed')
+  const hint =
+    failed &&
+    shell`. To see more: muster logs ${shortNameOf(failed.service)} --since 10m` +
+      output.wording.fileOption
+  output.say(`the deploy has failed: ${error?.message ?? stop}${hint ?? ''}`)
+  if (preDeploy !== undefined)
+    output.say(
+      `the migration (pre_deploy) ${preDeploy === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,
+    )
+}
+
+function printEvent(
+  event: DeployEvent,
+  report: DeployReport,
+  labelOf: (node: string) => string,
+  output: Output,
+): void {
+  switch (event.code) {
+    case 'host-progress':
+      return output.progress(event.sentence, labelOf(event.node))
+    case 'host-ended': {
+      const { state, why, node } = event.host
+      return output[state === 'done' && QUIET.includes(why.code) ? 'progress' : 'say'](
+        rolloutText(event.host),
+        labelOf(node),
+      )
+    }
+    case 'host-watched':
+      return output.progress(
+        `watching the new release here${event.forMs > 0 ? ` for ${event.forMs / 1_000} s` : ''}`,
+        labelOf(event.node),
+      )
+    case 'host-lost':
+      return output.say('does not answer; the deploy goes on without it', labelOf(event.node))
+    case 'judged':
+      return judgedLines(event).forEach(line => output.say(line))
+    case 'going-back':
+      return output.say('going back')
+    default: {
+      const isDone = event.code === 'pre-deploy-ended' && event.state === 'done'
+      return output[isDone ? 'progress' : 'say'](
+        preDeployLines(event).join('\n'),
+        labelOf(report.preDeployHost ?? ''),
+      )
+    }
+  }
+}

@@ -1,0 +1,162 @@
+/** Builds the parts of a release, and brings them to the hosts, through this computer. */
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { imageNameOf } from '../../application/index.ts'
+import { formatBytes, JobQueue, messageOf } from '../../base/tools/index.ts'
+import type { Delivery, StepOf } from '../plan/steps.ts'
+import { run, type RunOptions } from '../protocol/drivers/programs.ts'
+import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from '../protocol/drivers/tree.ts'
+import type { RequestFor } from '../protocol/operations.ts'
+import type { Agent } from '../protocol/survey.ts'
+import { call, type Work } from './work.ts'
+
+/** The trees that each host has. */
+type Holders = Readonly<Record<string, Pick<Agent, 'trees'> | undefined>>
+
+const UPLOADS_AT_ONCE = 4
+
+export class Trees {
+  /** The names of the trees that this command has built. */
+  readonly built: string[] = []
+  readonly #work: Work
+  readonly #local = new Map<string, TreeSender>()
+  readonly #prepared = new Set<string>()
+  readonly #uploads = new JobQueue(UPLOADS_AT_ONCE)
+
+  constructor(work: Work) {
+    this.#work = work
+  }
+
+  /** Lets the hosts get a tree from this computer. @returns its name */
+  add(prefix: string, tree: LocalTree): string {
+    const name = `${prefix}.${tree.digest}`
+    this.#local.set(name, tree)
+    return name
+  }
+
+  async build({ host, input }: StepOf<'build'>, holders: Holders): Promise<void> {
+    const { output } = this.#work
+    await this.#prepare(host, input)
+    await this.#bring(host, [input.code], holders)
+    const startMs = performance.now()
+    output.progress('building', host)
+    const { tree } = await call(this.#work, host, 'build', input, {
+      onLine: line => output.progress(`building: ${line}`, host),
+    })
+    if (!tree.startsWith(`${input.prefix}.`))
+      throw new Error('its build has another name than it should')
+    output.say(`built in ${((performance.now() - startMs) / 1_000).toFixed(1)} s`, host)
+    this.built.push(tree)
+  }
+
+  async buildImage(step: StepOf<'build-image'>): Promise<void> {
+    const { application, output, signal } = this.#work
+    // Two builds of the same sources differ, so each has a tag of its own.
+    const prefix = step.input.prefix + randomBytes(6).toString('hex')
+    const [cwd, folder] = [join(this.#work.folder, 'code'), join(this.#work.folder, prefix)]
+    output.say(`building the image of ${step.service} for ${step.platform}`)
+    await buildImage(step, imageNameOf(application, `${prefix}.`) ?? '', folder, {
+      cwd,
+      signal,
+      onLine: line => output.progress(line),
+    })
+    this.built.push(this.add(prefix, new LocalTree(folder)))
+  }
+
+  /** Brings a release to a host, and lets its agent check it. Nothing that runs changes. */
+  async deliver(host: string, delivery: Delivery, holders: Holders): Promise<void> {
+    const { output, signal } = this.#work
+    await this.#prepare(host, delivery)
+    await this.#bring(host, delivery.release.trees ?? [], holders)
+    let { assets } = delivery
+    // Old pages can also ask a new host for their scripts. Without them, the deploy still goes on.
+    await this.#bring(
+      host,
+      assets.flatMap(({ earlier }) => earlier ?? []),
+      holders,
+    ).catch(failure => {
+      signal.throwIfAborted()
+      output.remark({ code: 'assets-missing', host, problem: messageOf(failure) })
+      assets = assets.map(each => ({ ...each, earlier: undefined }))
+    })
+    await call(this.#work, host, 'store', { ...delivery, assets })
+  }
+
+  async #prepare(host: string, { salt, isClean }: RequestFor<'prepare'>): Promise<void> {
+    if (!this.#prepared.has(host)) await call(this.#work, host, 'prepare', { salt, isClean })
+    this.#prepared.add(host)
+  }
+
+  async #bring(host: string, trees: readonly string[], holders: Holders): Promise<void> {
+    for (const tree of new Set(trees)) {
+      const others = Object.keys(holders).filter(label => holders[label]?.trees.includes(tree))
+      if (others.includes(host)) continue
+      const bytes = await this.#uploads.run(() => this.#copy(tree, host, others))
+      this.#work.output.progress(`sent ${formatBytes(bytes)}`, host)
+    }
+  }
+
+  /** Tries one host after the other, because each may be lost, or have a damaged file. */
+  async #copy(tree: string, host: string, others: readonly string[]): Promise<number> {
+    const { output, signal } = this.#work
+    const local = this.#local.get(tree)
+    const onProgress = (share: number) => output.progress(`sending, ${Math.round(share * 100)} %`, host)
+    let problem: unknown = new Error(`no host has the files ${tree}`)
+    for (const sender of local ? [local] : others.map(other => this.#senderOn(other, tree)))
+      try {
+        return await copyTree(sender, this.#receiverOn(host, tree), onProgress)
+      } catch (failure) {
+        signal.throwIfAborted()
+        problem = failure
+      }
+    throw problem
+  }
+
+  #senderOn(host: string, tree: string): TreeSender {
+    const named = (cause: unknown) => {
+      throw new Error(`cannot get the release from ${host}: ${messageOf(cause)}`, { cause })
+    }
+    return {
+      list: () => call(this.#work, host, 'listTree', { tree }).then(({ payload }) => payload, named),
+      read: ranges =>
+        call(this.#work, host, 'readTree', { tree, ranges }).then(({ payload }) => payload, named),
+    }
+  }
+
+  #receiverOn(host: string, tree: string): TreeReceiver {
+    return {
+      begin: async payload => (await call(this.#work, host, 'beginTree', { tree, payload })).batches,
+      write: (ranges, payload) => call(this.#work, host, 'writeTree', { tree, ranges, payload }),
+      end: () => call(this.#work, host, 'endTree', { tree }),
+    }
+  }
+}
+
+/**
+ * Builds an image, and unpacks it into a folder. Its layers keep their file names there, so only new
+ * ones travel. The local engine keeps only the last image of each platform under a name, for its cache.
+ * @throws ProgramError
+ */
+async function buildImage(
+  { service, platform, input }: StepOf<'build-image'>,
+  name: string,
+  folder: string,
+  options: RunOptions,
+): Promise<void> {
+  const { dockerfile, context, target, args, isClean } = input
+  const latest = name.replace(/:\w+$/, `:${platform.replace('/', '-')}`)
+  const flags = [
+    ['--platform', platform, '--tag', name, '--tag', latest, '--file', dockerfile],
+    isClean ? ['--no-cache'] : [],
+    target === undefined ? [] : ['--target', target],
+    ...Object.entries(args).map(([key, value]) => ['--build-arg', `${key}=${value}`]),
+  ]
+  const failure = `the image of ${service} does not build for ${platform}:`
+  await run(['docker', 'build', ...flags.flat(), context], { ...options, failure })
+  mkdirSync(folder, { recursive: true })
+  await run(['docker', 'save', '--output', `${folder}.tar`, name], options)
+  await run(['docker', 'rmi', name], options)
+  await run(['tar', '-xf', `${folder}.tar`, '-C', folder], options)
+  rmSync(`${folder}.tar`)
+}

@@ -1,0 +1,93 @@
+/** Requests the application from this computer, as a visitor does. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { formatAddress, hostOf, messageOf, splitDomain } from '../../base/tools/index.ts'
+import type { Entrance } from '../plan/steps.ts'
+import { hostnameOf } from './ssh.ts'
+import { call, type Work } from './work.ts'
+
+const REQUEST_MS = 15_000
+/** A balancer that is alone calls the hook after 30 s, and then the former records must expire. */
+const MOVE_MS = 90_000
+
+/**
+ * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
+ * else was to do, it also requests each, and prints the problems.
+ */
+export async function visitSite(
+  entrance: Entrance,
+  isRepeat: boolean,
+  work: Work,
+): Promise<{ addresses: string[]; works: boolean }> {
+  const { balancers, httpPort, httpsPort, awaitsDns } = entrance
+  const { fileOption } = work.output.wording
+  const host = (await hostnameOf(work.connectionTo(balancers[0] ?? '').destination)) ?? entrance.ip
+  const addresses = addressesOf(entrance, host)
+  const isHttps = addresses.some(address => address.startsWith('https:'))
+  const lacksCertificate = isHttps && (await awaitCertificates(entrance, work)) === false
+  const advice = lacksCertificate
+    ? 'The reason for a missing certificate is above'
+    : `Its name must lead to ${host}, and the ports ${httpPort} and ${httpsPort} must be open there`
+  const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
+  let works = true
+  for (const address of isRepeat || entrance.areDomainsNew ? addresses : []) {
+    const problem = await request(address, untilMs, work).then(
+      ({ status, headers }) =>
+        status >= 500 &&
+        !headers.has('muster-maintenance') &&
+        `it answers ${status}. To see why: muster logs${fileOption}`,
+      (failure: Error) =>
+        `${messageOf(failure.cause ?? failure)}. ${advice}. To check again: muster deploy${fileOption}`,
+    )
+    if (problem) work.output.say(`but ${address} does not work from here: ${problem}`)
+    works &&= !problem
+  }
+  return { addresses, works }
+}
+
+function addressesOf({ domains, httpPort, httpsPort }: Entrance, ip: string): string[] {
+  const all = domains.map(splitDomain)
+  // A path is no page for visitors, if the same name has a first page.
+  const pages = all.filter(
+    ({ host, path }) => path === '' || !all.some(other => other.host === host && other.path === ''),
+  )
+  return pages.map(({ host, path, isHttps }) => {
+    const port = isHttps ? httpsPort : httpPort
+    const authority = host === '*' ? formatAddress({ ip, port }) : `${host}:${port}`
+    return new URL(`${isHttps ? 'https' : 'http'}://${authority}${path}/`).href
+  })
+}
+
+/** @returns whether they are valid. Undefined if the balancer does not say */
+async function awaitCertificates(
+  { balancers, domains, awaitsDns }: Entrance,
+  work: Work,
+): Promise<boolean | undefined> {
+  const [first = '', ...others] = balancers
+  const waitOn = (host: string, show: 'say' | 'progress') =>
+    call(
+      work,
+      host,
+      'certificates',
+      { hosts: domains.map(hostOf), awaitsDns },
+      { onLine: line => work.output[show](line, host) },
+    ).catch(failure => work.output.say(messageOf(failure), host))
+  const { areValid } = (await waitOn(first, 'say')) ?? {}
+  // DNS may lead to any balancer, and the others get a new certificate a moment later.
+  if (areValid) await Promise.all(others.map(other => waitOn(other, 'progress')))
+  return areValid
+}
+
+async function request(address: string, untilMs: number, { signal, output }: Work): Promise<Response> {
+  for (; ; await pause(1_000))
+    try {
+      const response = await fetch(address, {
+        redirect: 'manual',
+        signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_MS)]),
+      })
+      await response.body?.cancel()
+      return response
+    } catch (failure) {
+      if (performance.now() >= untilMs || signal.aborted) throw failure
+      output.progress(`waiting until the hook has moved ${address}`)
+    }
+}

@@ -1,0 +1,66 @@
+/** What the drivers of one command share. */
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import { groupBy, messageOf } from '../../base/tools/index.ts'
+import type { Remark, Wording } from '../plan/sentences.ts'
+import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.ts'
+import type { CallOptions } from './receiver.ts'
+import { Connection } from './ssh.ts'
+
+/** `host` is the label of the host that a text is about. */
+export interface Output {
+  readonly wording: Wording
+  /** Prints lines that stay. */
+  say(text: string, host?: string): void
+  /** Shows what happens now. */
+  progress(text: string, host?: string): void
+  remark(remark: Remark): void
+}
+
+export interface Work {
+  readonly application: string
+  readonly output: Output
+  readonly signal: AbortSignal
+  /** A temporary folder. */
+  readonly folder: string
+  readonly connectionTo: (host: string) => Connection
+}
+
+/** The part of `Work` that only asks `muster receive`. */
+export interface Caller extends Pick<Work, 'application' | 'output' | 'signal'> {
+  readonly connectionTo: (host: string) => Pick<Connection, 'call'>
+}
+
+/** Runs an operation on a host. By default, Ctrl-C ends it. @throws the errors of `Connection.call` */
+export function call<Name extends Operation>(
+  { connectionTo, application, signal, output }: Caller,
+  host: string,
+  name: Name,
+  request: RequestFor<Name>,
+  options: CallOptions = {},
+): Promise<ResponseFor<Name>> {
+  const onLine = (line: string) => output.say(line, host)
+  return connectionTo(host).call(application, name, request, { signal, onLine, ...options })
+}
+
+/** Works on all hosts, and waits for all. @throws an error that names each host that has failed */
+export async function onEach<Item extends string | { readonly host: string }, T>(
+  items: readonly Item[],
+  work: (item: Item) => Promise<T>,
+): Promise<T[]> {
+  const hosts = items.map(item => (typeof item === 'string' ? item : item.host))
+  const results = await Promise.allSettled(items.map(work))
+  const failures = results.flatMap((result, index) =>
+    result.status === 'rejected' ? { host: hosts[index], cause: result.reason as unknown } : [],
+  )
+  if (failures.length === 0)
+    return results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []))
+  const texts = [...groupBy(failures, ({ cause }) => messageOf(cause))].map(
+    ([message, same]) => `${same.map(({ host }) => host).join(', ')}: ${message}`,
+  )
+  throw new Error(texts.join('\n'), { cause: failures[0]?.cause })
+}
+
+export function cacheFolder(): string {
+  return join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'muster')
+}

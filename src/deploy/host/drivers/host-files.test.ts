@@ -1,0 +1,98 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chownSync, mkdirSync, readdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
+import { afterEach, expect, test, vi } from 'vitest'
+import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
+import { endAll, endings } from '../../../../test/support/index.ts'
+import { killProcessesOf, LAYER_GIDS } from '../../../replicas/applications/index.ts'
+import { killAll } from './build.ts'
+import { cleanUser, HostFiles } from './host-files.ts'
+
+/** No real user has this id. */
+const ID = 65_431
+const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
+const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)]
+
+afterEach(endAll)
+
+test('all processes of a user end, also those that flee into new sessions', {
+  tags: 'root',
+}, async () => {
+  const script =
+    'for i in 1 2 3; do setsid sh -c "while :; do sleep 60 & sleep 0.05; done" & done; echo'
+  const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: ID, cwd: '/' })
+  const closed = once(child, 'close') // each of them holds the output open
+  await once(child.stdout, 'data')
+  await killAll(USER)
+  expect(killProcessesOf(ID)).toBe(0)
+  await closed
+})
+
+test('a clean start fails if the crontab of the user stays', { tags: 'root' }, async () => {
+  const folder = temporaryDirectory()
+  vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
+  endings.push(async () => void vi.unstubAllEnvs())
+  writeFileSync(`${folder}/crontab`, '#!/bin/sh\nexit 1', { mode: 0o755 })
+  await cleanUser(USER)
+  writeFileSync(`${folder}/crontab`, '#!/bin/sh\n[ "$1" = -l ]')
+  await expect(cleanUser(USER)).rejects.toThrow('still has a crontab')
+})
+
+/** Makes a host that names the releases `RUNNING` and `EARLIER`. Each release has a tree and a layer, from 1970. */
+function setUp() {
+  const files = new HostFiles(temporaryDirectory(), 'shop')
+  const { paths } = files
+  mkdirSync(paths.releases, { recursive: true })
+  for (const id of [RUNNING, EARLIER, GONE]) {
+    const layer = paths.layer(`${id}.1`)
+    writeFileSync(paths.release(id), JSON.stringify(releaseOf(id)))
+    mkdirSync(paths.tree(treeOf(id)), { recursive: true })
+    mkdirSync(`${layer}/complete`, { recursive: true })
+    chownSync(layer, 0, LAYER_GIDS.first)
+    symlinkSync(layer, paths.layer(id))
+    for (const path of [paths.release(id), paths.tree(treeOf(id)), layer]) utimesSync(path, 1, 1)
+  }
+  const complete = [RUNNING, EARLIER].map(release => ({ number: 1, release, user: 'ann', atMs: 1 }))
+  writeFileSync(paths.state, JSON.stringify({ complete, offers: [] }))
+  return { files, paths }
+}
+
+const treeOf = (id: string) => `app.${id.padEnd(32, '0')}`
+const releaseOf = (id: string) => ({
+  trees: [treeOf(id)],
+  writableLayer: id,
+  databases: [],
+  settings: { services: {} },
+})
+
+test('pruning keeps what a rollback or another deploy needs, and deletes the rest', {
+  tags: 'root',
+}, async () => {
+  const { files, paths } = setUp()
+  mkdirSync(paths.tree(treeOf('d')))
+  await files.prune()
+  const left = (folder: string) => readdirSync(folder).sort()
+  expect(left(paths.releases)).toEqual([`${RUNNING}.json`, `${EARLIER}.json`])
+  expect(left(paths.trees)).toEqual([RUNNING, EARLIER, 'd'].map(treeOf))
+  expect(left(paths.layers)).toEqual([RUNNING, `${RUNNING}.1`, EARLIER, `${EARLIER}.1`])
+})
+
+test('pruning keeps an old release in which a scheduled service still runs', {
+  tags: 'root',
+}, async () => {
+  const { files, paths } = setUp()
+  const saved = [{ service: 'shop_backup', times: '', settledMs: 0, release: GONE }]
+  writeFileSync(`${paths.folder}/../../schedules.json`, JSON.stringify(saved))
+  await files.prune()
+  expect(readdirSync(paths.trees)).toContain(treeOf(GONE))
+})
+
+test('a host says so, and does not fail, if it cannot look for the data of the running release', {
+  tags: 'root',
+}, async () => {
+  const { files } = setUp()
+  await files.trees.delete(treeOf(RUNNING))
+  expect(await files.findData(releaseOf(RUNNING), { assets: [], paths: [] })).toEqual({
+    problem: expect.stringContaining('are no longer on this host'),
+  })
+})

@@ -1,0 +1,346 @@
+/** The users and files of one application on this host, as `muster receive` changes them. It runs as root. */
+import { chmodSync, existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import {
+  assetsFolderOf,
+  type AssetsPlan,
+  type BuildCommand,
+  imageNameOf,
+  runtimeOf,
+  RUNTIMES_FOLDER,
+} from '../../../application/index.ts'
+import {
+  type Account,
+  findAccount,
+  JobQueue,
+  messageOf,
+  sumOf,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import type { ApplicationReport } from '../../../cluster/api/index.ts'
+import { readRelease, readSaved } from '../../../replicas/applications/index.ts'
+import { pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
+import { releasesOfRuns } from '../../../replicas/cron/index.ts'
+import type { Agent } from '../../protocol/survey.ts'
+import { writtenDataIn } from '../written-data.ts'
+import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
+import { killAll, lockBuild, runBuild } from './build.ts'
+import { Disk, isRecent, newestFirst, remove } from './disk.ts'
+import { run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
+import { copyTree, listFolder, LocalTree, type TreeReceiver } from '../../protocol/drivers/tree.ts'
+import { partOf, TreeStore } from './tree-store.ts'
+import { WritableLayers } from './writable-layers.ts'
+
+type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
+
+const ROOT = { uid: 0, gid: 0 }
+/** Another deploy may have stored a release, and not offered it yet. So this many recent ones stay. */
+const UNNAMED_MAX = 3
+/** The folders in which every user can write. */
+const SHARED_FOLDERS = [
+  '/tmp',
+  '/var/tmp',
+  '/dev/shm',
+  '/dev/mqueue',
+  '/run/lock',
+  '/var/spool/cron/atjobs',
+]
+
+export class HostFiles {
+  readonly paths: ReturnType<typeof pathsOf>
+  readonly trees: TreeStore
+  readonly #stateDir: string
+  readonly #application: string
+  readonly #disk: Disk
+  readonly #layers: WritableLayers
+  readonly #receivers = new Map<string, TreeReceiver>()
+  readonly #loads = new JobQueue()
+  #account: Account | undefined
+  #mustPrune = false
+
+  constructor(stateDir: string, application: string) {
+    this.paths = pathsOf(stateDir, application)
+    this.#stateDir = stateDir
+    this.#application = application
+    this.#disk = new Disk(
+      existsSync(dirname(this.paths.folder)) ? dirname(this.paths.folder) : stateDir,
+    )
+    this.trees = new TreeStore(this.paths, this.#disk)
+    this.#layers = new WritableLayers(this.paths, this.#disk)
+  }
+
+  /** Makes the application's user and folders. Only root and that user can enter them. */
+  async prepare(salt: string | undefined): Promise<void> {
+    const { folder, data, current, releases, trees, layers } = this.paths
+    this.#mustPrune = true
+    this.#account ??= await this.#addUser(userOf(this.#application))
+    if (!existsSync(layers)) {
+      const user = this.#account.name
+      await run(['install', '-d', '-m', '711', dirname(folder)])
+      chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
+      await run(['install', '-d', '-m', '750', '-g', user, folder, current])
+      // New files get the user's own group, and not that of a writable layer.
+      await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, data])
+      await run(['install', '-d', '-m', '700', releases, trees, layers])
+    }
+    await this.trees.removeUnfinished()
+    if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
+  }
+
+  /**
+   * Returns the receiver of a tree. The application's user owns the tree `app`, or it could not write in its layer.
+   * @param isNew true drops an earlier attempt
+   */
+  receiverOf(tree: string, isNew = false): TreeReceiver {
+    const known = isNew ? undefined : this.#receivers.get(tree)
+    const receiver = known ?? this.trees.receive(tree, partOf(tree) === 'app' ? this.#user() : ROOT)
+    this.#receivers.set(tree, receiver)
+    return receiver
+  }
+
+  /**
+   * Builds a tree from the code, unless another deploy has done that.
+   * @param prefix the name of the result, without its digest
+   * @returns the name of the result
+   */
+  async build(
+    code: string,
+    commands: readonly BuildCommand[],
+    prefix: string,
+    work: Work,
+  ): Promise<string> {
+    const layer = this.paths.layer('build')
+    using _lock = await lockBuild(layer, work.signal)
+    const done = this.trees.names().find(name => name.startsWith(`${prefix}.`))
+    if (done !== undefined) return done
+    const user = await this.#addUser(`mbuild-${this.#application}`, '--groups', this.#user().name)
+    const keep = async (folder: string) => {
+      const result = new LocalTree(folder, listFolder(folder), 0)
+      const name = `${prefix}.${result.digest}`
+      await copyTree(result, this.receiverOf(name, true))
+      return name
+    }
+    try {
+      const options = { ...work, layer, user, disk: this.#disk }
+      return await runBuild(this.trees.open(code).folder, commands, options, keep)
+    } catch (failure) {
+      if (!this.#namedTrees().includes(code)) await this.trees.delete(code)
+      throw failure
+    }
+  }
+
+  /**
+   * Makes a release ready to start: it gets its images, an empty writable layer, and the assets of the
+   * release before it. The running release gets the new assets.
+   */
+  async activate(
+    release: Release,
+    assets: readonly AssetsPlan[],
+    report: Pick<ApplicationReport, 'complete' | 'lease'>,
+    work: Work,
+  ) {
+    const { trees = [], writableLayer, dataPaths } = release
+    const [running, tried] = [report.complete[0], report.lease].map(
+      deploy => deploy && this.#read(deploy.release),
+    )
+    for (const tree of trees) await this.#load(tree, work) // `docker image prune` may have removed it
+    const isInUse = [running, tried].some(other => other?.writableLayer === writableLayer)
+    if (writableLayer !== undefined && !isInUse) {
+      await this.#layers.renew(writableLayer, this.trees.open(appOf(release)), this.#user())
+      if (dataPaths?.length) await this.#layers.linkData(writableLayer, dataPaths, this.#user())
+    }
+    for (const plan of assets) await this.#shareAssets(plan, release, running, work)
+    if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
+  }
+
+  /** Looks for the data that a release has written beside its code. Never rejects, because a damaged release must not block its successor. */
+  async findData(
+    release: Release,
+    places: Parameters<typeof writtenDataIn>[2],
+  ): Promise<Agent['written']> {
+    const { writableLayer: id } = release
+    if (id === undefined) return undefined
+    try {
+      const { entries } = this.trees.open(appOf(release))
+      const listing = await this.#layers.listFiles(id, this.#user())
+      const folder = `${realpathSync(this.paths.layer(id))}/files`
+      return { folder, ...writtenDataIn(listing, entries, places) }
+    } catch (failure) {
+      return { problem: messageOf(failure) }
+    }
+  }
+
+  /** Ends and deletes all that the application's user has outside of its data. Its services must have stopped. */
+  clean(): Promise<void> {
+    return cleanUser(this.#user())
+  }
+
+  /** Deletes the caches of the builds. */
+  async forgetBuilds({ signal }: Work): Promise<void> {
+    using _lock = await lockBuild(this.paths.layer('build'), signal)
+    await remove(this.paths.layer('build'))
+  }
+
+  /** Removes what a deploy has left that has failed, or whose laptop is gone. */
+  async close(): Promise<void> {
+    await this.trees.removeUnfinished()
+    if (this.#mustPrune) await this.prune()
+  }
+
+  /** Deletes the releases, layers, trees and images that the agent no longer names. */
+  async prune(): Promise<void> {
+    this.#mustPrune = false
+    const { complete, offers, ids } = this.#saved()
+    // Without the file of the active release, nobody knows which tree and layer are in use.
+    if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
+    const { releases } = this.paths
+    const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
+    for (const [index, file] of unnamed.entries())
+      if (index >= UNNAMED_MAX || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
+    const layersOf = (deploys: typeof complete) =>
+      deploys.flatMap(({ release }) => this.#read(release)?.writableLayer ?? [])
+    await this.#layers.prune(layersOf([...complete.slice(0, 1), ...offers]), layersOf(complete))
+    for (const tree of this.trees.unused(this.#namedTrees())) {
+      const image = imageNameOf(this.#application, tree)
+      // This fails if the image is gone, or if a container still uses it.
+      if (image !== undefined) await succeeds(['docker', 'rmi', image])
+      await this.trees.delete(tree)
+    }
+    await pruneRuntimes(dirname(this.paths.folder))
+  }
+
+  /** Missing assets cost old pages their scripts for a moment. That must not block a deploy or a rollback. */
+  async #shareAssets(plan: AssetsPlan, release: Release, running: Release | undefined, work: Work) {
+    const { folder, tree, earlier } = plan
+    const image = imageNameOf(this.#application, tree)
+    const copyOf = (name: string) => assetsFolderOf(this.paths.tree(name), folder)
+    if (image !== undefined) await copyOutOfImage(image, folder, copyOf(tree))
+    const add = async (from: string, to: Release) => {
+      const own = to.trees?.find(name => partOf(name) === partOf(tree))
+      if (own === undefined || own === from) return
+      if (image !== undefined) {
+        await this.#load(from, work)
+        await copyOutOfImage(imageNameOf(this.#application, from) ?? '', folder, copyOf(from))
+        if (existsSync(copyOf(own))) addToServed(copyOf(from), copyOf(own))
+      } else if (to.writableLayer !== undefined) {
+        const place = { layer: this.paths.layer(to.writableLayer), app: `${this.paths.current}/app` }
+        await addToLayer(this.trees.open(from), plan, { ...place, user: this.#user().name })
+      }
+    }
+    const warn = (failure: unknown) =>
+      work.onLine?.(`warning: the two releases do not share their assets: ${messageOf(failure)}`)
+    if (earlier !== undefined) await add(earlier, release).catch(warn)
+    if (running !== undefined) await add(tree, running).catch(warn)
+  }
+
+  async #load(tree: string, work: Work): Promise<void> {
+    const image = imageNameOf(this.#application, tree)
+    if (image === undefined) return
+    await this.#loads.run(async () => {
+      if (await succeeds(['docker', 'image', 'inspect', image])) return
+      const { folder, entries } = this.trees.open(tree)
+      // A file with a second link is also in an earlier image, so the engine has it. The engine may use another disk.
+      const added = entries.filter(
+        ({ path, bytes }) => bytes > 0 && statSync(`${folder}/${path}`).nlink === 1,
+      )
+      this.#disk.assertRoom(sumOf(added, 'bytes'))
+      await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', folder], {
+        signal: work.signal,
+        failure: `cannot load ${image}:`,
+      })
+    })
+  }
+
+  /** Returns the agent's deploys, and the ids of all releases that it names. */
+  #saved() {
+    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+    const ids = [...complete, ...offers]
+      .map(({ release }) => release)
+      .concat(databases ?? [], releasesOfRuns(this.#stateDir, this.#application))
+    return { complete, offers, ids }
+  }
+
+  #namedTrees(): string[] {
+    return this.#saved().ids.flatMap(id => this.#read(id)?.trees ?? [])
+  }
+
+  #read(id: string): Release | undefined {
+    return readReleaseIfAny(this.#stateDir, this.#application, id)
+  }
+
+  #user(): Account {
+    this.#account ??= findAccount(userOf(this.#application))
+    if (this.#account === undefined) throw new Error(`there is no user ${userOf(this.#application)}`)
+    return this.#account
+  }
+
+  async #addUser(name: string, ...more: string[]): Promise<Account> {
+    const known = findAccount(name)
+    const kind = ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin']
+    const home = ['--home-dir', `${this.paths.current}/home`]
+    if (known === undefined)
+      await run(['useradd', ...kind, ...home, ...more, name]).catch((failure: unknown) => {
+        if (findAccount(name) === undefined) throw failure // another deploy may have made it
+      })
+    const account = known ?? findAccount(name)
+    if (account === undefined || account.uid === 0)
+      throw new Error(`${name} is no user for an application`)
+    // A user's own systemd would start processes outside of each layer, and with new privileges, as for crontab.
+    // A known user gets the mask, too, because the deploy that made it may have died before this step.
+    if (existsSync('/run/systemd/system'))
+      await run(['systemctl', 'mask', '--no-reload', `user@${account.uid}.service`])
+    return account
+  }
+}
+
+/** Ends the processes of a user, and deletes its crontab and its files in shared folders. @throws if a process or the crontab stays */
+export async function cleanUser(user: Account): Promise<void> {
+  // Each of these could start a process, and a process could set each up again.
+  for (const _ of [1, 2]) {
+    await succeeds(['loginctl', 'disable-linger', user.name]) // it fails without logind, and then nothing lingers
+    await succeeds(['crontab', '-r', '-u', user.name]) // it also fails if there is no crontab
+    await killAll(user)
+    const folders = SHARED_FOLDERS.filter(folder => existsSync(folder))
+    const own = ['-mindepth', '1', '-maxdepth', '1', '-ignore_readdir_race', '-user', user.name]
+    await run(['find', ...folders, ...own, '-exec', 'rm', '-rf', '--one-file-system', '{}', '+'])
+  }
+  if (await succeeds(['crontab', '-l', '-u', user.name]))
+    throw new Error(`the user ${user.name} still has a crontab. Run there: crontab -r -u ${user.name}`)
+}
+
+/** A release whose file is damaged must not block the next one. */
+export function readReleaseIfAny(
+  stateDir: string,
+  application: string,
+  id: string,
+): Release | undefined {
+  try {
+    return readRelease(stateDir, application, id)
+  } catch {
+    return undefined
+  }
+}
+
+function appOf({ trees = [] }: Release): string {
+  return trees.find(name => partOf(name) === 'app') ?? ''
+}
+
+/** Deletes the runtimes of this host that no release names. A recent one may belong to a deploy that still builds. */
+async function pruneRuntimes(applicationsFolder: string): Promise<void> {
+  const old = newestFirst(RUNTIMES_FOLDER).filter(
+    name => runtimeOf(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_FOLDER}/${name}`),
+  )
+  if (old.length === 0) return
+  // The text of a damaged release still counts.
+  const releases = readdirSync(applicationsFolder).flatMap(name => {
+    const folder = `${applicationsFolder}/${name}/releases`
+    return newestFirst(folder).flatMap(file =>
+      existsSync(`${folder}/${file}`) ? readFileSync(`${folder}/${file}`, 'utf8') : [],
+    )
+  })
+  for (const name of old.filter(each => !releases.some(text => text.includes(`"${each}"`)))) {
+    const path = `${RUNTIMES_FOLDER}/${name}`
+    if (!name.endsWith('.new')) await run(['mv', '-T', path, `${path}.new`]) // half of it must not count as installed
+    await remove(path, `${path}.new`)
+  }
+}

@@ -1,0 +1,332 @@
+/** Carries out the operations that `protocol/operations.ts` describes. */
+import { existsSync, readFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { isDeepStrictEqual } from 'node:util'
+import { hostNamesOf } from '../../../balancer/haproxy/index.ts'
+import {
+  electedAddressesOf,
+  failover as failoverSchema,
+  sharedAddresses,
+} from '../../../balancer/vip/schema.ts'
+import {
+  parseHostPort,
+  poll,
+  startUnit,
+  systemClock,
+  VERSION,
+  waitForLock,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import { AgentUnreachableError, apiRequest, waitForCertificates } from '../../../cluster/api/index.ts'
+import {
+  assertIsNewHost,
+  CONFIG_FILE,
+  configureHost,
+  DEFAULTS,
+  InitRefusedError,
+  observeCluster,
+  stopIdleHaproxy,
+  waitForStart,
+} from '../../../init/index.ts'
+import type { DeployReport } from '../../../replicas/rollout/responses.ts'
+import { applicationOf, isBalancer } from '../../../cluster/tags/tags.ts'
+import { applicationsIn, readRelease, readSaved } from '../../../replicas/applications/index.ts'
+import { EMPTY_RELEASE, isPartial, type Release } from '../../../replicas/applications/schema.ts'
+import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
+import { releasesOfRuns } from '../../../replicas/cron/index.ts'
+import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
+import { summaryOf, Survey } from '../../protocol/survey.ts'
+import { HostFiles, readReleaseIfAny } from './host-files.ts'
+import {
+  awaitHandshakes,
+  configureTunnel,
+  dial,
+  listenForDial,
+  makeTunnelKey,
+  observeNetwork,
+} from './network.ts'
+import { demote, promote, readJoinList, setJoinList } from './role.ts'
+import { ownDigest } from '../../protocol/drivers/own-files.ts'
+import { INSTALL_LOCK } from '../../protocol/drivers/programs.ts'
+import { sentenceFor } from '../../../init/sentences.ts'
+
+export interface OperationContext {
+  readonly application: string
+  readonly socket: string
+  readonly host: HostState
+  /** Aborted when the laptop is gone. */
+  readonly signal: AbortSignal
+  readonly onLine: (line: string) => void
+  readonly onReport: (report: DeployReport) => void
+}
+
+/** The state of one `muster receive`. */
+export class HostState {
+  listening = new AbortController()
+  readonly #application: string
+  readonly #socket: string
+  #files: HostFiles | undefined
+
+  constructor(application: string, socket: string) {
+    this.#application = application
+    this.#socket = socket
+  }
+
+  async files(): Promise<HostFiles> {
+    const [application, socket] = [this.#application, this.#socket]
+    const known =
+      this.#files ?? new HostFiles((await hostOf({ application, socket })).stateDir, application)
+    return (this.#files ??= known)
+  }
+
+  async close(): Promise<void> {
+    await this.#files?.close()
+  }
+}
+
+const FOLLOW_WAIT_MS = 5_000
+/** An intruder can draw a stop out. After this time, the processes are killed. */
+const CLEAN_STOP_MS = 15_000
+const AGENT_WAIT_MS = 60_000
+
+type Result<Name extends Operation> =
+  ResponseFor<Name> extends Record<string, never> ? void : ResponseFor<Name>
+type Handler<Name extends Operation> = (
+  request: RequestFor<Name>,
+  context: OperationContext,
+) => Promise<Result<Name>>
+
+export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
+  survey,
+  listen: ({ word }, { host }) => listenForDial(word, (host.listening = new AbortController()).signal),
+  dial: async ({ ips, port, word }) => ({ way: await dial(ips, port, word) }),
+  stopListening: async (_, { host }) => host.listening.abort(),
+  makeTunnelKey: (_, context) => alone(context, makeTunnelKey),
+  tunnel: (tunnel, context) => alone(context, () => configureTunnel(tunnel)),
+  handshakes: async ({ keys }, { signal }) => ({ silent: await awaitHandshakes(keys, signal) }),
+  init: (request, context) => alone(context, () => init(request, context)),
+  promote: (request, context) => alone(context, () => promote(request, context)),
+  demote: (_, context) => alone(context, () => demote(context)),
+  setJoinList: (request, context) => alone(context, () => setJoinList(request, context)),
+  async prepare({ salt, isClean }, context) {
+    const files = await context.host.files()
+    await files.prepare(salt)
+    if (isClean) await files.forgetBuilds(context)
+  },
+  listTree: async ({ tree }, { host }) => ({
+    payload: await (await host.files()).trees.open(tree).list(),
+  }),
+  readTree: async ({ tree, ranges }, { host }) => ({
+    payload: await (await host.files()).trees.open(tree).read(ranges),
+  }),
+  beginTree: async ({ tree, payload }, { host }) => ({
+    batches: await (await host.files()).receiverOf(tree, true).begin(payload),
+  }),
+  writeTree: async ({ tree, ranges, payload }, { host }) =>
+    void (await (await host.files()).receiverOf(tree).write(ranges, payload)),
+  endTree: async ({ tree }, { host }) => void (await (await host.files()).receiverOf(tree).end()),
+  build: async ({ code, commands, prefix }, context) => ({
+    tree: await (await context.host.files()).build(code, commands, prefix, context),
+  }),
+  store,
+  offer: async (request, { application, socket }) =>
+    void (await apiRequest(socket, 'POST /internal/offer', { ...request, application })),
+  begin: (request, { application, socket }) =>
+    apiRequest(socket, 'POST /internal/application-deploy', { body: { ...request, application } }),
+  follow,
+  interrupt: async ({ id }, { socket }) =>
+    void (await apiRequest(socket, 'POST /internal/deploy-interrupt', { id })),
+  async settle({ services }, { socket, signal }) {
+    const ask = askThrough(socket, undefined)
+    const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
+    return { outcomes: await Promise.all(waits) }
+  },
+  clean: (_, context) => clean(context),
+  prune: async (_, { host }) => (await host.files()).prune(),
+  certificates: async ({ hosts, awaitsDns }, { socket, onLine }) => ({
+    areValid: await waitForCertificates(socket, onLine, hosts, awaitsDns),
+  }),
+  singlePoints: (_, { application, socket }) =>
+    apiRequest(socket, 'GET /internal/single-points', { application }),
+}
+
+/** Waits until no other deploy sets this host up. */
+async function alone<T>({ signal }: OperationContext, work: () => Promise<T>): Promise<T> {
+  using _lock = await waitForLock(INSTALL_LOCK, Number.POSITIVE_INFINITY, systemClock, signal)
+  return await work()
+}
+
+async function survey({ data }: RequestFor<'survey'>, context: OperationContext): Promise<Survey> {
+  const { application, socket } = context
+  const own = { version: VERSION, digest: ownDigest(), network: await observeNetwork() }
+  const host = await hostOf(context).catch((failure: unknown) => {
+    if (failure instanceof AgentUnreachableError) return undefined
+    throw failure
+  })
+  if (host === undefined) return own
+  const files = await context.host.files()
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  const { stateDir } = host
+  const releases = host.application.complete.map(({ release }) =>
+    readReleaseIfAny(stateDir, application, release),
+  )
+  const agent = {
+    ...host,
+    wallMs: Date.now(),
+    salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
+    trees: files.trees.names(),
+    hasDatabase: applicationsIn(stateDir).some(name => databasesOf(stateDir, name)?.databases.length),
+    applications: applicationsIn(stateDir).flatMap(name => readSummary(name, stateDir)),
+    releases: releases.map(release => release ?? null),
+    databases: databasesOf(stateDir, application),
+    written: data && releases[0] && (await files.findData(releases[0], data)),
+    joinList: readJoinList(),
+    members: members.map(({ name, address, status, tags }) => ({
+      name,
+      ip: parseHostPort(address, 0)?.host ?? '',
+      status,
+      isBalancer: isBalancer(tags),
+    })),
+  }
+  return { ...own, agent }
+}
+
+async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
+  if (existsSync(CONFIG_FILE)) return { wasSetUp: true }
+  const options = { ...DEFAULTS, ...given }
+  await assertIsNewHost(false)
+  const cluster = await observeCluster(options)
+  if (cluster?.state === 'silent')
+    throw new Error(
+      `${hostname()} cannot reach ${cluster.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts, or with a tunnel its whole interface, as by: ufw allow in on muster. If they have other addresses for each other, write those as cluster.bind in "hosts"`,
+    )
+  await configureHost(options).catch((failure: unknown) => {
+    // Its message says that nothing was changed, but packages were installed.
+    throw failure instanceof InitRefusedError
+      ? new Error(failure.problems.map(sentenceFor).join('\n'))
+      : failure
+  })
+  if (!(await startUnit())) throw new Error('this host has no systemd')
+  await stopIdleHaproxy()
+  await waitForStart(socket, true)
+  return { wasSetUp: false }
+}
+
+async function store(request: RequestFor<'store'>, context: OperationContext): Promise<void> {
+  const { application, socket } = context
+  const { id, release, assets, keepsDatabases } = request
+  const files = await context.host.files()
+  const host = await hostOf(context)
+  const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
+  const read = (name: string | undefined) =>
+    name === undefined ? undefined : readReleaseIfAny(host.stateDir, application, name)
+  const [stored, running] = [read(id), read(host.application.complete[0]?.release)]
+  const isReplaced = isPartial(stored, host.isBalancer)
+  if (stored === undefined || isReplaced) await write(release)
+  const offer = { application, release: id, keepsDatabases }
+  try {
+    // The agent comes first, because it refuses a hook that others than root can change.
+    await apiRequest(socket, 'POST /internal/offer', offer)
+    if (!keepsDatabases) await checkHook(release, running, host.node, context) // a rollback needs no provider
+  } catch (failure) {
+    if (stored !== undefined && isReplaced) await write(stored)
+    throw failure
+  }
+  await files.activate(release, assets, host.application, context)
+  if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
+}
+
+async function clean(context: OperationContext): Promise<void> {
+  const { application, socket, signal } = context
+  const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
+  const { databases = [] } = databasesOf(stateDir, application) ?? {}
+  const hasStopped = async () => {
+    const { services } = await apiRequest(socket, 'GET /v1/status')
+    return (
+      releasesOfRuns(stateDir, application).length === 0 &&
+      services.every(({ name }) => applicationOf(name) !== application || databases.includes(name))
+    )
+  }
+  await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS, signal })
+  signal.throwIfAborted()
+  await files.clean()
+  context.onLine('waiting until its containers have stopped')
+  await poll(hasStopped, { pauseMs: 200, signal })
+  signal.throwIfAborted()
+}
+
+async function follow({ id, node }: RequestFor<'follow'>, context: OperationContext) {
+  const { application: service, socket, signal, onReport } = context
+  for (let after = 0; ; ) {
+    const request = { service, id, node, after, wait: FOLLOW_WAIT_MS }
+    const ask = () => apiRequest(socket, 'GET /internal/deploy', request, signal)
+    // If the agent stays silent, the last request throws its error.
+    const report =
+      (await poll(() => ask().catch(() => undefined), {
+        pauseMs: 500,
+        timeoutMs: AGENT_WAIT_MS,
+        signal,
+      })) ?? (await ask())
+    onReport(report)
+    if (report.end !== undefined) return report
+    after = report.count
+  }
+}
+
+function hostOf({ socket, application }: Pick<OperationContext, 'socket' | 'application'>) {
+  return apiRequest(socket, 'GET /internal/application', { application })
+}
+
+/** Lets a new or changed hook check its token and its names. @throws with the hook's last line */
+async function checkHook(
+  release: Release,
+  running: Release | undefined,
+  node: string,
+  { signal, onLine }: OperationContext,
+): Promise<void> {
+  const [inputs, before] = [release, running].map(each => hookInputsOf(each, node))
+  if (isDeepStrictEqual(inputs, before)) return
+  const { callHook } = await import('../../../balancer/vip/index.ts')
+  for (const input of inputs ?? []) {
+    const problem = await callHook('check', input, systemClock, signal)
+    if (problem !== undefined)
+      throw new Error(`the check of balancer.failover.hook has failed: ${problem}`)
+    onLine('balancer.failover.hook has passed its check')
+  }
+}
+
+function hookInputsOf(release: Release | undefined, node: string) {
+  const { address = [], failover, pools } = release?.settings.balancer ?? { pools: {} }
+  const settings = { address: sharedAddresses.parse(address), failover: failoverSchema.parse(failover) }
+  const { hook: command, env, public_ips: publicIps } = settings.failover
+  if (command === null) return []
+  return electedAddressesOf(settings).map(ip => ({
+    command,
+    env,
+    ip,
+    node,
+    publicIps,
+    domains: hostNamesOf(pools),
+  }))
+}
+
+/** Says where an application runs, and what this host has of it. Empty if it is removed, or its files are damaged. */
+function readSummary(name: string, stateDir: string) {
+  try {
+    const [deploy] = readSaved(stateDir, name).complete
+    if (deploy === undefined || deploy.release.startsWith(EMPTY_RELEASE)) return []
+    return summaryOf(name, readRelease(stateDir, name, deploy.release))
+  } catch {
+    return []
+  }
+}
+
+/** Returns the release whose databases run. */
+function databasesOf(stateDir: string, application: string): Release | undefined {
+  try {
+    const { databases } = readSaved(stateDir, application)
+    return databases === undefined ? undefined : readRelease(stateDir, application, databases)
+  } catch {
+    return undefined // a damaged file must not stop the next deploy
+  }
+}

@@ -1,0 +1,62 @@
+/** Serves the requests of one deploy. */
+import type { Readable, Writable } from 'node:stream'
+import { DeployReport } from '../../../replicas/rollout/responses.ts'
+import { type Message, readMessages, writeMessage } from '../../protocol/channel.ts'
+import { type Operation, OPERATIONS, type RequestFor } from '../../protocol/operations.ts'
+import { HANDLERS, HostState, type OperationContext } from './operations.ts'
+
+interface ReceiveOptions {
+  readonly application: string
+  /** The agent's socket. */
+  readonly socket: string
+  readonly input: Readable
+  readonly output: Writable
+  /** Returns an error as the laptop gets it. */
+  readonly describe: (failure: unknown) => Pick<Message, 'error' | 'reason'>
+}
+
+/** Resolves when the input has ended, and all that the operations have left is removed. */
+export async function receive({
+  application,
+  socket,
+  input,
+  output,
+  describe,
+}: ReceiveOptions): Promise<void> {
+  const host = new HostState(application, socket)
+  const running = new Map<number, { abort: AbortController; ended: Promise<void> }>()
+  const serve = async ({ id, operation = '', value }: Message, signal: AbortSignal) => {
+    const send = (message: Omit<Message, 'id'>) => writeMessage(output, { id, ...message })
+    const onLine = (line: string) => send({ line })
+    const onReport = (report: DeployReport) => send({ report })
+    try {
+      if (!Object.hasOwn(OPERATIONS, operation))
+        throw new Error(`this Muster does not know ${operation}`)
+      const context = { application, socket, host, signal, onLine, onReport }
+      send({ value: (await handle(operation as Operation, value, context)) ?? {} })
+    } catch (failure) {
+      send(describe(failure))
+    }
+  }
+  try {
+    for await (const message of readMessages(input)) {
+      const { id } = message
+      const abort = running.get(id)?.abort ?? new AbortController()
+      if (message.cancels) abort.abort(new Error('interrupted'))
+      else
+        running.set(id, {
+          abort,
+          ended: serve(message, abort.signal).then(() => void running.delete(id)),
+        })
+    }
+  } finally {
+    // A build must not go on unseen.
+    for (const { abort } of running.values()) abort.abort(new Error('the connection has ended'))
+    await Promise.all([...running.values()].map(({ ended }) => ended))
+    await host.close()
+  }
+}
+
+function handle<Name extends Operation>(name: Name, value: unknown, context: OperationContext) {
+  return HANDLERS[name](OPERATIONS[name].request.parse(value) as RequestFor<Name>, context)
+}

@@ -1,0 +1,107 @@
+/** Changes this host's own file: makes it a balancer or a plain host, or renews its join list. Its services keep running. It runs as root. */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Document, parseDocument } from 'yaml'
+import { parseHostPort, poll, writeFileAtomic } from '../../../base/tools/index.ts'
+import { apiRequest } from '../../../cluster/api/index.ts'
+import {
+  balancerProblems,
+  CONFIG_FILE,
+  DEFAULTS,
+  observeHost,
+  stopIdleHaproxy,
+} from '../../../init/index.ts'
+import { sentenceFor } from '../../../init/sentences.ts'
+import type { RequestFor } from '../../protocol/operations.ts'
+import { remove } from './disk.ts'
+
+interface Context {
+  readonly application: string
+  readonly socket: string
+  readonly signal: AbortSignal
+  readonly onLine: (line: string) => void
+}
+
+const HANDOVER_MS = 60_000
+/** The visitors have moved after the TTL, which `failover.drain` stands for. This limit is for a hook that fails. */
+const MOVE_MS_MAX = 600_000
+
+/** Also gives a balancer another key. @throws if the host cannot be a balancer. It then runs as before */
+export async function promote(
+  { balancerKey, listen }: RequestFor<'promote'>,
+  context: Context,
+): Promise<void> {
+  const file = readConfig()
+  if (!file.has('balancer')) {
+    await stopIdleHaproxy()
+    const problems = balancerProblems({ ...DEFAULTS, listen }, await observeHost(DEFAULTS))
+    if (problems.length > 0) throw new Error(problems.map(sentenceFor).join('\n'))
+    file.set('balancer', file.createNode({ frontends: { http: { bind: listen } }, pools: {} }))
+  }
+  file.setIn(['cluster', 'balancer_key'], balancerKey)
+  await activate(file, context)
+}
+
+/** Moves the visitors away first. @throws if they stay, or if the operator has set the balancer up by hand */
+export async function demote(context: Context): Promise<void> {
+  const file = readConfig()
+  const { frontends: _, pools = {}, ...more } = file.toJS().balancer ?? {}
+  if (Object.keys({ ...pools, ...more }).length > 0)
+    throw new Error(`${CONFIG_FILE} has a section balancer that somebody has written by hand`)
+  const { node, stateDir } = await hostOf(context)
+  await moveVisitorsAway(node, context)
+  file.delete('balancer')
+  file.deleteIn(['cluster', 'balancer_key'])
+  await activate(file, context)
+  await remove(join(stateDir, 'certificates'))
+}
+
+/** Returns the addresses in `cluster.join`, without their ports. */
+export function readJoinList(): string[] {
+  const file = existsSync(CONFIG_FILE) ? readConfig() : undefined
+  const list = file?.errors.length === 0 ? [file.toJS()?.cluster?.join ?? []].flat() : []
+  return list.map(address => parseHostPort(String(address), 0)?.host ?? '')
+}
+
+export async function setJoinList(request: RequestFor<'setJoinList'>, context: Context): Promise<void> {
+  const file = readConfig()
+  file.setIn(['cluster', 'join'], request.join)
+  await activate(file, context)
+}
+
+async function moveVisitorsAway(node: string, { socket, signal, onLine }: Context): Promise<void> {
+  const list = async () => (await apiRequest(socket, 'GET /v1/addresses', { node })).addresses
+  for (const { ip: address, active } of await list())
+    if (active.includes(node)) {
+      onLine('moving the visitors to another balancer')
+      await apiRequest(socket, 'POST /v1/move-address', { address, yes: true })
+    }
+  const hasNone = async () =>
+    (await list()).every(({ balancers }) => !balancers.some(own => own.name === node && own.isDraining))
+  if (!(await poll(hasNone, { pauseMs: 500, timeoutMs: MOVE_MS_MAX, signal })))
+    throw new Error('visitors may still come here')
+}
+
+function readConfig(): Document {
+  if (!existsSync(CONFIG_FILE))
+    throw new Error(
+      `its agent does not read ${CONFIG_FILE}. Change the section balancer and cluster.balancer_key in its own file, and run: muster handover`,
+    )
+  return parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
+}
+
+/** Writes the file, and lets a new agent take over. If that one does not run with it, the former file comes back. */
+async function activate(file: Document, { socket }: Context): Promise<void> {
+  const former = readFileSync(CONFIG_FILE, 'utf8')
+  await writeFileAtomic(CONFIG_FILE, file.toString({ lineWidth: 0 }), 0o600)
+  await apiRequest(socket, 'POST /v1/handover')
+  const isTaken = async () =>
+    (await apiRequest(socket, 'GET /v1/plan').catch(() => undefined))?.restart.length === 0
+  if (await poll(isTaken, { pauseMs: 200, timeoutMs: HANDOVER_MS })) return
+  await writeFileAtomic(CONFIG_FILE, former, 0o600)
+  throw new Error('its agent has not taken the change. To see why, there: journalctl -u muster -n 30')
+}
+
+function hostOf({ socket, application }: Context) {
+  return apiRequest(socket, 'GET /internal/application', { application })
+}

@@ -1,0 +1,167 @@
+/** Makes and deletes the writable layers of an application on this host. The supervisor runs processes in them. */
+import { randomInt } from 'node:crypto'
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs'
+import { basename, dirname } from 'node:path'
+import { type Account, sumOf, systemProgram } from '../../../base/tools/index.ts'
+import { commandFor, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
+import { gidsInUse, LAYER_GIDS } from '../../../replicas/applications/index.ts'
+import type { pathsOf } from '../../../replicas/applications/schema.ts'
+import { scriptCommand } from '../../protocol/drivers/own-files.ts'
+import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
+import { run, type RunOptions } from '../../protocol/drivers/programs.ts'
+import type { LocalTree } from '../../protocol/drivers/tree.ts'
+
+/** The folder of a layer is called `ID.TIME`, and the link `ID` leads to the newest. */
+const LAYER = /^([0-9a-f]{12})\.\d+$/
+/** So many layers stay for each release that the host keeps, and so many recent ones of failed deploys. */
+const KEPT_MAX = 2
+
+export class WritableLayers {
+  readonly #paths: ReturnType<typeof pathsOf>
+  readonly #disk: Disk
+
+  constructor(paths: ReturnType<typeof pathsOf>, disk: Disk) {
+    this.#paths = paths
+    this.#disk = disk
+  }
+
+  /** Makes an empty layer over a tree. An earlier layer with this id stays on disk, but nothing starts in it. */
+  async renew(id: string, tree: LocalTree, { uid, gid }: Account): Promise<void> {
+    const link = this.#paths.layer(id)
+    const layer = `${link}.${Date.now()}`
+    const layerGid = this.#freeGid()
+    mkdirSync(layer, 0o700)
+    try {
+      chownSync(layer, 0, layerGid)
+      for (const name of ['current', 'current/app', 'work']) mkdirSync(`${layer}/${name}`)
+      for (const name of ['current/home', 'current/tmp', 'files']) {
+        mkdirSync(`${layer}/${name}`)
+        chownSync(`${layer}/${name}`, uid, gid)
+      }
+      symlinkSync(tree.folder, `${layer}/lower`)
+      if (!tryMount(layer)) await this.#copy(tree, layer)
+      symlinkSync(basename(layer), `${layer}/link`)
+      renameSync(`${layer}/link`, link)
+      await run(['sync', '-f', layer])
+    } catch (failure) {
+      await deleteLayer(layer)
+      throw failure
+    }
+  }
+
+  /** Leads the paths of the setting `data` into `DATA_DIR`. @throws ProgramError */
+  async linkData(id: string, paths: readonly string[], { name: user }: Account): Promise<void> {
+    const { data, current, layer } = this.#paths
+    const command = ['env', '-C', `${current}/app`, ...scriptCommand('link-data.sh', data, ...paths)]
+    await runInLayer(command, { layer: layer(id), user }, { failure: 'data:' })
+    await run(['sync', '-f', layer(id), data])
+  }
+
+  /** Notes that a layer has run a complete release. It then stays for as long as the host keeps that release. */
+  keep(id: string): void {
+    const layer = this.#paths.layer(id)
+    if (existsSync(layer)) mkdirSync(`${layer}/complete`, { recursive: true })
+  }
+
+  /** Lets the application's user list the files of a layer. See `list-files.sh`. @throws ProgramError */
+  listFiles(id: string, { name: user }: Account): Promise<string> {
+    const { current, layer } = this.#paths
+    const command = ['env', '-C', `${current}/app`, ...scriptCommand('list-files.sh')]
+    return runInLayer(command, { layer: layer(id), user }, { failure: 'its files cannot be listed' })
+  }
+
+  /**
+   * Unmounts the layers in which nothing runs, and deletes the oldest.
+   * @param active the ids of the layers that run, or may run soon
+   * @param kept the ids of the layers of earlier releases
+   */
+  async prune(active: readonly string[], kept: readonly string[]): Promise<void> {
+    const gids = gidsInUse()
+    const counts = new Map<string, number>()
+    for (const name of newestFirst(this.#paths.layers)) {
+      const [, id] = LAYER.exec(name) ?? []
+      if (id === undefined) continue
+      const [layer, link] = [this.#paths.layer(name), this.#paths.layer(id)]
+      const isLinked = existsSync(link) && basename(realpathSync(link)) === name
+      const group = kept.includes(id) && existsSync(`${layer}/complete`) ? id : ''
+      if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
+      counts.set(group, (counts.get(group) ?? 0) + 1)
+      if ((counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))) {
+        // A recent layer stays mounted, because another deploy may be about to use it.
+        if (group !== '') await unmount(layer)
+        continue
+      }
+      if (isLinked) rmSync(link)
+      await deleteLayer(layer)
+    }
+  }
+
+  async #copy(tree: LocalTree, layer: string): Promise<void> {
+    this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
+    await remove(...['current/app', 'work', 'files', 'lower'].map(name => `${layer}/${name}`))
+    await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
+    symlinkSync('current/app', `${layer}/files`)
+  }
+
+  /** Returns a group that no process has, and no layer of any application. */
+  #freeGid(): number {
+    const used = gidsInUse()
+    const applications = dirname(this.#paths.folder)
+    for (const application of readdirSync(applications)) {
+      const layers = `${applications}/${application}/layers`
+      for (const name of newestFirst(layers))
+        used.add(statSync(`${layers}/${name}`, { throwIfNoEntry: false })?.gid ?? 0)
+    }
+    const { first, last } = LAYER_GIDS
+    const free = Array.from({ length: last - first + 1 }, (_, index) => first + index).filter(
+      gid => !used.has(gid),
+    )
+    if (free.length === 0) throw new Error('this host has no free group for another writable layer')
+    return free[randomInt(free.length)] as number
+  }
+}
+
+/** Runs a command as the application's user, because that user can put links into its layer. It can also stop the command. */
+export async function runInLayer(
+  command: string[],
+  { layer, user }: { layer: string; user: string },
+  options: Pick<RunOptions, 'input' | 'failure'>,
+): Promise<string> {
+  const spec = makeServiceSpec('deploy', command, { user, cwd: '/', writableLayer: layer })
+  const { file, args, options: spawn } = commandFor(spec)
+  return await run([systemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
+    ...options,
+    env: spawn.env,
+  })
+}
+
+/** Overlayfs needs support by the kernel and by the file system, which a container often lacks. */
+function tryMount(layer: string): boolean {
+  try {
+    mountLayer(layer)
+    return true
+  } catch {
+    return false
+  }
+}
+
+async function unmount(layer: string): Promise<void> {
+  const app = statSync(`${layer}/current/app`, { throwIfNoEntry: false })
+  if (app !== undefined && app.dev !== statSync(layer).dev)
+    await run(['nsenter', '--target=1', '--mount', 'umount', '--lazy', `${layer}/current/app`])
+}
+
+async function deleteLayer(layer: string): Promise<void> {
+  await unmount(layer)
+  await remove(layer)
+}

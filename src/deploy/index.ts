@@ -1,0 +1,27 @@
+/**
+ * deploy: brings an application to its hosts. `drivers/` observes them, `plan/` decides, and `drivers/` executes
+ * the steps. Only `host/` runs on a server, as root, and it has an entrance of its own. The two sides share
+ * `protocol/`. See docs/decisions/0071.
+ */
+export { Deployment } from './drivers/deployment.ts'
+export { execute, type Outcome } from './drivers/execute.ts'
+export { Session } from './drivers/session.ts'
+export { projectIn } from './drivers/source.ts'
+export { Connection, ConnectionError, hostnameOf } from './drivers/ssh.ts'
+export { cacheFolder, type Output } from './drivers/work.ts'
+export type { Intent } from './plan/facts.ts'
+export { planFor } from './plan/plan.ts'
+export {
+  DeployRefusedError,
+  isLater,
+  isRefusal,
+  type Refusal,
+  releaseText,
+  type Remark,
+  remarkText,
+  type Wording,
+} from './plan/sentences.ts'
+export { stepText } from './plan/step-text.ts'
+export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
+export { manualFolder, readServerFiles } from './protocol/drivers/own-files.ts'
+export { succeeds } from './protocol/drivers/programs.ts'

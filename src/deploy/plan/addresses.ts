@@ -1,0 +1,60 @@
+/**
+ * A host's word about itself changes no other host. The laptop gives it an address once, and the balancers record
+ * that. With an address of its choice, a host would get the requests and queries for whoever has it (docs/decisions/0071).
+ */
+import { labelOf } from '../../application/index.ts'
+import { isTunnelRange, Peer } from '../protocol/tunnel.ts'
+import { isRunningBalancer } from './balancers.ts'
+import type { HostFacts, Member } from './facts.ts'
+import { releasedIpsOf, type Site, willBalance } from './site.ts'
+import type { Findings } from './steps.ts'
+
+export function* checkAddresses(site: Site): Findings {
+  for (const member of site.members) yield* checkAddress(site, member, member.agent.ip)
+}
+
+/** The operator confirms a new address by `cluster.bind`. */
+export function* checkAddress(site: Site, { label: host, bind }: HostFacts, ip: string): Findings {
+  const labels = site.application.hosts.map(({ destination }) => labelOf(destination))
+  const recorded = recordedIpsOf(site, host)
+  if (bind === ip || labels.length === 1 || recorded.includes(ip)) return
+  const has = (label: string) =>
+    recordedIpsOf(site, label).includes(ip) ||
+    site.members.some(other => other.label === label && other.agent.ip === ip)
+  const holder = labels.find(label => label !== host && has(label))
+  if (recorded[0] !== undefined) yield { code: 'address-changed', host, ip, recorded: recorded[0] }
+  else if (holder !== undefined) yield { code: 'address-taken', host, holder }
+}
+
+/** True if only the host itself says where it is. `checkAddress` has nothing to compare then. */
+export function isUnrecorded(site: Site, { agent, bind, label }: Member): boolean {
+  const released = site.witnesses
+    .flatMap(host => host.agent.applications)
+    .flatMap(({ hosts }) => Object.values(hosts))
+  const known = [bind, ...released, ...recordedPeersOf(site).map(({ ip }) => ip)]
+  return !agent.isBalancer && !known.includes(agent.ip) && recordedIpsOf(site, label).length === 0
+}
+
+/** Returns the hosts of the tunnel, as the balancers have them. Without a balancer, only ranges that Muster would choose count. */
+export function recordedPeersOf(site: Site): Peer[] {
+  const { hosts, members } = site
+  const balancers = hosts.filter(isRunningBalancer)
+  if (balancers.length > 0) return peersKnownTo(balancers)
+  const all = peersKnownTo([...hosts.filter(host => willBalance(site, host)), ...members])
+  return all.filter(({ ip, isInside }) => !isInside || isTunnelRange(ip, routesOf(site)))
+}
+
+export function peersKnownTo(hosts: readonly HostFacts[]): Peer[] {
+  return hosts
+    .flatMap(({ muster }) => muster?.network.tunnel ?? [])
+    .flatMap(({ self, peers }) => [self, ...peers])
+}
+
+export function routesOf({ hosts }: Site): string[] {
+  return hosts.flatMap(({ muster }) => muster?.network.routes ?? [])
+}
+
+function recordedIpsOf(site: Site, label: string): string[] {
+  const peers = recordedPeersOf(site).filter(peer => peer.label === label)
+  return [...releasedIpsOf(site, label), ...peers.map(({ ip }) => ip)]
+}

@@ -1,0 +1,93 @@
+/** Says what a deploy would change. It names variables, and never shows a value. */
+import { isDeepStrictEqual } from 'node:util'
+import { textsIn } from '../../application/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { isRecord } from '../../config/settings.ts'
+import { OWN_IMAGES } from '../../replicas/applications/index.ts'
+import type { Release } from '../../replicas/applications/schema.ts'
+
+type Services = Release['settings']['services']
+
+/** A service or a section that differs. `restarted`: only another process in its writable layer has changed. */
+export interface Change {
+  readonly name: string
+  readonly how: 'new' | 'removed' | 'changed' | 'restarted'
+  readonly isRebuilt?: boolean
+  readonly keys?: readonly string[]
+  readonly variables?: readonly string[]
+}
+
+export function changesOf(before: Release | undefined, after: Release): Change[] {
+  const none: Release['settings'] = { services: {} }
+  const { services: old, ...oldSections } = before === undefined ? none : neutral(before)
+  const { services: next, ...sections } = neutral(after)
+  const ofServices = Object.keys({ ...next, ...old }).flatMap((fullName): Change | [] => {
+    const [name, was, is] = [shortNameOf(fullName), old[fullName], next[fullName]]
+    if (before === undefined || was === undefined) return { name, how: 'new' }
+    if (is === undefined) return { name, how: 'removed' }
+    const isRebuilt = !isDeepStrictEqual(filesOf(before, fullName), filesOf(after, fullName))
+    const keys = differingKeys(was, is).filter(key => key !== 'env' && key !== 'writable_layer')
+    const variables = variablesBetween(was, is)
+    if (isRebuilt || keys.length + variables.length > 0)
+      return { name, how: 'changed', isRebuilt, keys, variables }
+    return was.writable_layer === is.writable_layer ? [] : { name, how: 'restarted' }
+  })
+  const ofSections = differingKeys(oldSections, sections).map(
+    (name): Change => ({ name, how: name in oldSections ? 'changed' : 'new' }),
+  )
+  return [...ofServices, ...ofSections]
+}
+
+/** Returns the variables that differ in the services that both releases have. */
+export function changedVariables(before: Release, after: Release): string[] {
+  const old = before.settings.services
+  return Object.entries(after.settings.services).flatMap(([name, service]) =>
+    name in old ? variablesBetween(old[name], service) : [],
+  )
+}
+
+/** The commit changes with the code, so it is left out. */
+function variablesBetween(a: Services[string] | undefined, b: Services[string]): string[] {
+  return differingKeys(a?.env, b.env).filter(name => name !== 'SOURCE_COMMIT')
+}
+
+/** Returns the settings that keep visitors out, if they differ in a pool that `after` has. */
+export function changedAccess(
+  before: Release,
+  after: Release,
+): { key: string; pool: string; isRemoved: boolean }[] {
+  const old = before.settings.balancer?.pools ?? {}
+  return Object.entries(after.settings.balancer?.pools ?? {}).flatMap(([pool, settings]) =>
+    differingKeys(old[pool], settings)
+      .filter(key => ['basic_auth', 'ip_allow_list'].includes(key) && old[pool]?.[key])
+      .map(key => ({ key, pool, isRemoved: !settings[key] })),
+  )
+}
+
+/** Returns the trees and the image from which a service runs. */
+function filesOf({ trees = [], settings }: Release, name: string): unknown[] {
+  const service = settings.services[name] ?? {}
+  const isUsed = (tree: string) =>
+    textsIn(service).some(text => text.includes(tree)) ||
+    (tree.startsWith('app.') && 'writable_layer' in service)
+  return [service.image?.startsWith(OWN_IMAGES) && service.image, ...trees.filter(isUsed)]
+}
+
+/** Removes the names of trees and the tags of built images. They count once, as "the build". */
+function neutral({ trees = [], settings }: Release): Release['settings'] {
+  const strip = (value: unknown): unknown => {
+    if (typeof value === 'string')
+      return value.startsWith(OWN_IMAGES)
+        ? OWN_IMAGES
+        : trees.reduce((rest, tree) => rest.replaceAll(tree, ''), value)
+    if (Array.isArray(value)) return value.map(strip)
+    if (!isRecord(value)) return value
+    return Object.fromEntries(Object.entries(value).map(([key, child]) => [key, strip(child)]))
+  }
+  return strip(settings) as Release['settings']
+}
+
+function differingKeys(a: unknown, b: unknown): string[] {
+  const [first, second] = [a ?? {}, b ?? {}] as [Record<string, unknown>, Record<string, unknown>]
+  return Object.keys({ ...first, ...second }).filter(key => !isDeepStrictEqual(first[key], second[key]))
+}

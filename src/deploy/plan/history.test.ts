@@ -1,0 +1,79 @@
+import { expect, test } from 'vitest'
+import { originFor, originOf, readApplication, withSecrets } from '../../application/index.ts'
+import type { Member } from './facts.ts'
+import { History } from './history.ts'
+import type { Findings } from './steps.ts'
+
+const IPS: Record<string, string> = { lb: '10.0.0.1', web: '10.0.0.2', db: '10.0.0.3', db2: '10.0.0.3' }
+
+/** Returns an application whose service `store` has a secret, and runs on the last host. */
+function applicationOn(...hosts: string[]) {
+  const store = { command: 'x', hosts: hosts.at(-1), env: { KEY: 'secret' } }
+  const text = JSON.stringify({ name: 'shop', hosts, services: { store } })
+  return withSecrets(readApplication([{ path: 'muster.yaml', text }], {}), {}, String).application
+}
+
+const SHOP = applicationOn('lb', 'web', 'db')
+
+/** @param numbers those of its deploys, newest first. Each digit is also the name of the release */
+function hostWith(
+  label: string,
+  numbers: number[],
+  { isBalancer = label === 'lb', wasBalancer = label === 'lb', as = SHOP } = {},
+) {
+  const place = { destination: label.replace('2', ''), ip: IPS[label], stateDir: '', isBalancer }
+  const complete = numbers.map(number => ({
+    number,
+    release: String(number).repeat(12),
+    commit: `c${number}`,
+  }))
+  const releases = numbers.map(number => {
+    const origin = { ...originOf(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
+    const settings = wasBalancer ? { balancer: { pools: {} } } : {}
+    return { hosts: IPS, origin: originFor(origin, { ...place, isBalancer: wasBalancer }), settings }
+  })
+  return { label, agent: { ...place, application: { complete }, releases } } as unknown as Member
+}
+
+/** Returns the result of a rule. @throws the code of its first refusal */
+function resultOf<T>(findings: Findings<T | undefined>): T {
+  const { done, value } = findings.next()
+  if (!done || value === undefined) throw new Error(JSON.stringify(value))
+  return value
+}
+
+test('a rollback takes a release that another host has invented only by its whole name', () => {
+  const liar = hostWith('web', [3, 2, 1], { wasBalancer: true })
+  const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
+  expect(resultOf(history.target(undefined)).deploy.number).toBe(1)
+  expect(() => resultOf(history.target('c2'))).toThrow('release-unconfirmed')
+  expect(resultOf(history.target('2'.repeat(12))).host).toBe(liar)
+  expect(history.trees()).toEqual(['app.3', 'app.1'])
+})
+
+test('a rollback gives a balancer no release that only plain hosts got, because its passwords are lost', () => {
+  const [lb, db] = [hostWith('lb', [3, 1]), hostWith('db', [3, 1])]
+  const promoted = hostWith('web', [3, 1], { isBalancer: true })
+  const sourceAmong = (...hosts: Member[]) =>
+    resultOf(new History(hosts, SHOP).target('1'.repeat(12))).host
+  expect(() => sourceAmong(promoted, db)).toThrow('release-lacks-routes')
+  expect(() => sourceAmong(hostWith('lb', [3]), db)).toThrow('release-lacks-routes')
+  expect(sourceAmong(promoted, lb, db)).toBe(lb)
+  expect(sourceAmong(db)).toBe(db) // the balancer is skipped
+})
+
+test('a host cannot move a service, and so its secrets, to itself', () => {
+  const liar = hostWith('web', [9], { as: applicationOn('lb', 'db', 'web') })
+  const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
+  expect(resultOf(history.originToday(resultOf(history.target(undefined)))).services).toMatchObject([
+    { hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } },
+  ])
+})
+
+test('a rollback finds a host that has another name in the file', () => {
+  const [lb, renamed] = [hostWith('lb', [3, 1]), hostWith('db2', [3, 1])]
+  const history = new History([lb, renamed], applicationOn('lb', 'db2'))
+  expect(resultOf(history.originToday(resultOf(history.target(undefined)))).services[0]?.hosts).toEqual(
+    ['db2'],
+  )
+})

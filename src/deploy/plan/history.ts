@@ -1,0 +1,229 @@
+/** Reads the hosts' earlier releases, and chooses the target of a rollback. */
+import { type ApplicationSpec, labelOf, saltedHash } from '../../application/index.ts'
+import type { ApplicationReport } from '../../cluster/api/index.ts'
+import { hasRoutes, type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
+import type { Member } from './facts.ts'
+import type { ReleaseRef } from './sentences.ts'
+import type { Findings } from './steps.ts'
+
+/** A complete release, as one host has it. */
+export interface PastRelease {
+  readonly name: string
+  readonly deploy: ApplicationReport['complete'][number]
+  readonly origin: Origin
+  /** The addresses of its hosts, by the names that they had in the file. */
+  readonly ips: Readonly<Record<string, string>>
+  /** The addresses of the hosts that it has named as balancers. */
+  readonly balancers: string[]
+  readonly host: Member
+  readonly isTrusted: boolean
+  /** False if the host was no balancer when it got the release. */
+  readonly hasRoutes: boolean
+}
+
+/** A service of an earlier release. */
+interface PastService {
+  readonly name: string
+  /** The labels of its hosts, as today's file has them. */
+  readonly hosts: readonly string[]
+  /** `folder`: it has the setting `data`. Such services share their files. */
+  readonly data: 'folder' | 'volumes' | undefined
+  /** False if only a plain host says so. That host could want the service's secrets. */
+  readonly isTrusted: boolean
+}
+
+/**
+ * Any host could invent a release, and so run its own code on the others. So only the word of a balancer
+ * counts, and what the other hosts give must have the hash that it names. `checkBalancerClaims` has checked the balancers.
+ */
+export class History {
+  readonly #members: readonly Member[]
+  readonly #application: ApplicationSpec
+  /** The trusted entries come first, and among them the newest. */
+  readonly #all: readonly PastRelease[]
+  /** The name of the release that runs. Undefined if none does. */
+  readonly #running: string | undefined
+
+  constructor(members: readonly Member[], application: ApplicationSpec) {
+    this.#members = members
+    this.#application = application
+    const all = members.flatMap(host =>
+      host.agent.application.complete.map((deploy, index) => {
+        const release = host.agent.releases[index]
+        const { origin, hosts: ips = {}, balancers = [] } = release ?? {}
+        const [name, isTrusted] = [releaseNameOf(deploy.release), host.agent.isBalancer]
+        return { name, deploy, origin, ips, balancers, host, isTrusted, hasRoutes: hasRoutes(release) }
+      }),
+    )
+    all.sort((a, b) => b.deploy.number - a.deploy.number || Number(b.hasRoutes) - Number(a.hasRoutes))
+    const current = all.find(({ isTrusted, host }) => isTrusted && !host.agent.application.isOutdated)
+    this.#running = (current ?? all[0])?.name
+    this.#all = all
+      .filter((past): past is PastRelease => past.origin !== undefined)
+      .sort((a, b) => Number(b.isTrusted) - Number(a.isTrusted))
+  }
+
+  /** Lists each release once. */
+  get releases(): PastRelease[] {
+    return this.#all.filter(
+      (past, index) => this.#all.findIndex(({ name }) => name === past.name) === index,
+    )
+  }
+
+  get running(): PastRelease | undefined {
+    return this.releases.find(({ name }) => name === this.#running)
+  }
+
+  /** Lists the releases that a later deploy has replaced. */
+  get replaced(): PastRelease[] {
+    return this.releases.filter(
+      ({ name, isTrusted }) => isTrusted && name !== this.#running && !this.#isLeft(name),
+    )
+  }
+
+  /** Returns the trees of the complete releases that a trusted host names, or each of these hosts. */
+  trees(hosts: readonly Member[] = []): string[] {
+    const treesOf = (all: readonly PastRelease[]) =>
+      all.flatMap(({ origin }) => Object.values(origin.trees))
+    const named = hosts.map(({ label }) =>
+      treesOf(this.#all.filter(({ host }) => host.label === label)),
+    )
+    const agreed = (named[0] ?? []).filter(tree => named.every(own => own.includes(tree)))
+    return [...treesOf(this.#all.filter(({ isTrusted }) => isTrusted)), ...agreed]
+  }
+
+  /**
+   * Finds the target of a rollback.
+   * @param wanted the beginning of its name or its commit. Default: the newest that no rollback has left
+   */
+  *target(wanted: string | undefined): Findings<PastRelease | undefined> {
+    const { releases, running } = this
+    const found = releases.find(({ name, deploy: { commit } }) =>
+      wanted === undefined
+        ? name !== this.#running && !this.#isLeft(name)
+        : name.startsWith(wanted) ||
+          (commit && (commit.startsWith(wanted) || wanted.startsWith(commit))),
+    )
+    if (found === undefined) {
+      const known = releases.map(past => ({
+        ...refOf(past),
+        runs: past === running,
+        isLeft: this.#isLeft(past.name),
+      }))
+      return void (yield { code: 'no-such-release', wanted, known })
+    }
+    if (!found.hasRoutes && this.#members.some(({ agent }) => agent.isBalancer))
+      return void (yield { code: 'release-lacks-routes', ...refOf(found) })
+    if (wanted === found.name) return found
+    if (!found.isTrusted) yield { code: 'release-unconfirmed', host: found.host.label, ...refOf(found) }
+    // Only a clean start changes the salt.
+    if (
+      running &&
+      running.origin.salt !== found.origin.salt &&
+      found.deploy.number < running.deploy.number
+    )
+      yield { code: 'release-before-clean', ...refOf(found) }
+    return found
+  }
+
+  /** Returns a release's origin with the settings of its services, placed where they run today. Undefined if one is lost. */
+  *originToday(target: PastRelease): Findings<Origin | undefined> {
+    const { origin } = target
+    const reached = this.#members.map(({ label }) => label)
+    const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
+    const today = this.#all.find(
+      ({ name, isTrusted, host }) => name === this.#running && (isTrusted || host === target.host),
+    )
+    const services: Origin['services'] = []
+    for (const service of origin.services) {
+      const running = today?.origin.services.find(({ name }) => name === service.name)
+      // Data that today's release does not use is still where it was.
+      const follows = today && running && (running.hasVolumes || !service.hasVolumes)
+      const hosts = follows
+        ? this.#labelsIn(today, running.hosts)
+        : this.#labelsIn(target, service.hosts)
+      const written = this.settingsOf(target, service)
+      const runsOn = (labels: readonly string[]) => labels.some(label => hosts?.includes(label) ?? true)
+      if (runsOn(reached) ? written === undefined : !runsOn(inFile))
+        yield {
+          code: 'release-lacks-service',
+          ...refOf(target),
+          service: service.name,
+          hosts: service.hosts ?? [],
+        }
+      else services.push({ ...service, hosts, written: written ?? service.written })
+    }
+    if (services.length < origin.services.length) return undefined
+    // The databases stay as they are, at their ports.
+    return {
+      ...origin,
+      services,
+      secrets: this.secretsOf(target),
+      ports: { ...origin.ports, ...today?.origin.ports },
+    }
+  }
+
+  /** Lists the services of all releases, newest first. */
+  get services(): PastService[] {
+    return this.#all.flatMap(past =>
+      past.origin.services.map(({ name, hosts = Object.keys(past.ips), hasVolumes, written }) => ({
+        name,
+        hosts: this.#labelsIn(past, hosts) ?? [],
+        data: written.data ? 'folder' : hasVolumes ? 'volumes' : undefined,
+        isTrusted: past.isTrusted,
+      })),
+    )
+  }
+
+  /** The file may call a host by another name now. */
+  #labelsIn({ ips }: PastRelease, labels: readonly string[] | undefined): string[] | undefined {
+    const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
+    return labels?.map(old =>
+      inFile.includes(old)
+        ? old
+        : (this.#members.find(({ agent }) => agent.ip === ips[old])?.label ?? old),
+    )
+  }
+
+  /** Returns a service as it was written. Undefined if no host has its settings. */
+  settingsOf({ name, origin }: PastRelease, { digest }: Origin['services'][number]) {
+    return this.#all
+      .filter(copy => copy.name === name)
+      .flatMap(copy => copy.origin.services.map(({ written }) => written))
+      .find(written => saltedHash(origin.salt, written) === digest)
+  }
+
+  /** Each host knows only the secrets that it uses. */
+  secretsOf({ name }: PastRelease): string[] {
+    return this.#all.flatMap(copy => (copy.name === name ? (copy.origin.secrets ?? []) : []))
+  }
+
+  /** After a rollback, the repository still has the bad code. A new secret or host must not bring it back. */
+  *checkCode(digest: string, commit: string): Findings {
+    const { releases } = this
+    const left = releases.filter(({ name }) => this.#isLeft(name))
+    const good = this.running ?? releases.find(past => !left.includes(past))
+    const same = left.find(
+      ({ origin, deploy }) =>
+        (origin.code === digest && digest !== good?.origin.code) ||
+        (deploy.commit === commit && commit !== good?.deploy.commit && !commit.endsWith('-dirty')),
+    )
+    const [last] = left
+    if (same !== undefined) yield { code: 'code-was-left', ...refOf(same) }
+    else if (last !== undefined && good?.deploy.keepsDatabases && digest !== good.origin.code)
+      yield { code: 'left-code-returns', user: good.deploy.user, ...refOf(last) }
+  }
+
+  /** A host that has missed the rollback does not know of it. One that has missed a later deploy has an old entry. */
+  #isLeft(release: string): boolean {
+    const deploys = this.#all.filter(({ name }) => name === release).map(({ deploy }) => deploy)
+    const newest = Math.max(...deploys.map(({ number }) => number))
+    return (
+      release !== this.#running && deploys.some(({ number, isLeft }) => isLeft && number === newest)
+    )
+  }
+}
+
+export function refOf({ name, deploy }: PastRelease): ReleaseRef {
+  return { release: name, commit: deploy.commit }
+}

@@ -1,0 +1,141 @@
+/** The rules about each host: whether a deploy can trust it, and what it must install there. */
+import { type ApplicationSpec, fits, isContainer, runtimeOf } from '../../application/index.ts'
+import { groupBy } from '../../base/tools/index.ts'
+import { System } from '../protocol/survey.ts'
+import { checkBalancerClaims } from './balancers.ts'
+import { type DeployIntent, type HostFacts, labelsOf, membersOf } from './facts.ts'
+import type { Site } from './site.ts'
+import type { Findings } from './steps.ts'
+
+/** The CPUs that Muster has a Node for: Debian's name, and Node's. */
+export const CPUS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+/** Balancers need HAProxy 2.6. */
+const VERSIONS_MIN: Readonly<Record<string, number>> = { debian: 12, ubuntu: 24 }
+/** The free space that an installation needs. */
+const FREE_MIB_MIN = 400
+
+export function* checkHosts({ facts, hosts, application }: Site): Findings {
+  for (const { host, problem, isInvalid } of facts.failures)
+    yield {
+      code: isInvalid ? 'invalid-response' : 'unreachable',
+      host,
+      problem,
+      maySkip: hosts.length > 0,
+    }
+  for (const { label: host, muster, system } of hosts) {
+    const { version = '' } = muster ?? system.muster ?? {}
+    if (version.localeCompare(facts.muster.version, 'en', { numeric: true }) > 0)
+      yield { code: 'newer-muster', host, version, own: facts.muster.version }
+    if (muster !== undefined && muster.agent === undefined && system.has.includes('configuration'))
+      yield { code: 'agent-down', host }
+  }
+  // A silent host may be the one that vouches for another.
+  if (facts.failures.length === 0 && !hosts.some(isUnreadable))
+    yield* checkBalancerClaims(hosts, application)
+  yield* checkOneCluster(hosts)
+}
+
+function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
+  const members = membersOf(hosts)
+  const [first] = members
+  if (first === undefined) return
+  const stranger = members.find(({ agent }) => agent.clusterKey !== first.agent.clusterKey)
+  if (stranger !== undefined) return yield { code: 'two-clusters', hosts: labelsOf([first, stranger]) }
+  if (hosts.length > 1 && first.agent.clusterKey === undefined)
+    yield { code: 'no-cluster-key', host: first.label }
+  for (const [node, same] of groupBy(members, ({ agent }) => agent.node))
+    if (same.length > 1) yield { code: 'same-member', hosts: labelsOf(same), node }
+}
+
+/** Replaces each Muster that cannot answer. @returns true if there is one. Nothing else can be planned then */
+export function* planProtocolUpgrades(site: Site): Findings<boolean> {
+  const old = site.hosts.filter(isUnreadable)
+  for (const host of old) yield* planInstall(site, host, [], true)
+  if (old.length > 0) yield { code: 'after-upgrade', hosts: labelsOf(old) }
+  return old.length > 0
+}
+
+export function* planInstall(
+  { facts }: Site,
+  found: HostFacts,
+  packages: string[],
+  withMuster: boolean,
+): Findings {
+  const { label: host, system } = found
+  if (!withMuster && packages.length === 0) return
+  const isUpgrade = withMuster && system.programs.includes('muster')
+  if (isUpgrade && system.muster === undefined) yield { code: 'foreign-muster', host }
+  const needsApt = withMuster || packages.some(name => runtimeOf(name) === undefined)
+  if (needsApt && !isSupported(system)) yield { code: 'wrong-system', host, system: system.name }
+  else if (!Object.hasOwn(CPUS, system.cpu)) yield { code: 'wrong-cpu', host, cpu: system.cpu }
+  if (system.freeKib < FREE_MIB_MIN * 1024) yield { code: 'disk-full', host, mib: FREE_MIB_MIN }
+  yield {
+    kind: 'install',
+    host,
+    muster: withMuster ? facts.muster.version : undefined,
+    isUpgrade,
+    packages,
+  }
+}
+
+export function needsMuster({ facts }: Site, { muster, system }: HostFacts): boolean {
+  return muster?.digest !== facts.muster.digest || system.muster?.isBroken === true
+}
+
+export function missingPackages(
+  { system, destination, muster }: HostFacts,
+  isBalancer: boolean,
+  { sections: { balancer }, services, packages }: ApplicationSpec,
+): string[] {
+  const hasContainer = services.some(
+    service => isContainer(service) && service.hosts.includes(destination),
+  )
+  const needs = [
+    ['haproxy', 'haproxy', isBalancer],
+    [
+      'keepalived',
+      'keepalived',
+      isBalancer && balancer?.address !== undefined && !balancer.failover?.hook,
+    ],
+    ['docker', 'docker.io', hasContainer],
+    ['nft', 'nftables', muster?.agent === undefined],
+  ] as const
+  return [
+    ...needs.flatMap(([program, name, isNeeded]) =>
+      isNeeded && !system.programs.includes(program) ? name : [],
+    ),
+    ...packages.filter(name => !system.packages.includes(name)),
+  ]
+}
+
+/** Stops a deploy before its build, if a host's own Python, Ruby, PHP, Go or Node is too old for the code. */
+export function* checkLanguages({ hosts, application }: Site, { source }: DeployIntent): Findings {
+  const complete = hosts.filter(({ system }) =>
+    application.packages.every(name => system.packages.includes(name)),
+  )
+  for (const minimum of source.minimums) {
+    const [old] = complete.flatMap(({ label: host, system }) => {
+      const found = system.languages[minimum.language]
+      return found === undefined || fits(found, minimum) ? [] : { host, found }
+    })
+    if (old !== undefined)
+      yield { code: minimum.isWish ? 'language-older' : 'language-too-old', ...minimum, ...old }
+    else if (complete.length < hosts.length && !minimum.isWish)
+      yield { code: 'language-version', ...minimum }
+  }
+  const node = application.packages.find(name => runtimeOf(name)?.name === 'node')
+  if (
+    node !== undefined &&
+    hosts.every(({ muster }) => !muster?.agent?.releases[0]?.origin?.packages.includes(node))
+  )
+    yield { code: 'node-chosen', version: runtimeOf(node)?.version ?? '', ranges: source.nodeRanges }
+}
+
+function isUnreadable({ muster, system }: HostFacts): boolean {
+  return muster === undefined && (system.programs.includes('muster') || system.muster !== undefined)
+}
+
+function isSupported({ name, has }: System): boolean {
+  const [system = '', version = 'Infinity'] = name.split(' ').filter(Boolean)
+  return Number.parseFloat(version) >= (VERSIONS_MIN[system] ?? Number.NaN) && has.includes('systemd')
+}

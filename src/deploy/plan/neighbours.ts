@@ -1,0 +1,176 @@
+/**
+ * Gives a new host or a new balancer the active releases of the other applications of its cluster. They travel from
+ * host to host through this computer, so their repositories are not needed. None of them can stop this deploy.
+ */
+import { applicationFrom } from '../../application/index.ts'
+import { groupBy } from '../../base/tools/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { touchedDatabases } from '../../replicas/applications/index.ts'
+import type { ApplicationSummary } from '../protocol/survey.ts'
+import { isRunningBalancer } from './balancers.ts'
+import { labelsOf, type Member } from './facts.ts'
+import type { PastRelease } from './history.ts'
+import { missingPackages } from './hosts.ts'
+import { type Site, siteOf, willBalance } from './site.ts'
+import type { Copy, Findings } from './steps.ts'
+import { hasTree, keyOf, needsOf, targetOf } from './targets.ts'
+
+export function* planNeighbours(site: Site): Findings {
+  for (const { summary, lacking, isRouted } of neighboursOf(site)) {
+    const { name: application } = summary
+    const lacks = site.members.flatMap(host =>
+      lacking.includes(host) ? [] : (copyOn(host, application)?.lacks ?? []),
+    )
+    if (lacking.length > 0 && !isRouted) yield { code: 'neighbour-without-routes', application }
+    else if (lacking.length > 0) lacks.push(...(yield* planCopies(site, summary, lacking)))
+    if (lacks.length > 0)
+      yield { code: 'neighbour-incomplete', application, lacks: [...new Set(lacks)] }
+  }
+}
+
+/** Returns the applications that a host lacks, when the set-up is complete. */
+export function neighboursToAsk(site: Site): string[] {
+  const isSetUp = site.hosts.every(host => host.muster?.agent?.isBalancer === willBalance(site, host))
+  const wanted = isSetUp
+    ? neighboursOf(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
+    : []
+  return wanted.map(({ summary }) => summary.name)
+}
+
+/** A plain host could invent an application, and so claim names. So its applications are named, but never copied. */
+function neighboursOf(site: Site) {
+  const { members, application } = site
+  const routed = members
+    .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
+    .filter(({ hasRoutes }) => hasRoutes)
+  const known = [...routed, ...members.flatMap(({ agent }) => agent.applications)]
+  return [...groupBy(known, ({ name }) => name).values()].flatMap(([summary]) =>
+    summary === undefined || summary.name === application.name
+      ? []
+      : {
+          summary,
+          lacking: members.filter(host => isLacking(site, host, summary)),
+          isRouted: routed.includes(summary),
+        },
+  )
+}
+
+/** True if a host lacks an application that belongs there, or is a balancer without its routes. */
+function isLacking({ witnesses, members }: Site, host: Member, summary: ApplicationSummary): boolean {
+  const { isBalancer, applications } = host.agent
+  const own = copyOn(host, summary.name)
+  if (own !== undefined) return isBalancer && !own.hasRoutes
+  if (labelIn(summary, host) !== undefined) return true
+  // A new balancer stands in for one that the application has lost.
+  const alive = witnesses
+    .flatMap(({ agent }) => agent.members)
+    .filter(({ status }) => status === 'alive')
+  const isAlive = (ip: string) =>
+    [...alive, ...members.map(({ agent }) => agent)].some(other => other.ip === ip && other.isBalancer)
+  return (
+    isBalancer && applications.every(({ hasRoutes }) => !hasRoutes) && !summary.balancers.every(isAlive)
+  )
+}
+
+/** @returns what the hosts will still lack */
+function* planCopies(
+  own: Site,
+  summary: ApplicationSummary,
+  lacking: readonly Member[],
+): Findings<string[]> {
+  const { name: application } = summary
+  const site = siteOfNeighbour(own, summary, lacking)
+  const past = site.history.releases.find(
+    ({ deploy, host }) => deploy.number === host.agent.application.inCluster?.number,
+  )
+  const lacks: string[] = []
+  for (const { label: host, agent } of lacking) {
+    const member = site.members.find(other => other.agent.node === agent.node)
+    const input = member && past?.isTrusted && past.hasRoutes ? copyFor(site, past, member) : undefined
+    if (input !== undefined || own.facts.neighbours[application] === undefined)
+      yield { kind: 'copy', host, application, input }
+    else yield { code: 'neighbour-not-copied', host, application, problem: undefined }
+    lacks.push(...(input?.delivery.release.lacks ?? []))
+  }
+  return lacks
+}
+
+/** The other application's file can have other names for the hosts. Its balancers are those that this one has checked. */
+function siteOfNeighbour(
+  { intent, facts, members }: Site,
+  summary: ApplicationSummary,
+  lacking: readonly Member[],
+): Site {
+  const { name } = summary
+  const hosts = members.flatMap(host => {
+    const [label, told] = [labelIn(summary, host) ?? host.label, facts.neighbours[name]?.[host.label]]
+    if (!host.muster || !told || !(lacking.includes(host) || copyOn(host, name))) return []
+    const { application, releases, trees, databases } = told
+    const muster = { ...host.muster, agent: { ...host.agent, application, releases, trees, databases } }
+    return { ...host, destination: label, label, muster }
+  })
+  const labels = new Set([...Object.keys(summary.hosts), ...labelsOf(hosts)])
+  const balancers = labelsOf(hosts.filter(isRunningBalancer))
+  const application = {
+    ...intent.application,
+    name,
+    hosts: [...labels].map(destination => ({ destination })),
+    balancers,
+  }
+  return siteOf({ ...intent, application }, { ...facts, hosts })
+}
+
+/** The host gets no service whose settings or files are lost, and none with volumes. */
+function copyFor(site: Site, past: PastRelease, host: Member): Copy | undefined {
+  const { history } = site
+  const { label, agent } = host
+  const services = past.origin.services.map(service => ({
+    ...service,
+    hosts: service.hosts ?? Object.keys(past.ips), // a balancer that stands in runs none
+    written: history.settingsOf(past, service) ?? service.written,
+  }))
+  const origin = { ...past.origin, services, secrets: history.secretsOf(past) }
+  const application = applicationFrom(origin, site.application)
+  const hasFiles = needsOf(site, application).every(
+    need => !need.hosts.includes(host) || hasTree(site, origin.trees[keyOf(need)]),
+  )
+  const present = Object.keys(agent.releases[0]?.settings.services ?? {}).map(shortNameOf)
+  const omitted = services
+    .filter(({ name, hosts }) => hosts.includes(label) && !present.includes(name))
+    .filter(service => !hasFiles || service.hasVolumes || !history.settingsOf(past, service))
+    .map(({ name }) => name)
+  const { release: whole, assets } = targetOf(site, past.name, past.deploy, origin, omitted).partOf(
+    host,
+  )
+  const hasMoved = ![undefined, agent.ip].includes(past.ips[label])
+  const lacks = [...omitted, ...(hasMoved ? [`the new address of ${label}`] : [])]
+  const release = {
+    ...whole,
+    hosts: past.ips,
+    balancers: past.balancers,
+    ...(lacks.length > 0 && { lacks }),
+  }
+  const { release: id, number, commit, subject, user } = past.deploy
+  // Only its own deploy may restart a database.
+  if (agent.databases && touchedDatabases(agent.databases, release).length > 0) return undefined
+  return {
+    packages: missingPackages(host, agent.isBalancer, application),
+    delivery: { id, release, assets, keepsDatabases: false, salt: origin.salt, isClean: false },
+    offer:
+      agent.application.complete[0]?.number === number
+        ? undefined
+        : { release: id, number, commit, subject, user },
+  }
+}
+
+function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined {
+  return agent.applications.find(other => other.name === name)
+}
+
+/** Returns the name of a host in an application's file. Undefined if it is none of its hosts. */
+function labelIn({ hosts }: ApplicationSummary, { label, agent }: Member): string | undefined {
+  return (
+    Object.keys(hosts).find(name => hosts[name] === agent.ip) ??
+    (Object.hasOwn(hosts, label) ? label : undefined)
+  )
+}

@@ -1,0 +1,580 @@
+/** Each decision of the planner is a row here. The hosts are a, b and c. The first two become the balancers. */
+import { expect, test } from 'vitest'
+import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
+import { groupBy } from '../../base/tools/index.ts'
+import { type Agent, System } from '../protocol/survey.ts'
+import type { Facts } from './facts.ts'
+import { type Remark, remarkText } from './sentences.ts'
+import { stepText } from './step-text.ts'
+import { type Plan, withoutInput } from './steps.ts'
+
+interface Row {
+  /** Default: three hosts in one private network. */
+  readonly networks?: ConstructorParameters<typeof ModelSite>
+  /** The commands that have run. Default: one deploy. With `[]`, the hosts are bare. */
+  readonly before?: readonly ModelCommand[]
+  /** Happens after those commands. */
+  readonly change?: (site: ModelSite) => unknown
+  /** The command that is planned. Default: a deploy of the same code. */
+  readonly command?: ModelCommand
+  /** Each is a code, and then its host if it has one. Default: none. */
+  readonly refusals?: readonly string[]
+  readonly notes?: readonly string[]
+  /** Each is a kind, and then its hosts. */
+  readonly steps?: string
+  /** A part of the sentences. */
+  readonly says?: string
+}
+
+const PUBLIC: Row['networks'] & object = ['public', 'public', 'public']
+const ROLLBACK = { kind: 'rollback' } as const
+const [V2, V3] = [{ version: 2 }, { version: 3 }]
+const ALL = 'store a b c, switch'
+const file = (keys: object) => ({ file: keys })
+const web = (settings: object, keys: object = {}) =>
+  file({ services: { web: { ...WEB, ...settings } }, ...keys })
+const db = (settings: object = {}, keys: object = {}) =>
+  file({ services: { web: WEB, db: { ...DB, hosts: 'c', ...settings } }, ...keys })
+const blog = (keys: object = {}) => web({ domains: 'blog.example.org' }, { name: 'blog', ...keys })
+const secret = (TOKEN: string) => ({ ...web({ env: { KEY: '${TOKEN}' } }), variables: { TOKEN } })
+const password = (TOKEN: string) => ({
+  ...web({ basic_auth: { ada: '${TOKEN}' } }),
+  variables: { TOKEN },
+})
+const ONE_BALANCER = file({ balancers: ['a'] })
+const lose = (label: string) => (site: ModelSite) => (site.host(label).isDown = true)
+const lie = (label: string, words: Partial<Agent>) => (site: ModelSite) =>
+  (site.host(label).lie = words)
+const system = (label: string, facts: Partial<System>) => (site: ModelSite) =>
+  Object.assign(site.host(label).system, facts)
+const git = (runningCommit: Facts['runningCommit']) => (site: ModelSite) =>
+  (site.others = { dns: {}, runningCommit })
+const dnsTo = (ip: string) => (site: ModelSite) =>
+  (site.others = { ...site.others, dns: { 'shop.example.org': [ip] } })
+const both =
+  (...changes: ((site: ModelSite) => unknown)[]) =>
+  (site: ModelSite) =>
+    changes.forEach(change => change(site))
+const NGINX = { listeners: [{ port: 80, program: 'nginx' }] }
+const WRITTEN = { written: { folder: '/f', paths: ['shop.db'], count: 1, isNeeded: true } }
+const PYTHON = {
+  source: {
+    minimums: [{ language: 'Python', version: '3.12', from: 'pyproject.toml', isWish: false }],
+  },
+}
+
+/** Root of c writes a `tunnel.json` with the address of a managed database. */
+function forgeTunnel(site: ModelSite): void {
+  const self = {
+    label: 'c',
+    ip: '10.0.5.50',
+    isInside: true,
+    publicKey: `${'A'.repeat(43)}=`,
+    publicIps: [],
+    port: 1,
+  }
+  Object.assign(site.host('c').survey.network, { tunnelKey: self, tunnel: { self, peers: [] } })
+}
+
+function hideAgent(site: ModelSite): void {
+  site.host('c').survey.agent = undefined
+  site.host('c').system.has = ['systemd']
+}
+
+const ROWS: Record<string, Row> = {
+  // The usual ways
+  'bare hosts in one network become a cluster': {
+    before: [],
+    steps: `install a b c, first-balancer a, join b c, build c, ${ALL}`,
+    says: 'whether the others reach b and c',
+  },
+  'bare hosts with public addresses get a tunnel': {
+    networks: PUBLIC,
+    before: [],
+    steps: `install a b c, tunnel-key a b c, tunnel a b c, first-balancer a, join b c, build c, ${ALL}`,
+  },
+  'a repeat has no step and no note': { steps: '', notes: [] },
+  'a second deploy only builds and switches': {
+    command: V2,
+    steps: `build c, ${ALL}`,
+    notes: [],
+    says: 'web: changed (the build)',
+  },
+  'a removal builds nothing': { command: { kind: 'remove' }, steps: ALL },
+  'a clean start stops only after the release is stored': {
+    command: { isClean: true },
+    steps: 'build c, store a b c, stop, switch',
+  },
+  'a host with a database does not build': {
+    before: [db()],
+    command: { ...db(), ...V2 },
+    steps: `build a, ${ALL}`,
+  },
+  'hosts of two kinds get one build each': {
+    change: system('b', { cpu: 'arm64' }),
+    command: V2,
+    steps: `build c b, ${ALL}`,
+    notes: ['several-builds'],
+  },
+  'a service that is called address needs no keepalived': {
+    command: file({ services: { address: { ...WEB, compress: true } } }),
+    steps: ALL,
+  },
+  'a shared address needs keepalived': {
+    command: file({ balancer: { address: '10.0.5.99' } }),
+    steps: `install a b, ${ALL}`,
+  },
+  'all refusals come together': {
+    before: [db()],
+    change: both(system('b', { freeKib: 1 }), lie('a', WRITTEN), git('newer')),
+    command: {
+      ...db({ image: 'other' }, { packages: ['git'] }),
+      source: { lfsPointers: ['logo.png'] },
+    },
+    refusals: ['lfs-pointers', 'commit-missing', 'disk-full b', 'written-data a', 'database-restarts'],
+  },
+
+  // The hosts
+  'an old system is refused': {
+    before: [],
+    change: system('b', { name: 'debian 11' }),
+    refusals: ['wrong-system b'],
+  },
+  'an old Python is refused': {
+    change: system('b', { languages: { Python: '3.11' } }),
+    command: PYTHON,
+    refusals: ['language-too-old b'],
+  },
+  'a newer Muster is not replaced': {
+    change: site => (site.host('b').survey.version = '1.10.0'),
+    refusals: ['newer-muster b'],
+  },
+  'a Muster that cannot answer is upgraded before all else': {
+    change: site => (site.host('a').muster = undefined),
+    steps: 'install a',
+    says: 'all other steps',
+  },
+  'a host whose agent is down is not set up again': {
+    change: site => (site.host('c').survey.agent = undefined),
+    refusals: ['agent-down c'],
+  },
+  'nginx on the host that DNS leads to is refused': {
+    before: [],
+    change: both(system('a', NGINX), dnsTo('10.0.5.1')),
+    refusals: ['port-taken a'],
+    says: 'shop.example.org leads here, but nginx has the port 80',
+  },
+  'nginx on a named balancer is refused before anything is installed': {
+    before: [],
+    change: system('a', NGINX),
+    command: ONE_BALANCER,
+    refusals: ['port-taken a'],
+  },
+  'nginx on another host is named, if it costs the second balancer': {
+    networks: ['lan', 'lan'],
+    before: [],
+    change: both(system('a', NGINX), dnsTo('10.0.5.2')),
+    notes: ['no-balancer-here a'],
+  },
+  'a balancer that nobody names becomes a plain host': {
+    command: ONE_BALANCER,
+    steps: `${ALL}, demote b`,
+  },
+  'a balancer stays while DNS leads to it': {
+    change: dnsTo('10.0.5.2'),
+    command: ONE_BALANCER,
+    steps: ALL,
+    notes: ['stays-balancer-in-dns b'],
+  },
+  'a balancer stays while another application names it': {
+    before: [{}, blog()],
+    command: ONE_BALANCER,
+    steps: ALL,
+    says: 'stays a balancer, for blog',
+  },
+
+  // A lost or skipped host
+  'a lost host stops the deploy': { change: lose('c'), refusals: ['unreachable c'], says: '--skip c' },
+  'a skipped host keeps its place in the release': {
+    change: lose('c'),
+    command: { skipped: ['c'] },
+    steps: '',
+    notes: ['hosts-skipped'],
+  },
+  'a skipped balancer gets no successor': {
+    change: lose('a'),
+    command: { ...V2, skipped: ['a'] },
+    steps: 'build c, store b c, switch',
+  },
+  'a host that was skipped only catches up': {
+    before: [{}, { ...V2, skipped: ['b'] }],
+    command: V2,
+    steps: 'store b, switch',
+  },
+  'no cluster is founded while a host is skipped': {
+    before: [],
+    command: { skipped: ['c'] },
+    refusals: ['founding-with-skip'],
+  },
+  'the new host of a database cannot be skipped': {
+    before: [file({ hosts: ['a', 'b'] })],
+    command: { ...db(), skipped: ['c'] },
+    refusals: ['no-service-address'],
+  },
+  'a plain host replaces a lost balancer, and gets the routes of the neighbours': {
+    before: [{}, blog()],
+    change: lose('a'),
+    command: file({ hosts: ['b', 'c'] }),
+    steps: 'install c, renew-join b c, promote c, copy c, store b c, switch',
+  },
+  'without any balancer, the neighbours are named and not copied': {
+    before: [ONE_BALANCER, blog({ balancers: ['a'] })],
+    change: lose('a'),
+    command: file({ hosts: ['b', 'c'] }),
+    steps: 'install b c, renew-join b c, promote b c, store b c, switch',
+    notes: ['neighbour-without-routes', 'hosts-dropped'],
+  },
+  'a lost host leaves the tunnel with the file': {
+    networks: PUBLIC,
+    change: lose('c'),
+    command: file({ hosts: ['a', 'b'] }),
+    steps: 'tunnel a b, store a b, switch',
+  },
+
+  // A reinstalled host
+  'a reinstalled host gets its name, its address and the neighbours back': {
+    networks: PUBLIC,
+    before: [{}, blog()],
+    change: site => (site.reinstall('b').system.hostname = 'debian'),
+    steps: 'install b, tunnel-key b, tunnel a b c, join b, copy b, store b, switch',
+    says: 'start its agent as b, a balancer',
+  },
+  'a database does not start empty on a reinstalled host': {
+    before: [db()],
+    change: site => site.reinstall('c'),
+    command: db(),
+    refusals: ['no-data'],
+  },
+  'the operator can let it start empty': {
+    before: [db()],
+    change: site => site.reinstall('c'),
+    command: { ...db(), mayBeEmpty: ['db'] },
+  },
+  'a restored volume counts, also before Muster is installed': {
+    before: [db()],
+    change: site => site.reinstall('c').volumes.push('shop_data'),
+    command: db(),
+  },
+  'a reinstalled host cannot move the others into a tunnel': {
+    change: site => site.reinstall('c', '203.0.113.3'),
+    refusals: ['network-changed c'],
+  },
+  'the operator can allow that tunnel': {
+    change: site => site.reinstall('c', '203.0.113.3'),
+    command: file({ wireguard: true }),
+  },
+
+  // A lying host
+  'a host cannot take the address of a managed database': {
+    change: both(forgeTunnel, lie('c', { ip: '10.0.5.50' })),
+    refusals: ['address-changed c'],
+    says: 'recorded 10.0.5.3',
+  },
+  'a host cannot take it in the first deploy of a neighbour': {
+    change: both(forgeTunnel, lie('c', { ip: '10.0.5.50' })),
+    command: blog(),
+    refusals: ['address-changed c'],
+  },
+  'a host cannot take it in a rollback': {
+    before: [{}, V2],
+    change: lie('c', { ip: '10.0.5.50' }),
+    command: ROLLBACK,
+    refusals: ['address-changed c'],
+  },
+  'a host cannot take it inside a tunnel': {
+    networks: PUBLIC,
+    change: lie('c', { ip: '10.0.5.50' }),
+    refusals: ['address-changed c'],
+  },
+  'a forged tunnel gives no other host one': { change: forgeTunnel, steps: '' },
+  'a forged tunnel does not count if the host also hides its agent': {
+    change: both(forgeTunnel, hideAgent),
+    steps: 'join c, store c, switch',
+  },
+  'the operator can confirm a new address': {
+    change: lie('c', { ip: '10.0.5.50' }),
+    command: file({ hosts: { a: null, b: null, c: { cluster: { bind: '10.0.5.50' } } } }),
+    steps: ALL,
+  },
+  'a host cannot take the key of another': {
+    networks: PUBLIC,
+    change: site => (site.host('c').survey.network.tunnelKey = site.host('b').survey.network.tunnelKey),
+    refusals: ['address-taken c'],
+  },
+  'a plain host cannot choose the address of a skipped one': {
+    before: [file({ balancers: ['b'] })],
+    change: site =>
+      site
+        .host('a')
+        .application('shop')
+        .stored.forEach(release => (release.hosts = { c: '10.0.5.50' })),
+    command: { ...file({ balancers: ['b'] }), skipped: ['c'] },
+    steps: '',
+  },
+  'a host cannot call itself a balancer': {
+    change: lie('c', { isBalancer: true }),
+    refusals: ['false-balancer c'],
+    says: 'another balancer key than a',
+  },
+  "a balancer's address does not make a host one": {
+    before: [ONE_BALANCER],
+    change: lie('c', { isBalancer: true, ip: '10.0.5.1', releases: [] }),
+    command: ONE_BALANCER,
+    refusals: ['false-balancer c', 'address-changed c'],
+  },
+  'the file can move the balancer to a plain host': {
+    before: [ONE_BALANCER],
+    command: file({ balancers: ['b'] }),
+    steps: `install b, promote b, ${ALL}, demote a`,
+  },
+  'a new balancer takes no key from a late host in the list': {
+    before: [file({ hosts: ['c'] })],
+    refusals: ['balancer-key-unconfirmed'],
+  },
+  'a host of another cluster is refused': {
+    change: lie('c', { clusterKey: 'AAAA' }),
+    refusals: ['two-clusters'],
+  },
+  'a plain host cannot invent an application': {
+    change: lie('c', {
+      applications: [
+        {
+          name: 'bank',
+          hosts: { a: '10.0.5.1' },
+          balancers: [],
+          domains: [],
+          ports: [],
+          lacks: [],
+          hasRoutes: true,
+        },
+      ],
+    }),
+    steps: '',
+    notes: ['neighbour-without-routes'],
+  },
+
+  // The code and the secrets
+  "the parent of a teammate's commit is refused": {
+    before: [{}, V2],
+    change: git('newer'),
+    refusals: ['commit-missing'],
+    says: 'ada has deployed the commit c2',
+  },
+  'a clone that has not fetched the running commit is refused': {
+    change: git('unknown'),
+    command: V2,
+    refusals: ['commit-missing'],
+  },
+  'the operator can deploy older code': {
+    before: [{}, V2],
+    change: git('newer'),
+    command: { isForced: true },
+    steps: ALL,
+  },
+  'another branch gets a warning': { change: git('diverged'), command: V2, notes: ['commit-diverged'] },
+  'a shallow clone deploys': { change: git('cut-off'), command: V2, notes: [] },
+  'another repository with the same name is refused': {
+    change: git('unknown'),
+    command: web({ domains: 'other.example.org' }),
+    refusals: ['other-application'],
+  },
+  'a new file does not replace an application': {
+    command: { isFirst: true },
+    refusals: ['name-in-use'],
+  },
+  'a changed secret is named': {
+    before: [secret('first-token')],
+    command: secret('second-token'),
+    notes: ['secrets-change'],
+  },
+  'an old secret does not come back': {
+    before: [secret('first-token'), secret('second-token')],
+    command: secret('first-token'),
+    refusals: ['secret-goes-back'],
+    says: 'services.web.env.KEY',
+  },
+  'an old password does not come back': {
+    before: [password('first-token'), password('second-token')],
+    command: password('first-token'),
+    refusals: ['secret-goes-back'],
+  },
+  'a secret that a rollback has taken back may return': {
+    before: [secret('first-token'), secret('second-token'), ROLLBACK],
+    command: secret('second-token'),
+  },
+  'a fresh clone learns where its secrets belong, and how to read them': {
+    before: [secret('first-token')],
+    command: { ...secret(''), variables: {} },
+    refusals: ['variable-unset'],
+    says: '.env.muster, which is not in git, or into the environment. To see the value that runs now: muster run web -- printenv KEY',
+  },
+  'a hook without its path is refused before the set-up': {
+    before: [],
+    command: {
+      ...file({ balancer: { failover: { hook: 'cloudflare.sh' } } }),
+      source: { files: ['cloudflare.sh'] },
+    },
+    refusals: ['hook-without-path'],
+    says: 'write ./cloudflare.sh',
+  },
+  "a hook can be a host's own program": {
+    command: {
+      ...file({ balancer: { failover: { hook: 'curl -f x' } } }),
+      source: { files: ['bin/curl'] },
+    },
+  },
+
+  // The data
+  'a service with data stays on its host, in any order of hosts': {
+    before: [web({ data: true })],
+    command: web({ data: true }, { hosts: ['c', 'b', 'a'] }),
+    steps: '',
+  },
+  'a renamed service joins the data that is there': {
+    before: [web({ data: true, hosts: 'c' })],
+    command: file({ services: { site: { ...WEB, data: true } } }),
+    says: 'c send the release\n  site: new',
+  },
+  'services with data stay together, also if a database is elsewhere': {
+    before: [
+      file({ services: { db: { ...DB, hosts: 'b' }, web: { ...WEB, data: true, hosts: 'c' } } }),
+    ],
+    command: file({ services: { db: DB, jobs: { command: 'work', data: true } } }),
+    says: 'c send the release\n  jobs: new',
+  },
+  'Muster does not choose among the hosts on which a service has run': {
+    command: web({ data: true }),
+    refusals: ['data-host-unclear'],
+  },
+  'a plain host cannot ask for a database': {
+    before: [db({}, { balancers: ['a'] })],
+    change: lose('a'),
+    command: db({ hosts: undefined }, { hosts: ['b', 'c'] }),
+    refusals: ['data-host-unclear'],
+    says: 'No balancer confirms',
+  },
+  'a service does not move away from its data': {
+    before: [web({ data: true })],
+    command: web({ data: true, hosts: 'b' }),
+    refusals: ['no-data'],
+  },
+  'a path cannot leave "data"': {
+    before: [web({ data: ['shop.db'] })],
+    command: web({ data: ['db/shop.db'] }),
+    refusals: ['data-dropped'],
+  },
+  'a folder keeps the files in it': {
+    before: [web({ data: ['db/shop.db'] })],
+    command: web({ data: ['db'] }),
+  },
+  'written files do not stop a rollback': {
+    before: [{}, V2],
+    change: lie('a', WRITTEN),
+    command: ROLLBACK,
+    notes: ['going-back', 'written-data-left a'],
+  },
+  'a clean start that would restart a database is refused': {
+    before: [db()],
+    command: { ...db({ image: 'other' }), isClean: true },
+    refusals: ['database-restarts'],
+    says: '--restart db',
+  },
+  'the operator can restart a database': {
+    before: [db()],
+    command: { ...db({ image: 'other' }), mayRestart: ['db'] },
+    steps: ALL,
+  },
+
+  // A rollback
+  'bare hosts have nothing to go back to': {
+    before: [],
+    command: ROLLBACK,
+    refusals: ['not-deployed'],
+  },
+  'the first release has no earlier one': { command: ROLLBACK, refusals: ['no-such-release'] },
+  'a second rollback goes further back': {
+    before: [{}, V2, V3, ROLLBACK],
+    command: ROLLBACK,
+    steps: ALL,
+    says: '(commit c1)',
+  },
+  'code that a rollback has left is refused': {
+    before: [{}, V2, ROLLBACK],
+    command: V2,
+    refusals: ['code-was-left'],
+  },
+  'the operator can bring it back, without a build': {
+    before: [{}, V2, ROLLBACK],
+    command: { ...V2, isForced: true },
+    steps: ALL,
+  },
+  'its successor gets a note': {
+    before: [{}, V2, ROLLBACK],
+    command: V3,
+    notes: ['left-code-returns'],
+  },
+  'a rollback does not open a private site': {
+    before: [{}, password('first-token')],
+    command: ROLLBACK,
+    refusals: ['protection-removed'],
+  },
+  'a rollback does not undo a clean start': {
+    before: [{}, { isClean: true }],
+    command: ROLLBACK,
+    refusals: ['release-before-clean'],
+  },
+  'a rollback says if a service is gone with its host': {
+    before: [
+      file({ services: { web: WEB, jobs: { command: 'work', hosts: 'c' } } }),
+      file({ hosts: ['a', 'b'] }),
+    ],
+    command: { ...ROLLBACK, ...file({ hosts: ['a', 'b'] }) },
+    refusals: ['release-lacks-service'],
+  },
+}
+
+test.for(Object.entries(ROWS))('%s', async ([, row]) => {
+  const { networks = ['lan', 'lan', 'lan'], before = [{}], refusals = [] } = row
+  const site = new ModelSite(...networks)
+  for (const command of before) await site.run(command)
+  row.change?.(site)
+
+  const plan = site.plan(row.command)
+
+  expect(plan.refusals.map(codeOf)).toEqual(refusals)
+  if (refusals.length > 0) expect(plan.steps).toEqual([])
+  if (row.notes) expect(plan.notes.map(codeOf)).toEqual(row.notes)
+  if (row.steps !== undefined) expect(kindsOf(plan)).toBe(row.steps)
+  expect(textOf(plan)).toContain(row.says ?? '')
+  expect(textOf(plan) + JSON.stringify({ ...plan, steps: plan.steps.map(withoutInput) })).not.toMatch(
+    /-token|[\w+/]{43}=/,
+  )
+})
+
+function codeOf(remark: Remark): string {
+  return 'host' in remark ? `${remark.code} ${remark.host}` : remark.code
+}
+
+function kindsOf({ steps }: Plan): string {
+  return [...groupBy(steps, ({ kind }) => kind)]
+    .map(([kind, same]) => [kind, ...same.flatMap(step => ('host' in step ? step.host : []))].join(' '))
+    .join(', ')
+}
+
+function textOf({ steps, refusals, notes, later }: Plan): string {
+  const wording = { application: 'shop', file: 'muster.yaml', fileOption: '', manual: '/docs' }
+  return [
+    ...[...refusals, ...notes, ...later].map(remark => remarkText(remark, wording)),
+    ...steps.map(step => `${'host' in step ? step.host : ''} ${stepText(step)}`),
+  ].join('\n')
+}

@@ -1,0 +1,143 @@
+/** Brings a release to the hosts that lack it, and switches. */
+import { isDeepStrictEqual } from 'node:util'
+import { applicationFrom, hasAddress } from '../../application/index.ts'
+import { hostNamesOf } from '../../balancer/haproxy/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
+import { changesOf } from './changes.ts'
+import { checkData } from './data.ts'
+import { labelsOf } from './facts.ts'
+import { publicNamesOf } from './roles.ts'
+import { droppedIpsOf, placedOf, type Site } from './site.ts'
+import type { Entrance, Findings, Goal, Switch } from './steps.ts'
+import { activeDeployOn, switchFor } from './switch.ts'
+import { domainsIn, stoppedTarget, type Target } from './targets.ts'
+
+export function* planRelease(site: Site, target: Target): Findings<Goal> {
+  const { intent, members } = site
+  const isClean = intent.kind === 'deploy' && intent.isClean
+  const keepsDatabases = intent.kind === 'rollback'
+  const input = switchOf(site, target, keepsDatabases)
+  const hosts = labelsOf(input?.hosts ?? [])
+  const lacking = members.filter(({ label }) => hosts.includes(label))
+  yield* checkData(site, target, lacking)
+  yield* checkAbsentHosts(site, target)
+  const awaitsDns = intent.kind === 'deploy' && (yield* checkHook(site))
+  const removed = new Set<string>()
+  for (const host of lacking) {
+    const [running, part] = [host.agent.releases[0] ?? undefined, target.partOf(host)]
+    const changes = changesOf(running, part.release)
+    for (const { name, how } of changes) if (how === 'removed') removed.add(name)
+    // A rollback to the time before a clean start does not bring the former salt back.
+    const salt = keepsDatabases ? undefined : target.origin?.salt
+    yield {
+      kind: 'store',
+      host: host.label,
+      changes,
+      input: { id: target.id, ...part, keepsDatabases, salt, isClean },
+    }
+  }
+  // A rollback leaves the databases as they are, and a deploy asks before it stops one.
+  const databases = members.flatMap(({ agent }) => agent.databases?.databases ?? []).map(shortNameOf)
+  const services = [...removed].filter(
+    name =>
+      !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
+  )
+  if (services.length > 0) yield { code: 'services-removed', services }
+  if (input !== undefined) {
+    if (isClean) yield* planStop(site)
+    yield { kind: 'switch', hosts, input }
+    if (intent.kind !== 'remove') yield { code: 'release-works' }
+  }
+  const entrance = entranceOf(site, target, awaitsDns)
+  return { id: target.id, commit: target.commit, former: activeDeployOn(members), entrance }
+}
+
+function switchOf(
+  { members, intent }: Site,
+  target: Target,
+  keepsDatabases: boolean,
+): Switch | undefined {
+  const { id: release, commit, subject, partOf } = target
+  return switchFor(
+    members,
+    { release, commit, subject, user: intent.user, keepsDatabases },
+    host => partOf(host).release,
+  )
+}
+
+/** An intruder could reach the new release before the old one has stopped. The databases run on. */
+function* planStop(site: Site): Findings {
+  const target = stoppedTarget(site)
+  const stop = switchOf(site, target, true)
+  const deliveries = site.members.map(host => ({
+    host: host.label,
+    id: target.id,
+    ...target.partOf(host),
+    keepsDatabases: true,
+    isClean: true,
+  }))
+  if (stop !== undefined)
+    yield { kind: 'stop', hosts: labelsOf(site.members), input: { ...stop, deliveries } }
+  yield { code: 'clean-keeps-data' }
+}
+
+/** The rules about the hosts that this command does not reach. */
+function* checkAbsentHosts(site: Site, { id, origin }: Target): Findings {
+  const { hosts, members, intent } = site
+  const placed = placedOf(site)
+  for (const service of origin
+    ? applicationFrom(origin, site.application).services.filter(hasAddress)
+    : [])
+    if (placed.some(({ destination, ip }) => destination === service.hosts[0] && ip === undefined))
+      yield { code: 'no-service-address', service: service.name }
+  const nodes = otherBalancersOf(hosts).flatMap(({ name, status }) => (status === 'alive' ? name : []))
+  if (nodes.length > 0) yield { code: 'balancer-without-routes', nodes }
+  if (intent.skipped.length > 0) {
+    const hasNewKey = !hosts.some(isRunningBalancer) && members.some(({ agent }) => agent.isBalancer)
+    const release = intent.kind === 'rollback' ? releaseNameOf(id) : undefined
+    yield {
+      code: 'hosts-skipped',
+      hosts: intent.skipped,
+      hasNewKey,
+      release,
+      isRemoval: intent.kind === 'remove',
+    }
+  }
+  const ips = droppedIpsOf(site)
+  if (ips.length > 0) yield { code: 'hosts-dropped', ips }
+}
+
+/** The hook takes the visitors from wherever they go now, also from a site that runs elsewhere. @returns true if it will */
+function* checkHook({ members, application }: Site): Findings<boolean> {
+  const balancers = members.flatMap(({ agent }) => (agent.isBalancer ? agent : []))
+  const hadHook = balancers.some(({ hasFailoverHook }) => hasFailoverHook)
+  if (!hadHook && !application.sections.balancer?.failover?.hook) return false
+  const before = balancers.flatMap(({ releases }) =>
+    hostNamesOf(releases[0]?.settings.balancer?.pools ?? {}),
+  )
+  const domains = publicNamesOf(application).filter(name => !hadHook || !before.includes(name))
+  const withOthers =
+    !hadHook &&
+    balancers.some(({ applications }) => applications.some(({ name }) => name !== application.name))
+  if (domains.length === 0 && !withOthers) return false
+  yield { code: 'hook-moves-visitors', domains, withOthers }
+  return true
+}
+
+function entranceOf(
+  { members, named }: Site,
+  target: Target,
+  awaitsDns: boolean,
+): Entrance | undefined {
+  const balancers = members.filter(
+    ({ agent, destination }) => agent.isBalancer && named.includes(destination),
+  )
+  const [first] = balancers
+  if (first === undefined) return undefined
+  const { ip, releases, httpPort = 80, httpsPort = 443 } = first.agent
+  const domains = domainsIn(target.partOf(first).release)
+  const areDomainsNew = !isDeepStrictEqual(domains, domainsIn(releases[0]))
+  return { balancers: labelsOf(balancers), ip, httpPort, httpsPort, domains, areDomainsNew, awaitsDns }
+}

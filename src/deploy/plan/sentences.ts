@@ -1,0 +1,351 @@
+/**
+ * The words of a plan. Each row defines a code and its fields. A field `host` is printed before the sentence.
+ * No field may have a secret.
+ */
+import { type Minimum, type Requirement, VARIABLES_FILE } from '../../application/index.ts'
+import { MusterError, shell } from '../../base/tools/index.ts'
+import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
+import { IN_CLEAR } from '../../init/sentences.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { System, WrittenData } from '../protocol/survey.ts'
+
+/** What each sentence may use besides its fields. */
+export interface Wording {
+  readonly application: string
+  /** The file that has the application's name. */
+  readonly file: string
+  /** The end of each command in a hint. See `fileOptionOf`. */
+  readonly fileOption: string
+  /** The folder of the manual on this computer. */
+  readonly manual: string
+}
+
+type Table = Record<string, (fields: never, wording: Wording) => string>
+type Coded<Rows extends Table> = {
+  [Code in keyof Rows]: { readonly code: Code } & Parameters<Rows[Code]>[0]
+}[keyof Rows]
+type On<Fields = object> = { host: string } & Fields
+type Names = readonly string[]
+type Listener = On<System['listeners'][number]>
+type NamedFile = { setting: string; path: string }
+export type ReleaseRef = { release: string; commit?: string | undefined }
+
+/** Each of these stops the command. */
+const REFUSALS = {
+  // The hosts
+  unreachable: ({ host, problem, maySkip }: On<{ problem: string; maySkip: boolean }>) =>
+    maySkip ? `${problem}\n${toSkip(host)}` : problem,
+  'invalid-response': ({ host, problem }: On<{ problem: string; maySkip: boolean }>) =>
+    `${problem}. Somebody may have broken in there. ${toSkip(host)}`,
+  'newer-muster': ({ version, own }: On<{ version: string; own: string }>) =>
+    `it has Muster ${version}, and this computer has only ${own}. Update Muster here`,
+  'foreign-muster': (_fields: On) =>
+    'it has another Muster, which apt has not installed. Update or remove that one',
+  'wrong-system': ({ system }: On<{ system: string }>) =>
+    `it has ${system}, but needs Debian 12 or Ubuntu 24.04, or a newer one, with systemd`,
+  'wrong-cpu': ({ cpu }: On<{ cpu: string }>) => `it has the CPU ${cpu}, but needs amd64 or arm64`,
+  'disk-full': ({ mib }: On<{ mib: number }>) => `it has less than ${mib} MiB free in /var/lib`,
+  'agent-down': (_fields: On) =>
+    'its agent does not run. There, see journalctl -u muster, and run: systemctl start muster',
+  'language-too-old': (old: On<Minimum & { found: string }>, { manual }) =>
+    old.language === 'Node'
+      ? `${olderText(old)}. Remove nodejs and npm from "packages". Muster then brings the right version`
+      : `${olderText(old)}. A Dockerfile can have any version (${manual}/frameworks/dockerfile.md). With one, delete muster.yaml, and run: muster deploy --from dockerfile`,
+
+  // The cluster
+  'two-clusters': ({ hosts }: { hosts: Names }) =>
+    `${joinNames(hosts)} have different cluster keys. Either they are in two clusters, or a change of the key has stopped. To complete that: muster keys --rotate`,
+  'no-cluster-key': (_fields: On, { manual }) =>
+    `its cluster has no key, so the agents cannot ask each other. See ${manual}/guides/keys.md`,
+  'same-member': ({ hosts, node }: { hosts: Names; node: string }) =>
+    `${joinNames(hosts)} both lead to the member ${node}`,
+  'founding-with-skip': (_fields: object) =>
+    'no cluster is founded while a host is skipped, because that host may be in one',
+  'address-changed': ({ host, ip, recorded }: On<{ ip: string; recorded: string | undefined }>) =>
+    `it says that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}. If that is true, give it this setting in "hosts": cluster: { bind: ${ip} }. If not, somebody may have broken in there. ${toSkip(host)}`,
+  'address-taken': ({ host, holder }: On<{ holder: string }>) =>
+    `it has the address or the WireGuard key of ${holder}. If it is no copy of that host, somebody may have broken in there. ${toSkip(host)}`,
+  'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
+    `it had the address ${recorded}, but the others no longer reach it in a private network. Open the TCP port 7946 there. If it has moved, write "wireguard: true". ${toSkip(host)}`,
+  'tunnel-full': (_fields: On) => 'the tunnel has no free address for it',
+  'no-service-address': ({ service }: { service: string }) =>
+    `${service} has no address yet, so its host cannot be skipped`,
+
+  // The balancers
+  'false-balancer': ({ host, trusted }: On<{ trusted: string | undefined }>) =>
+    `it says that it is a balancer, but ${trusted === undefined ? '"balancers" does not name it' : `it has another balancer key than ${trusted}`}. A balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, somebody may have broken in there. ${toSkip(host)}`,
+  'balancer-key-elsewhere': ({ node }: { node: string }) =>
+    `a new balancer needs the key of the balancer ${node}. Add that host to "hosts"`,
+  'balancer-key-unconfirmed': ({ holder }: { holder: string }) =>
+    `a new balancer needs the balancer key. If ${holder} is your balancer, name both in "balancers"`,
+  'balancer-left-out': ({ node }: { node: string }, { application }) =>
+    `the balancer ${node} has the routes of ${application}, and would keep the old ones. Add it to "hosts"`,
+  'port-taken': (holder: Listener & { domain: string | undefined }) =>
+    `${ifKnown`${holder.domain} leads here, but `}${holderText(holder)}. Stop and disable that program. Or name other hosts in "balancers", and let DNS lead to one of them`,
+
+  // The code and the secrets
+  'submodule-empty': ({ path }: { path: string }) =>
+    `the submodule ${path} is empty. Run: git submodule update --init --recursive`,
+  'include-missing': ({ path }: { path: string }) =>
+    `include: there is no ${path}. Make it before the deploy`,
+  'file-not-sent': ({ setting, path }: NamedFile) =>
+    `${setting}: ${path} is not among the files that are sent. If git ignores it, add it to "include"`,
+  'path-is-link': ({ setting, path }: NamedFile) =>
+    `${setting}: ${path} is a symbolic link, and a deploy follows none. Write the path that it leads to, or put the file itself there`,
+  'runtime-invalid': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
+    `${rangesText(ranges)} is no version of ${name}`,
+  'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
+    `npm's registry has no version of ${name} for ${rangesText(ranges)}. Name a wider range there, or use a Dockerfile`,
+  'lfs-pointers': ({ paths }: { paths: Names }) =>
+    `the commit has only a pointer of Git LFS for ${someOf(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
+  'hook-not-executable': ({ setting, path }: NamedFile) =>
+    `${setting}: ${path} is not executable. Run chmod +x on it, and commit that`,
+  'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
+    `${setting}: ${path} does not read MUSTER_ACTION. It may move the visitors only if that is "activate". See ${manual}/guides/failover.md`,
+  'hook-without-path': ({ setting, program, path }: NamedFile & { program: string }) =>
+    `${setting}: the hosts would look for ${program} among their own programs. For your file, write ./${path}`,
+  'variable-unset': (
+    {
+      variable,
+      setting,
+      running,
+    }: {
+      variable: string
+      setting: string
+      running: { service: string; name: string } | On<{ path: string }> | undefined
+    },
+    { fileOption },
+  ) => {
+    const problem = `${setting}: the variable ${variable} is not set. Write it into ${VARIABLES_FILE}, which is not in git, or into the environment`
+    if (running === undefined) return `${problem}. For a plain $, write $$`
+    if ('path' in running)
+      return `${problem}. The values that run now are on ${running.host}, in ${running.path}`
+    return `${problem}. To see the value that runs now: ${shell`muster run ${running.service}`}${fileOption}${shell` -- printenv ${running.name}`}`
+  },
+  'secret-goes-back': ({ settings, user }: { settings: Names; user: string }) =>
+    `this deploy would put the earlier value of ${someOf(settings)} back. Your ${VARIABLES_FILE} or your environment may be out of date; ${user} has deployed last. If you want the earlier value, add --force`,
+  'name-in-use': (_fields: object, wording) => `${nameInUse(wording)}. Then run: muster deploy`,
+  'other-application': ({ commit, domain }: { commit: string; domain: string }, wording) =>
+    `${nameInUse(wording)}. If it is the same, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
+  'commit-missing': ({ commit, user }: { commit: string; user: string }) =>
+    `${user} has deployed the commit ${commit}, and your code lacks it. Get it first, as by: git pull\nTo undo it, add --force`,
+  'code-was-left': (left: ReleaseRef, { fileOption }) =>
+    `a rollback has left ${releaseText(left)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${fileOption}`,
+
+  // The data
+  'data-host-unclear': ({
+    service,
+    hosts,
+    isTrusted,
+  }: {
+    service: string
+    hosts: Names
+    isTrusted: boolean
+  }) =>
+    `${service} has data, so it runs on one host. ${isTrusted ? 'But it has' : 'No balancer confirms that it has'} run on ${joinNames(hosts)}. Name the host whose data counts, in the service: hosts: [${hosts[0]}]`,
+  'data-dropped': ({ paths }: { paths: Names }) =>
+    `the running release keeps ${joinNames(paths)} by the setting "data", and the next one does not. So it would start without that. If you want this, add --force`,
+  'no-data': ({ service, on }: { service: string; on: string }, { fileOption, manual }) =>
+    `${service} has no data on ${on}. To restore a backup, start it without data first: ${shell`muster deploy --empty ${service}`}${fileOption}\n${manual}/guides/backups.md has all steps`,
+  'written-data': ({ paths, count }: On<WrittenData>, { manual }) =>
+    `the running release has written ${someOf(paths, count)} beside its code, and the next one would start without that. To keep it, see ${manual}/guides/deploying.md#move-files-into-data. To go on without it, add --force`,
+  'database-restarts': ({ services }: { services: Names }) =>
+    `this release restarts or stops ${joinNames(services)}, which has data. A failed deploy does not take that back. To allow it, add${services.map(name => shell` --restart ${name}`).join('')}`,
+
+  // A rollback or a removal
+  'not-deployed': (_fields: object, { application }) => `${application} is not on these hosts`,
+  'no-such-release': ({
+    wanted,
+    known,
+  }: {
+    wanted: string | undefined
+    known: readonly (ReleaseRef & { runs: boolean; isLeft: boolean })[]
+  }) => {
+    const list = known.map(
+      each =>
+        releaseText(each) +
+        (each.runs ? ', which runs' : each.isLeft ? ', which a rollback has left' : ''),
+    )
+    return `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list.length > 0 ? `. The hosts have ${list.join('; ')}` : ''}`
+  },
+  'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
+    `it has ${releaseText(past)}, but no balancer confirms it. If you trust that host: ${rollbackTo(past, wording)}`,
+  'release-before-clean': (past: ReleaseRef, wording) =>
+    `${releaseText(past)} is from before the clean start, so it has the old secrets, and perhaps the hole. To go back anyway: ${rollbackTo(past, wording)}`,
+  'release-lacks-routes': (past: ReleaseRef, wording) =>
+    incomplete(past, 'no balancer has its routes, with their passwords and protections', wording),
+  'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
+    incomplete(
+      past,
+      `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and no host of today has it`,
+      wording,
+    ),
+  'release-lacks-files': (past: ReleaseRef & { hosts: Names }, wording) =>
+    incomplete(past, `no host has its files for ${joinNames(past.hosts)}`, wording),
+  'protection-removed': (past: ReleaseRef & { key: string; pool: string }, wording) =>
+    `that release has no ${past.key}, so everybody could visit ${past.pool}. To keep it, use git revert and muster deploy\nTo go back anyway: ${rollbackTo(past, wording)} --force`,
+} satisfies Table
+
+/** The command prints each of these once, and goes on. */
+const NOTES = {
+  'going-back': (past: ReleaseRef) => `going back to ${releaseText(past)}`,
+  'values-go-back': ({ names }: { names: Names }) =>
+    `warning: these go back to their earlier values: ${names.join(', ')}`,
+  uncommitted: ({ paths }: { paths: Names }) =>
+    `not committed, so not sent: ${someOf(paths)}. To send them, too: --dirty`,
+  'node-chosen': ({ version, ranges }: { version: string; ranges: readonly Requirement[] }) =>
+    `Node ${version} (${ranges.length === 0 ? 'the current LTS; .nvmrc can name another' : `for ${rangesText(ranges)}`})`,
+  'language-older': (old: On<Minimum & { found: string }>) =>
+    `note: ${olderText(old)}. If the application needs the newer one, use a Dockerfile`,
+  'secrets-change': ({ settings }: { settings: Names }) =>
+    `note: this deploy changes ${someOf(settings)}`,
+  'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>
+    `warning: ${user} has deployed the commit ${commit}, which is not in your branch. This deploy replaces it`,
+  'left-code-returns': (left: ReleaseRef & { user: string }) =>
+    `note: ${left.user} has rolled back from ${releaseText(left)}. Its changes come back now, unless this commit has repaired or reverted them`,
+  'several-builds': (
+    { part, kinds }: { part: string; kinds: readonly { kind: string; hosts: Names }[] },
+    { application },
+  ) =>
+    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Builds can differ, and then a page of one host does not fit the scripts of another. Next.js is such a case. Use hosts of one kind`,
+  'services-removed': ({ services }: { services: Names }) =>
+    `this deploy removes ${services.join(', ')}`,
+  'written-data-left': ({ paths, count, folder }: On<WrittenData>, { manual }) =>
+    `warning: the running release has written ${someOf(paths, count)} beside its code. The next release starts without that. It stays in ${folder} for the next 4 releases. To keep such files: ${manual}/guides/deploying.md#move-files-into-data`,
+  'written-data-unknown': ({ problem }: On<{ problem: string }>) =>
+    `warning: files that the running release has written beside its code may be lost: ${problem}`,
+  'clean-keeps-data': (_fields: object) =>
+    'note: DATA_DIR, volumes and databases stay as they are. Look there for what an intruder has left',
+  'in-clear': ({ hosts }: { hosts: Names }) =>
+    `note: the other hosts reach ${joinNames(hosts)} ${IN_CLEAR}`,
+  'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
+    `note: ${joinNames(peers)} has no tunnel to this host yet. It gets one with the next deploy that reaches it and a balancer`,
+  'hosts-skipped': (
+    {
+      hosts,
+      hasNewKey,
+      release,
+      isRemoval,
+    }: { hosts: Names; hasNewKey: boolean; release: string | undefined; isRemoval: boolean },
+    { fileOption },
+  ) => {
+    const command = release
+      ? shell`muster rollback ${release}`
+      : isRemoval
+        ? 'muster deploy --remove'
+        : 'muster deploy'
+    return `note: when ${joinNames(hosts)} is back, ${hasNewKey ? 'name the old and the new balancer in "balancers", and ' : ''}run: ${command}${fileOption}`
+  },
+  'hosts-dropped': ({ ips }: { ips: Names }) =>
+    `note: ${joinNames(ips)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
+  'no-balancer-here': (holder: Listener) => `note: ${holderText(holder)}`,
+  'balancer-without-routes': ({ nodes }: { nodes: Names }) =>
+    `note: ${joinNames(nodes)} is a balancer of this cluster, but gets no routes, because it is skipped or not in "hosts"`,
+  'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>
+    `note: when this deploy is complete, balancer.failover.hook sends the visitors of ${joinNames([...domains, ...(withOthers ? ['the other applications'] : [])])} to the active balancer`,
+  'stays-last-balancer': (_fields: On) => 'stays a balancer, while no other one is there',
+  'stays-balancer-for': ({ applications }: On<{ applications: Names }>) =>
+    `stays a balancer, for ${joinNames(applications)}`,
+  'stays-balancer-in-dns': ({ domain }: On<{ domain: string }>) =>
+    `stays a balancer, because ${domain} leads there. Change that in DNS, wait for the TTL, and deploy again`,
+  'neighbour-without-routes': ({ application }: { application: string }) =>
+    `warning: no balancer here has the routes of ${application}. Run muster deploy in its folder. Its services and data stay as they are`,
+  'neighbour-incomplete': ({ application, lacks }: { application: string; lacks: Names }) =>
+    `note: ${application} needs a deploy of its own, for ${joinNames(lacks)}`,
+  'neighbour-not-copied': ({
+    application,
+    problem,
+  }: On<{ application: string; problem: string | undefined }>) =>
+    `note: ${application} needs a deploy of its own, because it cannot be copied here${ifKnown`: ${problem}`}`,
+
+  // Only a step that runs can find these.
+  overtaken: (_fields: object) => 'another deploy has come first; planning again',
+  'assets-missing': ({ problem }: On<{ problem: string }>) =>
+    `warning: the assets of the former release are missing here: ${problem}`,
+  'not-demoted': ({ problem }: On<{ problem: string }>) => `warning: it stays a balancer: ${problem}`,
+  'not-pruned': ({ problem }: { problem: string }) =>
+    `warning: old releases were not deleted: ${problem}`,
+  'single-points': ({ lines }: { lines: Names }) => lines.map(line => `note: ${line}`).join('\n'),
+} satisfies Table
+
+/** A dry run cannot know these. */
+const LATER = {
+  'after-upgrade': ({ hosts }: { hosts: Names }) =>
+    `all other steps, because the Muster of ${joinNames(hosts)} does not answer this one`,
+  'private-network': ({ hosts }: { hosts: Names }) =>
+    `whether the others reach ${joinNames(hosts)} in a private network. If not, they get WireGuard`,
+  'language-version': ({ language, version }: Minimum) =>
+    `whether the hosts' packages have ${language} ${version}`,
+  'release-works': (_fields: object) =>
+    'whether the release builds, fits beside the other settings of each host, and works',
+} satisfies Table
+
+export type Refusal = Coded<typeof REFUSALS>
+export type Note = Coded<typeof NOTES>
+export type Later = Coded<typeof LATER>
+export type Remark = Refusal | Note | Later
+
+export function isRefusal(remark: Remark): remark is Refusal {
+  return remark.code in REFUSALS
+}
+
+export function isLater(remark: Remark): remark is Later {
+  return remark.code in LATER
+}
+
+export function remarkText(remark: Remark, wording: Wording): string {
+  const row = { ...REFUSALS, ...NOTES, ...LATER }[remark.code] as (
+    fields: Remark,
+    wording: Wording,
+  ) => string
+  return row(remark, wording)
+}
+
+/** The command was refused. `remarkText` has the words. */
+export class DeployRefusedError extends MusterError {
+  readonly code = 'DEPLOY_REFUSED'
+  readonly refusals: readonly Refusal[]
+
+  constructor(...refusals: readonly Refusal[]) {
+    super(refusals.map(({ code }) => code).join(', '))
+    this.refusals = refusals
+  }
+}
+
+/** Returns a text such as `release 4f2a9c1d03be (commit 3f9c2a7)`. */
+export function releaseText({ release, commit }: ReleaseRef): string {
+  return shell`release ${releaseNameOf(release)}` + ifKnown` (commit ${commit})`
+}
+
+function toSkip(host: string): string {
+  return shell`To go on without it, add --skip ${host}`
+}
+
+function someOf(names: Names, count = names.length): string {
+  const shown = count > 5 ? names.slice(0, 4) : names
+  return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)
+}
+
+function rangesText(ranges: readonly Requirement[]): string {
+  return joinNames([...new Set(ranges.map(({ from, range }) => `"${range}" in ${from}`))])
+}
+
+function olderText({ from, language, version, found }: Minimum & { found: string }): string {
+  return `${from} asks for ${language} ${version}, but this system has ${found}`
+}
+
+function holderText({ program = 'another program', port }: Listener): string {
+  return `${program} has the port ${port}, so this host cannot be a balancer`
+}
+
+function nameInUse({ application, file }: Wording): string {
+  return `these hosts have an application called ${application} already. If this is another one, change "name" in ${file}`
+}
+
+function rollbackTo({ release }: ReleaseRef, { fileOption }: Wording): string {
+  return shell`muster rollback ${release}` + fileOption
+}
+
+function incomplete(past: ReleaseRef, reason: string, { fileOption }: Wording): string {
+  return `${releaseText(past)} is not complete: ${reason}. To build it again, revert the later commits, and run: muster deploy${fileOption}`
+}

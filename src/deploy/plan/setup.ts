@@ -1,0 +1,176 @@
+/** Makes the hosts one cluster, with the programs and the roles that the application needs. It stops no service. */
+import { formatAddress } from '../../base/tools/index.ts'
+import { GOSSIP_PORT } from '../../init/index.ts'
+import type { Agent } from '../protocol/survey.ts'
+import { BALANCERS_DEFAULT, isRunningBalancer, otherBalancersOf, webServerOn } from './balancers.ts'
+import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
+import { missingPackages, needsMuster, planInstall } from './hosts.ts'
+import { planNetwork } from './network.ts'
+import { listenOf } from './roles.ts'
+import {
+  droppedIpsOf,
+  ipsWithStatus,
+  newHostsOf,
+  releasedIpsOf,
+  type Site,
+  willBalance,
+} from './site.ts'
+import type { Findings } from './steps.ts'
+
+/** A host has so many others in its `cluster.join`. */
+const JOIN_COUNT = 3
+/** The folder that `muster init` gives to an agent. */
+export const NEW_STATE_DIR = '/var/lib/muster'
+
+/** @returns all hosts, as they will be after these steps */
+export function* planSetup(site: Site): Findings<Member[]> {
+  const { hosts, members, intent, application } = site
+  if (intent.skipped.length > 0 && members.length === 0) yield { code: 'founding-with-skip' }
+  for (const host of hosts)
+    yield* planInstall(
+      site,
+      host,
+      missingPackages(host, willBalance(site, host), application),
+      needsMuster(site, host),
+    )
+  const ips = yield* planNetwork(site)
+  yield* planJoinLists(site)
+  const balancerKey = yield* planPromotions(site)
+  const names = yield* planJoins(site, ips, balancerKey)
+  const open = hosts.filter(host => [ips.get(host) ?? ipsOf(host)].flat().every(isPublic))
+  if (hosts.length > 1 && open.length > 0 && (names.size > 0 || !site.history.running))
+    yield { code: 'in-clear', hosts: labelsOf(open) }
+  return hosts.map(host => {
+    const agent = host.muster?.agent ?? newAgent(application.name, names.get(host) ?? '', ips.get(host))
+    return { ...host, agent: { ...agent, isBalancer: willBalance(site, host) } }
+  })
+}
+
+/** Returns the agent of a host that has just joined. */
+export function newAgent(application: string, node: string, ip = '0.0.0.0'): Agent {
+  return {
+    application: { name: application, complete: [], offers: [], isOutdated: false },
+    node,
+    ip,
+    port: GOSSIP_PORT,
+    isBalancer: false,
+    stateDir: NEW_STATE_DIR,
+    wallMs: 0,
+    hasDatabase: false,
+    trees: [],
+    applications: [],
+    releases: [],
+    joinList: [],
+    members: [],
+    withApplication: [],
+  }
+}
+
+/** Replaces each join list that has only lost hosts. Its agent would wait for them after each start, and call itself alone. */
+function* planJoinLists(site: Site): Findings {
+  const lost = droppedIpsOf(site).filter(ip => !ipsWithStatus(site, 'alive').includes(ip))
+  for (const { label: host, agent } of site.members)
+    if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
+      yield { kind: 'renew-join', host, input: { join: joinListFor(site, host) } }
+}
+
+/** Makes the running hosts balancers that should be, and gives all of them one key. @returns that key, if it is needed */
+function* planPromotions(site: Site): Findings<string | undefined> {
+  const { members, facts, application } = site
+  const wanted = members.filter(host => willBalance(site, host))
+  const agree = wanted.every(
+    ({ agent }) => agent.isBalancer && agent.balancerKey === wanted[0]?.agent.balancerKey,
+  )
+  if (agree && !newHostsOf(site).some(host => willBalance(site, host))) return undefined
+  const known = yield* findBalancerKey(site)
+  if (agree) return known
+  const input = { balancerKey: known ?? facts.fresh.balancerKey, listen: listenOf(application) }
+  for (const { label: host, agent } of wanted)
+    if (!agent.isBalancer || agent.balancerKey !== input.balancerKey)
+      yield { kind: 'promote', host, wasBalancer: agent.isBalancer, input }
+  return input.balancerKey
+}
+
+/** @returns undefined if no balancer is left, so that a new key is needed */
+function* findBalancerKey({ hosts, members, named, application }: Site): Findings<string | undefined> {
+  const holders = members.filter(({ agent }) => agent.isBalancer && agent.balancerKey)
+  const holder = holders.find(({ destination }) => named.includes(destination)) ?? holders[0]
+  const other = otherBalancersOf(hosts).find(({ status }) => status === 'alive')
+  if (holder === undefined && other !== undefined)
+    yield { code: 'balancer-key-elsewhere', node: other.name }
+  // Any host can claim to be a balancer. With a key of its choice, it could read the new balancer's TLS keys.
+  const unable = hosts.filter(host => !isRunningBalancer(host) && webServerOn(host))
+  const first = application.hosts
+    .filter(({ destination }) => !unable.some(host => host.destination === destination))
+    .slice(0, BALANCERS_DEFAULT)
+  if (
+    holder &&
+    !application.balancers &&
+    !first.some(({ destination }) => destination === holder.destination)
+  )
+    yield { code: 'balancer-key-unconfirmed', holder: holder.label }
+  return holder?.agent.balancerKey
+}
+
+/** The keys pass from a member through this process's memory. @returns the name of each new member */
+function* planJoins(
+  site: Site,
+  ips: ReadonlyMap<HostFacts, string | undefined>,
+  balancerKey: string | undefined,
+): Findings<Map<HostFacts, string>> {
+  const { members, application } = site
+  const fresh = newHostsOf(site)
+  const balances = (host: HostFacts) => willBalance(site, host)
+  const first = members.some(balances) ? undefined : fresh.find(balances)
+  const names = new Map<HostFacts, string>()
+  for (const host of new Set([first ?? [], fresh].flat())) {
+    const [bind, isBalancer] = [ips.get(host), balances(host)]
+    const name = nameFor(site, host, bind, [...names.values()])
+    names.set(host, name)
+    const input = {
+      name,
+      bind,
+      balancer: isBalancer,
+      listen: listenOf(application),
+      join: joinListFor(site, host.label),
+      key: members[0]?.agent.clusterKey,
+      balancerKey: isBalancer ? balancerKey : undefined,
+    }
+    yield {
+      kind: host === first ? 'first-balancer' : 'join',
+      host: host.label,
+      name,
+      isBalancer,
+      input,
+    }
+  }
+  return names
+}
+
+function joinListFor({ members }: Site, host: string): string[] {
+  return members
+    .filter(({ label }) => label !== host)
+    .slice(0, JOIN_COUNT)
+    .map(({ agent }) => formatAddress(agent))
+}
+
+/** A reinstalled host keeps its name. @param given the names of the other new hosts */
+function nameFor(
+  site: Site,
+  host: HostFacts,
+  bind: string | undefined,
+  given: readonly string[],
+): string {
+  const known = site.witnesses.flatMap(({ agent }) => agent.members)
+  const running = [...given, ...site.members.map(({ agent }) => agent.node)]
+  const ips = [bind, ...ipsOf(host), ...releasedIpsOf(site, host.label)]
+  const former = known.find(
+    ({ name, ip, status }) =>
+      ips.includes(ip) && !running.includes(name) && (status !== 'alive' || ip === bind),
+  )
+  const taken = [...running, ...known.map(({ name }) => name)]
+  const own = host.system.hostname.replace(/[^\w.-]/g, '-') || 'host'
+  let name = own
+  for (let number = 2; taken.includes(name); number++) name = `${own}-${number}`
+  return host.name ?? former?.name ?? name
+}

@@ -1,0 +1,101 @@
+/** What all rules of one plan share. */
+import { type ApplicationSpec, labelOf, type PlacedHost } from '../../application/index.ts'
+import { chooseBalancers, isRunningBalancer } from './balancers.ts'
+import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'
+import { History } from './history.ts'
+
+export interface Site {
+  readonly intent: Intent
+  readonly facts: Facts
+  readonly application: ApplicationSpec
+  readonly hosts: readonly HostFacts[]
+  readonly members: readonly Member[]
+  /** The members whose word about other hosts counts: the balancers. If none has a release any more, all members. */
+  readonly witnesses: readonly Member[]
+  /** The destinations of the hosts that the application wants as balancers. */
+  readonly named: readonly string[]
+  readonly history: History
+}
+
+export function siteOf(intent: Intent, facts: Facts): Site {
+  const { application } = intent
+  const { hosts } = facts
+  // A rollback has nothing to take back on a host that no deploy has reached.
+  const members = membersOf(hosts).filter(
+    ({ agent }) =>
+      intent.kind !== 'rollback' || agent.isBalancer || agent.application.complete.length > 0,
+  )
+  const balancers = members.filter(({ agent }) => agent.isBalancer && agent.applications.length > 0)
+  const witnesses = balancers.length > 0 ? balancers : members
+  const named = chooseBalancers(hosts, application, intent.skipped.length > 0)
+  return {
+    intent,
+    facts,
+    application,
+    hosts,
+    members,
+    witnesses,
+    named,
+    history: new History(members, application),
+  }
+}
+
+/** A host that is a balancer always gets the pools. Otherwise it would answer the application's requests with errors. */
+export function willBalance({ named }: Site, host: HostFacts): boolean {
+  return isRunningBalancer(host) || named.includes(host.destination)
+}
+
+export function newHostsOf({ hosts }: Site): HostFacts[] {
+  return hosts.filter(({ muster }) => muster?.agent === undefined)
+}
+
+/** Returns the addresses that the active release has for a host, or else those of the other applications. */
+export function releasedIpsOf({ witnesses, application }: Site, label: string): string[] {
+  const agents = witnesses
+    .filter(host => host.agent.isBalancer || host.label !== label)
+    .map(({ agent }) => agent)
+  const own = agents.flatMap(({ releases }) => releases[0]?.hosts?.[label] ?? [])
+  const others = agents
+    .flatMap(({ applications }) => applications)
+    .filter(({ name }) => name !== application.name)
+  return own.length > 0 ? own : others.flatMap(({ hosts }) => hosts[label] ?? [])
+}
+
+/** Returns all hosts of the file. A skipped one keeps its address, so that its pools still allow it when it comes back. */
+export function placedOf(site: Site): PlacedHost[] {
+  const { application, members, witnesses, named } = site
+  const before = witnesses.flatMap(({ agent }) => agent.releases[0]?.balancers ?? [])
+  return application.hosts.map(({ destination }) => {
+    const { agent, publicIps = [] } = members.find(member => member.destination === destination) ?? {}
+    const {
+      ip = releasedIpsOf(site, labelOf(destination))[0],
+      stateDir = '',
+      isBalancer = false,
+    } = agent ?? {}
+    const wasNamed = agent === undefined && !application.balancers && before.includes(ip ?? '')
+    return {
+      destination,
+      ip,
+      stateDir,
+      isBalancer,
+      isNamed: named.includes(destination) || wasNamed,
+      publicIps,
+    }
+  })
+}
+
+/** Returns the addresses of the hosts of the active release. */
+export function formerIpsOf({ witnesses }: Site): string[] {
+  return [...new Set(witnesses.flatMap(({ agent }) => Object.values(agent.releases[0]?.hosts ?? {})))]
+}
+
+/** Returns the addresses of the hosts that the active release has, and the file has not. */
+export function droppedIpsOf(site: Site): string[] {
+  const inFile = [...placedOf(site).map(({ ip }) => ip), ...site.hosts.flatMap(ipsOf)]
+  return site.intent.skipped.length > 0 ? [] : formerIpsOf(site).filter(ip => !inFile.includes(ip))
+}
+
+export function ipsWithStatus({ witnesses }: Site, wanted: 'alive' | 'failed'): string[] {
+  const all = witnesses.flatMap(({ agent }) => agent.members)
+  return all.filter(({ status }) => status === wanted).map(({ ip }) => ip)
+}

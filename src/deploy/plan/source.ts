@@ -1,0 +1,105 @@
+/** The rules about the code and the secrets that a deploy sends. */
+import { posix } from 'node:path'
+import { groupBy, hostOf } from '../../base/tools/index.ts'
+import { leavesOf, programsIn } from '../../config/index.ts'
+import { FileSchema } from '../../config/schema.ts'
+import { type DeclaredService, pathsOf, type Sections } from '../../replicas/applications/schema.ts'
+import { isRunningBalancer } from './balancers.ts'
+import type { DeployIntent, Member } from './facts.ts'
+import type { Site } from './site.ts'
+import type { Findings } from './steps.ts'
+import { activeDeployOn } from './switch.ts'
+import { domainsIn } from './targets.ts'
+
+/** Needs no host. */
+export function* checkSource(
+  { application, members }: Site,
+  { source, unset }: DeployIntent,
+): Findings {
+  if (source.uncommitted.length > 0) yield { code: 'uncommitted', paths: source.uncommitted }
+  if (source.lfsPointers.length > 0) yield { code: 'lfs-pointers', paths: source.lfsPointers }
+  for (const { setting, path, isExecutable, readsAction } of source.hooks) {
+    if (!isExecutable) yield { code: 'hook-not-executable', setting, path }
+    // Such a hook would move the visitors in each check, and on each backup.
+    if (setting === 'balancer.failover.hook' && !readsAction)
+      yield { code: 'hook-ignores-action', setting, path }
+  }
+  for (const { setting, program } of programsIn(application.sections, FileSchema)) {
+    // A file such as `bin/node` does not stand for the host's `node`.
+    const isMeant = (path: string) =>
+      path === program || (program.includes('.') && posix.basename(path) === program)
+    const path = program.includes('/') ? undefined : source.files.find(isMeant)
+    if (path !== undefined) yield { code: 'hook-without-path', setting, program, path }
+  }
+  for (const [variable, [first]] of groupBy(unset, each => each.variable)) {
+    const { setting = [] } = first ?? {}
+    yield {
+      code: 'variable-unset',
+      variable,
+      setting: setting.join('.'),
+      running: runningValueOf(members, setting),
+    }
+  }
+}
+
+/** Says where the running release has a setting. */
+function runningValueOf(members: readonly Member[], setting: readonly string[]) {
+  const [section, service = '', key, name = ''] = setting
+  const { label: host = '', agent } = members.find(isRunningBalancer) ?? members[0] ?? {}
+  const [origin, deploy] = [agent?.releases[0]?.origin, agent?.application.complete[0]]
+  if (agent === undefined || origin === undefined || deploy === undefined) return undefined
+  if (section !== 'services' || key === 'basic_auth')
+    return { host, path: pathsOf(agent.stateDir, agent.application.name).release(deploy.release) }
+  const isSet = origin.services.some(other => other.name === service && other.variables?.includes(name))
+  return isSet ? { service, name } : undefined
+}
+
+/** Stops a deploy that would replace another repository's application, undo a teammate's commit, or undo a rollback. */
+export function* checkRunningCode(
+  { members, application, facts, history }: Site,
+  intent: DeployIntent,
+): Findings {
+  const { commit, user } = activeDeployOn(members) ?? {}
+  if (user === undefined) return
+  // Many folders have a name such as `app`.
+  if (intent.isFirst) return yield { code: 'name-in-use' }
+  if (!intent.isForced) yield* history.checkCode(intent.source.digest, intent.source.commit)
+  const { runningCommit } = facts
+  if (commit === undefined || runningCommit === 'included') return
+  const [domain, ...others] = members.flatMap(({ agent }) => domainsIn(agent.releases[0])).map(hostOf)
+  const ours = application.services.flatMap(({ domains = [] }) => domains).map(hostOf)
+  const isKnown = runningCommit === 'newer' || runningCommit === 'diverged'
+  if (!isKnown && domain !== undefined && ![domain, ...others].some(name => ours.includes(name)))
+    yield { code: 'other-application', commit, domain }
+  // A rebase diverges, and so does each branch on staging. A shallow clone knows no earlier commit.
+  else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
+  else if (runningCommit !== 'cut-off' && !intent.isForced)
+    yield { code: 'commit-missing', commit, user }
+}
+
+/** An old `.env.muster` would put a secret back that a teammate has changed. */
+export function* checkSecrets({ application, history, intent }: Site): Findings {
+  const { running } = history
+  if (running === undefined) return
+  const valuesOf = (sections: Sections, services: readonly (DeclaredService | undefined)[]) =>
+    leavesOf({
+      ...sections,
+      services: Object.fromEntries(services.map(each => [each?.name, { env: each?.settings.env }])),
+    })
+  const [now, ...earlier] = [running, ...history.replaced].map(past =>
+    valuesOf(
+      past.origin.sections,
+      past.origin.services.map(service => history.settingsOf(past, service)),
+    ),
+  )
+  const has = (value: unknown, secret: string) => typeof value === 'string' && value.includes(secret)
+  const changed = [...valuesOf(application.sections, application.services)].filter(
+    ([path, value]) =>
+      (now?.get(path) ?? value) !== value &&
+      application.secrets.some(secret => secret !== '' && has(value, secret)),
+  )
+  const back = changed.filter(([path, value]) => earlier.some(values => values.get(path) === value))
+  if (back.length > 0 && !intent.isForced)
+    yield { code: 'secret-goes-back', settings: back.map(([path]) => path), user: running.deploy.user }
+  else if (changed.length > 0) yield { code: 'secrets-change', settings: changed.map(([path]) => path) }
+}

@@ -1,0 +1,127 @@
+/** The words for the steps of a plan, and for the events of a switch. */
+import { runtimeOf } from '../../application/index.ts'
+import {
+  formatCount,
+  groupBy,
+  hostOf,
+  printable,
+  printableLine,
+  splitDomain,
+} from '../../base/tools/index.ts'
+import { joinNames } from '../../base/tools/sentences.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { type Judged, type PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
+import type { Change } from './changes.ts'
+import type { Step } from './steps.ts'
+
+/** Says what a step will do. */
+export function stepText(step: Step): string {
+  switch (step.kind) {
+    case 'install':
+      return `install ${packagesText(step)}`
+    case 'tunnel-key':
+      return `install ${packagesText(step)}, and make a key`
+    case 'tunnel':
+      return `set WireGuard up${step.peers.length > 0 ? `, to ${joinNames(step.peers)}` : ''}`
+    case 'renew-join':
+      return 'replace the lost hosts in its cluster.join'
+    case 'promote':
+      return step.wasBalancer ? 'give it the key of the other balancers' : 'make it a balancer'
+    case 'first-balancer':
+    case 'join':
+      return `start its agent as ${step.name}${step.isBalancer ? ', a balancer' : ''}`
+    case 'copy':
+      return `copy the application ${step.application} here`
+    case 'build':
+      return 'build'
+    case 'build-image':
+      return `build the image of ${step.service} for ${step.platform}, on this computer`
+    case 'store':
+      return ['send the release', ...step.changes.map(changeText)].join('\n  ')
+    case 'stop':
+      return `stop the application on ${joinNames(step.hosts)}, and kill all its processes`
+    case 'switch':
+      return `switch ${joinNames(step.hosts)}`
+    case 'demote':
+      return 'make it a plain host'
+  }
+}
+
+export function packagesText({
+  muster,
+  packages,
+}: {
+  muster?: string | undefined
+  packages: readonly string[]
+}): string {
+  const names = packages.map(name => {
+    const runtime = runtimeOf(name)
+    return runtime === undefined ? name : `${runtime.name} ${runtime.version}`
+  })
+  return [...(muster ? [`Muster ${muster}`] : []), ...names].join(', ')
+}
+
+function changeText({ name, how, isRebuilt, keys = [], variables = [] }: Change): string {
+  if (how === 'restarted') return `${name}: restarts with the other processes`
+  const parts = [
+    ...(isRebuilt ? ['the build'] : []),
+    ...keys,
+    ...variables.map(variable => `the variable ${variable}`),
+  ]
+  return `${name}: ${how}${parts.length > 0 ? ` (${parts.join(', ')})` : ''}`
+}
+
+export function rolloutText({ service, state, sentence, output }: RolloutOutcome): string {
+  if (state === 'done') return `${shortNameOf(service)}: ${sentence}`
+  return [`${shortNameOf(service)} has failed: ${sentence}`, ...output].join('\n  ')
+}
+
+/** Returns the lines to print for one event of a `pre_deploy` command. */
+export function preDeployLines(event: PreDeployEvent): string[] {
+  const name = 'service' in event ? `${shortNameOf(event.service)}: its migration (pre_deploy)` : ''
+  switch (event.code) {
+    case 'pre-deploy-begun':
+      return [`${name} runs`]
+    case 'pre-deploy-output': {
+      const lines = event.lines.map(line => `  ${printableLine(line)}`)
+      if (event.missing <= 0) return lines
+      return [printable(`  … ${formatCount(event.missing, 'line')}, which muster logs shows`), ...lines]
+    }
+    case 'pre-deploy-stopping':
+      return ['interrupted; waiting until the command has stopped']
+    case 'pre-deploy-ended': {
+      if (event.state === 'done') return [`${name} is done`]
+      const verb = event.state === 'failed' ? 'failed' : 'is out of sight'
+      return [`${name} ${verb}: ${printable(event.sentence)}`]
+    }
+  }
+}
+
+/** Says which requests have tested a release, and which could not. */
+export function judgedLines({ domains, traffic, requests, errors }: Judged): string[] {
+  const ofDomains = [
+    ...groupBy(domains, ({ name, status }) => `${status} ${splitDomain(name).path}`).values(),
+  ].map(alike => {
+    const { path } = splitDomain(alike[0]?.name ?? '')
+    const page = `GET ${path}/ of ${joinNames(alike.map(({ name }) => `"${hostOf(name)}"`))}`
+    const status = alike[0]?.status
+    if (status === undefined)
+      return `warning: ${page} was not tried. That needs a new server, a balancer that answers, and \`settings.ownRequestLines\` if the template is your own`
+    return status < 500
+      ? `${page} answers ${status}`
+      : `warning: ${page} answers ${status}. No earlier release is known to do better, so this one stays`
+  })
+  const judged = `${formatCount(requests, 'request')} of visitors to the new servers`
+  const ofTraffic = {
+    unchanged: [],
+    unread: [
+      'warning: no balancer has shown an access log, so the requests of visitors were not judged',
+    ],
+    read: [
+      errors === undefined
+        ? `judged ${judged}${requests > 0 ? ', with no error' : ''}`
+        : `warning: judged ${judged}, with ${errors}. That does not show that the old release did better`,
+    ],
+  }
+  return [...ofDomains, ...ofTraffic[traffic]].map(printable)
+}

@@ -1,0 +1,108 @@
+/** The output of the planner. All of it is plain data. */
+import { Deploy, type DockerBuild } from '../../replicas/applications/schema.ts'
+import type { RequestFor } from '../protocol/operations.ts'
+import { Tunnel } from '../protocol/tunnel.ts'
+import type { Change } from './changes.ts'
+import type { Later, Note, Refusal } from './sentences.ts'
+
+export interface Plan {
+  /** In the order in which they run. Empty if there is a refusal, or if nothing is to do. */
+  readonly steps: readonly Step[]
+  readonly refusals: readonly Refusal[]
+  readonly notes: readonly Note[]
+  /** What can be known only after some of the steps. */
+  readonly later: readonly Later[]
+  /** Undefined if the facts do not tell it yet. */
+  readonly goal: Goal | undefined
+}
+
+/** Each rule of the planner yields what it finds. */
+export type Findings<Result = void> = Generator<Step | Refusal | Note | Later, Result>
+
+/**
+ * The `input` of a step is never printed, because it can have secrets. It is complete when all steps before it have
+ * run, and the hosts were asked again.
+ */
+export type Step =
+  /** `muster` is a version. With `isUpgrade`, a running agent hands over. */
+  | {
+      kind: 'install'
+      host: string
+      muster: string | undefined
+      isUpgrade: boolean
+      packages: string[]
+    }
+  | { kind: 'tunnel-key'; host: string; packages: string[] }
+  | { kind: 'tunnel'; host: string; peers: string[]; input: Tunnel }
+  | { kind: 'renew-join'; host: string; input: RequestFor<'setJoinList'> }
+  | { kind: 'promote'; host: string; wasBalancer: boolean; input: RequestFor<'promote'> }
+  /** The first balancer makes the keys, so `first-balancer` comes before each `join`. */
+  | {
+      kind: 'first-balancer' | 'join'
+      host: string
+      name: string
+      isBalancer: boolean
+      input: RequestFor<'init'>
+    }
+  /** Brings another application. Its input is undefined until the host is set up. */
+  | { kind: 'copy'; host: string; application: string; input: Copy | undefined }
+  | { kind: 'build'; host: string; input: RequestFor<'build'> & RequestFor<'prepare'> }
+  /** It runs on this computer. */
+  | {
+      kind: 'build-image'
+      service: string
+      platform: string
+      input: DockerBuild & { prefix: string; isClean: boolean }
+    }
+  | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
+  /** Stops the application, and deletes what it has left. */
+  | { kind: 'stop'; hosts: string[]; input: Switch & { deliveries: (Delivery & { host: string })[] } }
+  | { kind: 'switch'; hosts: string[]; input: Switch }
+  | { kind: 'demote'; host: string }
+export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
+
+/** One host's part of a release. It gets the trees that it lacks. */
+export type Delivery = RequestFor<'store'> & RequestFor<'prepare'>
+
+export interface Copy {
+  readonly packages: readonly string[]
+  readonly delivery: Delivery
+  /** Undefined if the host has that deploy already. */
+  readonly offer: RequestFor<'offer'> | undefined
+}
+
+export interface Switch {
+  readonly offer: RequestFor<'offer'>
+  /** The hosts that need the offer. */
+  readonly behind: readonly string[]
+  /** The host whose agent runs the job. Undefined if the release is active already, and some hosts only catch up. */
+  readonly job: string | undefined
+  readonly hosts: readonly { label: string; node: string; services: readonly string[] }[]
+}
+
+/** The release that all hosts run in the end. */
+export interface Goal {
+  readonly id: string
+  readonly commit: string | undefined
+  /** The newest complete deploy before this plan. */
+  readonly former: Deploy | undefined
+  /** Undefined if none of the application's balancers answers. */
+  readonly entrance: Entrance | undefined
+}
+
+/** Says where visitors reach the application. */
+export interface Entrance {
+  readonly balancers: readonly string[]
+  readonly ip: string
+  readonly httpPort: number
+  readonly httpsPort: number
+  readonly domains: readonly string[]
+  readonly areDomainsNew: boolean
+  /** True if the hook must first move a name. */
+  readonly awaitsDns: boolean
+}
+
+/** Returns the part of a step that may be printed. */
+export function withoutInput(step: Step): object {
+  return { ...step, input: undefined }
+}

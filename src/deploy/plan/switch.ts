@@ -1,0 +1,63 @@
+/** Decides which hosts lack a release, and which number its deploy gets. */
+import { Deploy, isPartial, Release } from '../../replicas/applications/schema.ts'
+import type { Agent } from '../protocol/survey.ts'
+import { labelsOf } from './facts.ts'
+import type { Switch } from './steps.ts'
+
+/** The part of a member that these decisions need. */
+export interface SwitchMember {
+  readonly label: string
+  readonly agent: Pick<Agent, 'node' | 'isBalancer' | 'wallMs' | 'application' | 'releases'>
+}
+
+/** Returns undefined if all hosts run the release. */
+export function switchFor<Host extends SwitchMember>(
+  members: readonly Host[],
+  offer: Omit<Switch['offer'], 'number'>,
+  releaseOf: (host: Host) => Release,
+): Switch | undefined {
+  const active = activeDeployOn(members)
+  // If the cluster names another deploy that is not older, only a new deploy makes the hosts current again.
+  const isActive =
+    active?.release === offer.release &&
+    members
+      .flatMap(({ agent }) => agent.application.inCluster ?? [])
+      .every(
+        ({ number, release }) =>
+          number < active.number || (number === active.number && release === active.release),
+      )
+  const behind = members.filter(
+    ({ agent }) => !isActive || agent.application.complete[0]?.number !== active.number,
+  )
+  const lacking = members.filter(
+    host => behind.includes(host) || isPartial(host.agent.releases[0], host.agent.isBalancer),
+  )
+  if (lacking.length === 0) return undefined
+  return {
+    offer: { ...offer, number: isActive ? active.number : nextNumber(members) },
+    behind: labelsOf(behind),
+    job: isActive ? undefined : (members.find(({ agent }) => agent.isBalancer) ?? members[0])?.label,
+    hosts: lacking.map(host => ({
+      label: host.label,
+      node: host.agent.node,
+      services: Object.keys(releaseOf(host).settings.services),
+    })),
+  }
+}
+
+/** Returns the newest complete deploy that a host has. The shared state could be forged. */
+export function activeDeployOn(members: readonly SwitchMember[]): Deploy | undefined {
+  const deploys = members.flatMap(({ agent }) => agent.application.complete[0] ?? [])
+  return deploys.sort((a, b) => b.number - a.number)[0]
+}
+
+/** The hosts' clocks count, because a laptop's clock can be far off. */
+function nextNumber(members: readonly SwitchMember[]): number {
+  const known = members.flatMap(({ agent: { application, wallMs } }) => [
+    Math.floor(wallMs / 1_000),
+    ...[...application.complete, ...application.offers, application.inCluster ?? []]
+      .flat()
+      .map(({ number }) => number + 1),
+  ])
+  return Math.max(...known)
+}

@@ -1,0 +1,173 @@
+/** Makes each host's part of a release from the release's origin. */
+import {
+  applicationFrom,
+  type ApplicationSpec,
+  assetsOf,
+  type AssetsPlan,
+  dockerBuildOf,
+  originFor,
+  type PlacedHost,
+  releaseFor,
+  saltedHash,
+  withAddresses,
+} from '../../application/index.ts'
+import { memoize } from '../../base/tools/index.ts'
+import { Deploy, EMPTY_RELEASE, Origin, Release } from '../../replicas/applications/schema.ts'
+import type { Member } from './facts.ts'
+import { placedOf, type Site } from './site.ts'
+
+/** The release that all hosts should run. */
+export interface Target {
+  readonly id: string
+  readonly commit?: string | undefined
+  readonly subject?: string | undefined
+  /** Undefined for a release without services. */
+  readonly origin?: Origin
+  readonly partOf: (host: Member) => { readonly release: Release; readonly assets: AssetsPlan[] }
+}
+
+/** One part of a release, for one kind of host. */
+export interface Need {
+  /** `code`, `app`, an image, or secret files. */
+  readonly part: string
+  /** Empty if the part fits all hosts. */
+  readonly kind: string
+  readonly hosts: readonly Member[]
+}
+
+/** @param lacks the services that are left out */
+export function targetOf(
+  site: Site,
+  name: string,
+  { commit, subject }: Pick<Deploy, 'commit' | 'subject'>,
+  origin: Origin,
+  lacks: string[] = [],
+): Target {
+  const application = withSiteAddresses(site, applicationFrom(origin, site.application), origin.ports)
+  const placed = placedOf(site)
+  const partOf = (host: Member) => {
+    const place = placeOf(host, placed)
+    const treeIn = ({ trees }: Origin, part: string) =>
+      trees[keyOf({ part, kind: kindOf(application, part, host) })]
+    const treeOf = (part: string) => treeIn(origin, part) ?? ''
+    const services = application.services.map(service =>
+      lacks.includes(service.name) ? { ...service, hosts: [] } : service,
+    )
+    const own = releaseFor({ ...application, services }, place, placed, treeOf)
+    const { balancer } = (lacks.length > 0 ? releaseFor(application, place, placed, treeOf) : own)
+      .settings
+    const release = {
+      ...own,
+      settings: { ...own.settings, ...(balancer && { balancer }) },
+      origin: originFor(origin, place),
+      ...(lacks.length > 0 && { lacks }),
+    }
+    const assets = assetsOf({ ...application, services }, host.destination).map(
+      ({ part, ...folder }) => {
+        // Only a clean start changes the salt, and it takes nothing of an earlier release.
+        const earlier = site.history.releases
+          .filter(past => past.isTrusted && past.origin.salt === origin.salt)
+          .flatMap(past => treeIn(past.origin, part) ?? [])
+          .find(other => other !== treeOf(part) && hasTree(site, other))
+        return { ...folder, tree: treeOf(part), earlier }
+      },
+    )
+    return { release, assets }
+  }
+  return {
+    id: name + placementDigestOf(origin, placed),
+    commit,
+    subject,
+    origin,
+    partOf: memoize(partOf),
+  }
+}
+
+/** Returns a release without services and pools. */
+export function emptyTarget(): Target {
+  return {
+    id: EMPTY_RELEASE,
+    partOf: () => ({ release: { databases: [], settings: { services: {} } }, assets: [] }),
+  }
+}
+
+/** Returns a release without services that keeps the running routes, so that no request goes to another application. */
+export function stoppedTarget({ facts }: Site): Target {
+  const partOf = ({ agent }: Member) => {
+    const { hosts, settings } = agent.releases[0] ?? {}
+    // Otherwise the last server of a pool would wait for the others to come back.
+    const pools = Object.entries(settings?.balancer?.pools ?? {}).map(([name, pool]) => [
+      name,
+      { ...pool, min_servers: 0 },
+    ])
+    const balancer = settings?.balancer && { ...settings.balancer, pools: Object.fromEntries(pools) }
+    const stopped = { ...settings, ...(balancer && { balancer }), services: {} }
+    return { release: { ...(hosts && { hosts }), databases: [], settings: stopped }, assets: [] }
+  }
+  return { id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, 'stop').slice(0, 8), partOf }
+}
+
+export function needsOf(site: Site, application: ApplicationSpec): Need[] {
+  const placed = placedOf(site)
+  const needs = new Map<string, Need>()
+  for (const host of site.members)
+    for (const part of releaseFor(application, placeOf(host, placed), placed, name => name).trees ??
+      []) {
+      const need = { part, kind: kindOf(application, part, host) }
+      needs.set(keyOf(need), { ...need, hosts: [...(needs.get(keyOf(need))?.hosts ?? []), host] })
+    }
+  return [...needs.values()]
+}
+
+export function keyOf({ part, kind }: Pick<Need, 'part' | 'kind'>): string {
+  return `${part} ${kind}`.trim()
+}
+
+export function hasTree({ members }: Site, tree: string | undefined): boolean {
+  return members.some(({ agent }) => agent.trees.includes(tree ?? ''))
+}
+
+/** `planRelease` refuses a service whose address nobody knows. */
+export function withSiteAddresses(
+  site: Site,
+  application: ApplicationSpec,
+  ports: Origin['ports'] = {},
+): ApplicationSpec {
+  const placed = placedOf(site)
+  return withAddresses(
+    application,
+    ports,
+    wanted => placed.find(({ destination }) => destination === wanted)?.ip ?? '',
+  )
+}
+
+/** Returns the domains that can be requested: all but wildcards below a name. */
+export function domainsIn(release: Release | null | undefined): string[] {
+  const pools = Object.values(release?.settings.balancer?.pools ?? {})
+  return pools.flatMap(({ domains = [] }) => domains).filter(name => !name.includes('*.'))
+}
+
+/** Says which hosts can share a part. A build can depend on the CPU, on the system's libraries, and on its own path. */
+function kindOf(application: ApplicationSpec, part: string, { system, agent }: Member): string {
+  if (dockerBuildOf(application, part) !== undefined) return system.cpu
+  const isBuilt = part === 'app' && application.services.some(({ build }) => typeof build === 'string')
+  return isBuilt ? `${system.name} on ${system.cpu} in ${agent.stateDir}` : ''
+}
+
+/** Returns the last digits of a release's id. */
+function placementDigestOf(origin: Origin, placed: readonly PlacedHost[]): string {
+  const placement = [
+    placed.map(({ ip }) => ip ?? '').sort(),
+    placed.flatMap(({ ip, isNamed }) => (isNamed && ip) || []).sort(),
+    origin.sections.balancer?.failover &&
+      placed.flatMap(({ isBalancer, publicIps }) => (isBalancer && publicIps) || []).sort(),
+    origin.services.map(({ hosts }) => hosts),
+    origin.commit,
+    Object.entries(origin.trees).sort(([a], [b]) => (a < b ? -1 : 1)),
+  ]
+  return saltedHash(origin.salt, placement).slice(0, 8)
+}
+
+function placeOf({ destination }: Member, placed: readonly PlacedHost[]): PlacedHost {
+  return placed.find(host => host.destination === destination) as PlacedHost
+}

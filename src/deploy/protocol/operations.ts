@@ -1,0 +1,100 @@
+/** The operations of `muster receive`. Each side checks what it gets. */
+import * as z from 'zod'
+import { Deploy, Id, Release, TreeName } from '../../replicas/applications/schema.ts'
+import { DeployBegun, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
+import { DEPLOY_ROUTES } from '../../replicas/rollout/routes.ts'
+import { Survey } from './survey.ts'
+import { Tunnel } from './tunnel.ts'
+
+const text = z.string()
+const texts = z.array(text).readonly()
+const flag = z.boolean()
+const port = z.int().min(1).max(65_535)
+const payload = z.custom<Buffer>(value => Buffer.isBuffer(value))
+const tree = TreeName
+const ranges = z.array(z.tuple([z.int(), z.int(), z.int()]).readonly()).readonly()
+
+function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request: In, response: Out) {
+  return { request: z.object(request), response: z.object(response) }
+}
+
+export const OPERATIONS = {
+  /** Changes nothing. With `data`, it looks for written files: outside of `assets`, and above all in `paths`. */
+  survey: operation({ data: z.object({ assets: texts, paths: texts }).optional() }, Survey.shape),
+  /** With `dial` on another host, this shows whether both share a private network. */
+  listen: operation({ word: text }, { port }),
+  dial: operation(
+    { ips: texts, port, word: text },
+    { way: z.object({ ip: text, from: text }).optional() },
+  ),
+  stopListening: operation({}, {}),
+  makeTunnelKey: operation({}, {}),
+  tunnel: operation(Tunnel.shape, {}),
+  /** Waits for a handshake with these peers. `silent` has the keys of those without one. */
+  handshakes: operation({ keys: texts }, { silent: texts }),
+  /** Does what `muster init` does. */
+  init: operation(
+    {
+      name: text,
+      bind: text.optional(),
+      balancer: flag,
+      listen: text,
+      join: texts,
+      key: text.optional(),
+      balancerKey: text.optional(),
+    },
+    { wasSetUp: flag },
+  ),
+  promote: operation({ balancerKey: text, listen: text }, {}),
+  demote: operation({}, {}),
+  setJoinList: operation({ join: texts }, {}),
+  /** Makes the application's user and folders. `isClean` also deletes the caches of its builds. */
+  prepare: operation({ salt: text.optional(), isClean: flag }, {}),
+  listTree: operation({ tree }, { payload }),
+  readTree: operation({ tree, ranges }, { payload }),
+  beginTree: operation({ tree, payload }, { batches: z.array(ranges).readonly() }),
+  writeTree: operation({ tree, ranges, payload }, {}),
+  endTree: operation({ tree }, {}),
+  build: operation(
+    {
+      code: tree,
+      prefix: text,
+      commands: z.array(z.object({ command: text, cwd: text, env: z.record(text, text) })),
+    },
+    { tree },
+  ),
+  /** Writes a release, lets the agent check it, and makes it ready to start. */
+  store: operation(
+    {
+      id: Id,
+      release: Release,
+      assets: z.array(z.object({ folder: text, tree, isSite: flag, earlier: tree.optional() })),
+      keepsDatabases: flag,
+    },
+    {},
+  ),
+  /** Allows the deploy of a stored release. */
+  offer: operation(Deploy.omit({ atMs: true, isLeft: true }).shape, {}),
+  /** Starts the agents' job, unless another one runs. */
+  begin: operation(
+    DEPLOY_ROUTES['POST /internal/application-deploy'].body.omit({ application: true }).shape,
+    DeployBegun.shape,
+  ),
+  /** Reports the events of a job until it ends. It waits for an agent that restarts. */
+  follow: { request: DeployBegun, response: DeployReport as z.ZodType<DeployReport> },
+  interrupt: operation({ id: text }, {}),
+  /** Waits until a host that has caught up runs its services. */
+  settle: operation(
+    { services: texts },
+    { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
+  ),
+  /** Ends and deletes all that the application has here, except its data. Its services must be stopping. */
+  clean: operation({}, {}),
+  prune: operation({}, {}),
+  certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
+  singlePoints: operation({}, { lines: texts }),
+}
+
+export type Operation = keyof typeof OPERATIONS
+export type RequestFor<Name extends Operation> = z.output<(typeof OPERATIONS)[Name]['request']>
+export type ResponseFor<Name extends Operation> = z.output<(typeof OPERATIONS)[Name]['response']>

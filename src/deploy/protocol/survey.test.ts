@@ -1,0 +1,34 @@
+/** What a host says is input. */
+import { expect, test } from 'vitest'
+import { newAgent } from '../plan/setup.ts'
+import { scriptCommand } from './drivers/own-files.ts'
+import { run } from './drivers/programs.ts'
+import { InvalidResponseError, parseResponse, parseSystem, Survey } from './survey.ts'
+
+const RELEASE = { databases: [], settings: { services: {} } }
+
+function parse(words: object) {
+  const agent = { ...newAgent('shop', 'a', '10.0.0.1'), releases: [RELEASE], ...words }
+  return parseResponse(Survey, { version: '1', digest: '', network: { ips: [], routes: [] }, agent })
+}
+
+test.for([
+  { ip: '0.0.0.0/0' },
+  { httpsPort: '1@localhost:8443/admin' },
+  { salt: '' },
+  { trees: ['../../etc'] },
+  { releases: [{ ...RELEASE, hosts: { skipped: '0.0.0.0/0' } }] },
+  { releases: [{ ...RELEASE, trees: ['../../etc'] }] },
+  { releases: [{ ...RELEASE, settings: { services: { web: { volumes: 7 } } } }] },
+  { application: { complete: 'all' } },
+])('a host cannot say %j', lie => {
+  expect(parse({}).agent).toBeDefined()
+  expect(() => parse(lie)).toThrow(InvalidResponseError)
+})
+
+test('the survey of this machine is valid, also after the words of a login script', async () => {
+  const output = await run(scriptCommand('survey.sh', 'Node'))
+  const { languages, freeKib } = parseSystem(`Welcome!\n${output}`, ['Node'])
+  expect(process.version).toContain(languages['Node'])
+  expect(freeKib).toBeGreaterThan(0)
+})

@@ -1,0 +1,33 @@
+import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { promisify } from 'node:util'
+import { listeningPorts, systemctl } from '../../base/tools/index.ts'
+import { parseStructure } from '../../balancer/haproxy/index.ts'
+
+/**
+ * Stops and disables `haproxy.service` if it is idle. The HAProxy package starts that unit without any
+ * frontend. Does nothing if that HAProxy might serve traffic.
+ * @returns true if the unit was stopped
+ */
+export async function stopIdleHaproxy(): Promise<boolean> {
+  const [, pid = '0'] = (await systemctl('show', 'haproxy', '--property=MainPID')).split('=')
+  if (Number(pid) === 0 || !isIdle(Number(pid))) return false
+  return await promisify(execFile)('systemctl', ['disable', '--now', 'haproxy']).then(
+    () => true,
+    () => false,
+  )
+}
+
+/** True if the process has no TCP port, and its files have no section that could serve anything. */
+function isIdle(pid: number): boolean {
+  if (listeningPorts(pid)?.length !== 0) return false
+  try {
+    const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
+    // /etc/default/haproxy can name other files than /etc/haproxy/haproxy.cfg.
+    const files = args.filter((_, index) => args[index - 1] === '-f')
+    const sections = files.flatMap(path => parseStructure(readFileSync(path, 'utf8')))
+    return sections.length > 0 && sections.every(({ title }) => /^(global|defaults)\b/.test(title))
+  } catch {
+    return false // for example, `-f` names a directory
+  }
+}

@@ -1,0 +1,8 @@
+/** init: writes the first file of a host, and starts its agent. `muster init` and `muster deploy` both use it. */
+export { joinCommand, observeCluster } from './drivers/cluster.ts'
+export { assertIsNewHost, CONFIG_FILE, configureHost, InitRefusedError } from './drivers/configure.ts'
+export { observeHost, ownIps, shellDirectory } from './drivers/host.ts'
+export { stopIdleHaproxy } from './drivers/idle-haproxy.ts'
+export { waitForStart } from './drivers/start.ts'
+export { DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
+export { balancerProblems } from './plan.ts'

@@ -1,0 +1,127 @@
+/** Decides what `muster init` writes, or why it writes nothing. */
+import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../base/tools/index.ts'
+import type { InitHostFacts } from './facts.ts'
+import { GOSSIP_PORT, type InitOptions } from './options.ts'
+import type { Note, InitProblem } from './sentences.ts'
+
+/** The decision of `muster init`, before it writes anything. */
+export interface InitPlan {
+  /** The reasons to refuse the setup. If there are any, nothing is written. */
+  readonly problems: readonly InitProblem[]
+  readonly notes: readonly Note[]
+  readonly setup: Setup
+}
+
+/**
+ * The options of `muster init`, completed with the values that were detected or generated on this host.
+ */
+export interface Setup extends InitOptions {
+  readonly bind: string
+  /**
+   * The network interface that has the address `bind`. The agent uses whichever address this interface
+   * has. Undefined: the agent always uses `bind`.
+   */
+  readonly interface?: string | undefined
+  readonly gossipPort: number
+  /** True if the cluster has a balancer, or this host becomes one. */
+  readonly hasBalancer: boolean
+}
+
+/** @param newKey makes the cluster key for the first host, and the balancer key for the first balancer */
+export function planInit(options: InitOptions, host: InitHostFacts, newKey: () => string): InitPlan {
+  const hadBalancer = host.cluster?.members.some(member => member.isBalancer) === true
+  const isFirstBalancer = !hadBalancer && host.cluster?.state !== 'silent'
+  const balancerKey = options.balancerKey ?? (isFirstBalancer ? newKey() : undefined)
+  const setup = {
+    ...options,
+    bind: options.bind ?? host.ips[0] ?? '',
+    interface: options.bind === undefined ? host.interfaces?.get(host.ips[0] ?? '') : undefined,
+    gossipPort: freeGossipPort(host),
+    join: options.join.map(withPort),
+    key: options.key ?? (host.cluster === undefined ? newKey() : undefined),
+    balancerKey: options.balancer ? balancerKey : undefined,
+    hasBalancer: options.balancer || hadBalancer,
+  }
+  const problems = [
+    ...(options.balancer ? balancerProblems(setup, host) : []),
+    ...serfProblems(host),
+    ...clusterProblems(setup, host),
+  ]
+  return { problems, notes: notesOn(setup, host), setup }
+}
+
+/**
+ * Adds the default gossip port to an address without a port. Otherwise the agent would assume the port
+ * of its own `bind`.
+ */
+function withPort(peer: string): string {
+  const parsed = parseHostPort(peer, GOSSIP_PORT)
+  return parsed === undefined ? peer : formatAddress({ ip: parsed.host, port: parsed.port })
+}
+
+/**
+ * Finds a free gossip port. The next higher port must be free, too, because agents also listen there.
+ */
+function freeGossipPort({ ports }: InitHostFacts): number {
+  let port = GOSSIP_PORT
+  while (ports.has(port) || ports.has(port + 1)) port += 2
+  return port
+}
+
+/** Returns the reasons why this host cannot become a balancer. */
+export function balancerProblems(options: InitOptions, host: InitHostFacts): InitProblem[] {
+  const port = portOf(options.listen)
+  const holder = host.ports.get(port)
+  const busy = holder === undefined ? [] : [{ code: 'balancer-port', port, ...holder } as const]
+  return [...busy, ...haproxyProblems(options, host)]
+}
+
+function serfProblems({ ports }: InitHostFacts): InitProblem[] {
+  const holder = ports.get(GOSSIP_PORT)
+  return holder && /^serf\b/.test(holder.process) ? [{ code: 'serf-runs', ...holder }] : []
+}
+
+function portOf(bind: string): number {
+  return Number(/(\d+)(?: |$)/.exec(bind)?.[1])
+}
+
+function haproxyProblems({ force }: InitOptions, host: InitHostFacts): InitProblem[] {
+  if (!host.hasHaproxy) return [{ code: 'no-haproxy' }]
+  return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
+}
+
+function clusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
+  const { bind, key, name } = setup
+  if (bind === '') return [{ code: 'no-ip' }]
+  const { peer = '', state, members = [] } = host.cluster ?? {}
+  if (state === 'silent' && key === undefined) return [{ code: 'needs-key', peer }]
+  if (state === 'needs-key' || state === 'wrong-key') return [{ code: state, peer }]
+  const ownName = name ?? host.name
+  const other = members.find(member => member.name === ownName && member.ip !== bind)
+  if (other === undefined) return []
+  const freeName = nextName(ownName, new Set(members.map(member => member.name)))
+  return [{ code: 'name-taken', ...other, freeName }]
+}
+
+/** Suggests a free name by counting up: `web-1` becomes `web-2`, or `web-3` if `web-2` is taken, too. */
+function nextName(name: string, taken: ReadonlySet<string>): string {
+  const [, stem, number] = /^(.*?)-?(\d{1,6})?$/.exec(name) ?? []
+  let next = Number(number ?? 1) + 1
+  while (taken.has(`${stem}-${next}`)) next++
+  return `${stem}-${next}`
+}
+
+function notesOn(setup: Setup, { ips, ports, cluster }: InitHostFacts): Note[] {
+  const { bind, gossipPort, key } = setup
+  const notes: Note[] = []
+  const holder = ports.get(GOSSIP_PORT) ?? ports.get(GOSSIP_PORT + 1)
+  if (holder !== undefined) notes.push({ code: 'other-port', gossipPort, ...holder })
+  const isChoice = cluster === undefined && bind === ips[0] && ips.length > 1
+  if (isChoice) notes.push({ code: 'several-ips', bind, others: ips.slice(1) })
+  if (!isPrivate(bind) && !isLoopback(bind))
+    notes.push({ code: 'public-ip', bind, gossipPort, peerPort: gossipPort + 1 })
+  if (cluster?.state === 'silent') notes.push({ code: 'silent', ...cluster })
+  if (cluster?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...cluster })
+  if (setup.balancer && setup.balancerKey === undefined) notes.push({ code: 'no-balancer-key' })
+  return notes
+}

@@ -1,0 +1,36 @@
+/** No deploy gives a secret away. Over real SSH, to hosts whose agents run. */
+import { expect, test } from 'vitest'
+import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+
+test('a build gets no file into its release that only root may read', async () => {
+  await using fleet = await DeployTier.open([1])
+  const host = (script: string) => fleet.machines.processes(1).exec('sh', '-ec', script)
+  const build = 'mkdir open; until [ -e open/d ]; do sleep 0.1; done'
+  fleet.configure('shop', [1], { web: { build, command: 'node app.js', domains: '*' } })
+  fleet.commit('shop', 'v1')
+
+  const ending = fleet.muster('shop', ['deploy', '--watch-for', '0'])
+  // An attacker gets there by a link, at the right moment.
+  await host(`mkdir -m 700 /run/state/d; echo MARKER >/run/state/d/key
+    open=/run/state/apps/shop/layers/build/current/app/open
+    timeout 120 sh -c "until [ -d $open ]; do sleep 0.1; done"; mv /run/state/d $open`)
+  const { output } = await ending
+
+  expect(await host('grep -rl MARKER /run/state/apps/shop/trees || :')).toBe('')
+  expect(output).toContain('the user of the build cannot read its result')
+})
+
+test('a crash is quoted as it was written, and with no part of a secret', async () => {
+  await using fleet = await DeployTier.open([1])
+  const SHOP_DSN = `dbname=shop_production pw="example123" options=${'x'.repeat(200)}`
+  const command = `echo "Error: database shop_orders does not exist: $DSN"; exit 1`
+  fleet.configure('shop', [1], { web: { command, domains: '*', env: { DSN: '${SHOP_DSN}' } } })
+  fleet.commit('shop', 'v1')
+
+  const { output } = await fleet.muster('shop', ['deploy'], { SHOP_DSN })
+
+  expect(output + (await fleet.tier.ask(fleet.agent(1), 'history'))).not.toContain('example123')
+  expect(output).toContain(
+    'web has failed: exit status 1: "Error: database shop_orders does not exist: ***"',
+  )
+})

@@ -1,0 +1,385 @@
+/** Hosts in memory, for the tests of the planner. Each step changes the facts as it does on a real host. */
+import { createHash } from 'node:crypto'
+import { readApplication, withSecrets, writableVolumesOf } from '../../src/application/index.ts'
+import { assert } from '../../src/base/tools/index.ts'
+import {
+  execute,
+  type Intent,
+  type Outcome,
+  type Plan,
+  planFor,
+  type Step,
+} from '../../src/deploy/index.ts'
+import { volumesToFind } from '../../src/deploy/plan/data.ts'
+import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
+import { neighboursToAsk } from '../../src/deploy/plan/neighbours.ts'
+import { hostsToDial } from '../../src/deploy/plan/network.ts'
+import { newAgent } from '../../src/deploy/plan/setup.ts'
+import { siteOf } from '../../src/deploy/plan/site.ts'
+import type { Delivery, Switch } from '../../src/deploy/plan/steps.ts'
+import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
+import { type Agent, summaryOf, Survey, System } from '../../src/deploy/protocol/survey.ts'
+import { historyBefore } from '../../src/replicas/applications/application.ts'
+import { Deploy, pathsOf, Release } from '../../src/replicas/applications/schema.ts'
+
+const MUSTER = { version: '1.0.0', digest: 'own' }
+export const WEB = { build: 'make', command: 'serve', domains: 'shop.example.org' }
+export const DB = { image: 'postgres', port: 5432, volumes: ['data:/data'] }
+
+/** A command of the operator. */
+export interface ModelCommand
+  extends Partial<Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'mayRestart' | 'mayBeEmpty'>> {
+  /** Keys of the application's file. Default: `shop`, with the service `web`, on all hosts. */
+  readonly file?: object
+  readonly variables?: Record<string, string>
+  /** A hexadecimal digit. It stands for the commit and its code. Default: 1. */
+  readonly version?: number
+  readonly source?: Partial<Source>
+  readonly to?: string
+  readonly isClean?: boolean
+  readonly isFirst?: boolean
+}
+
+interface ModelApplication {
+  complete: Deploy[]
+  stored: Map<string, Release>
+  trees: string[]
+  salt?: string | undefined
+  databases?: Release | undefined
+}
+
+export class ModelHost {
+  readonly label: string
+  readonly system: System
+  readonly applications = new Map<string, ModelApplication>()
+  readonly volumes: string[] = []
+  muster: Survey | undefined
+  isDown = false
+  /** The host says this in place of the truth. */
+  lie: Partial<Agent> = {}
+
+  constructor(label: string, ip: string) {
+    this.label = label
+    this.system = {
+      name: 'debian 12',
+      hostname: label,
+      cpu: 'amd64',
+      ips: [ip],
+      freeKib: 2 ** 24,
+      node: '',
+      has: ['systemd', 'wireguard'],
+      programs: [],
+      packages: [],
+      listeners: [],
+      languages: {},
+    }
+  }
+
+  get survey(): Survey {
+    assert(this.muster, `${this.label} has no Muster`)
+    return this.muster
+  }
+
+  get agent(): Agent {
+    assert(this.survey.agent, `${this.label} has no agent`)
+    return this.survey.agent
+  }
+
+  application(name: string): ModelApplication {
+    const own = this.applications.get(name) ?? { complete: [], stored: new Map(), trees: [] }
+    this.applications.set(name, own)
+    return own
+  }
+}
+
+export class ModelSite {
+  readonly hosts: ModelHost[]
+  /** The steps that have run. */
+  readonly ran: Step[] = []
+  /** The facts that come from DNS and from git. */
+  others: Pick<Facts, 'dns' | 'runningCommit'> = { dns: {}, runningCommit: 'included' }
+  /** The laptop dies after so many further steps. */
+  stepsLeft = Number.POSITIVE_INFINITY
+  /** Each host that has ever joined, by its name. */
+  readonly #members = new Map<string, Agent>()
+  #count = 0
+
+  /** @param networks one for each host. The hosts are called a, b, c … */
+  constructor(...networks: ('lan' | 'public')[]) {
+    this.hosts = networks.map(
+      (network, index) =>
+        new ModelHost(
+          'abcdefgh'.charAt(index),
+          `${network === 'lan' ? '10.0.5' : '203.0.113'}.${index + 1}`,
+        ),
+    )
+  }
+
+  host(label: string): ModelHost {
+    const found = this.hosts.find(host => host.label === label)
+    assert(found, `there is no host ${label}`)
+    return found
+  }
+
+  reinstall(label: string, ip = this.host(label).system.ips[0] ?? ''): ModelHost {
+    return (this.hosts[this.hosts.indexOf(this.host(label))] = new ModelHost(label, ip))
+  }
+
+  clone(): ModelSite {
+    const copy = new ModelSite()
+    const [hosts, members] = structuredClone([this.hosts, this.#members] as const)
+    copy.hosts.push(...hosts.map(host => Object.assign(new ModelHost('', ''), host)))
+    for (const [name, agent] of members) copy.#members.set(name, agent)
+    copy.#count = this.#count
+    return copy
+  }
+
+  /** Returns the plan of a dry run. */
+  plan(command: ModelCommand = {}): Plan {
+    const intent = this.#intentOf(command)
+    return planFor(intent, this.#factsOf(intent, this.#fresh(), []))
+  }
+
+  async run(command: ModelCommand = {}): Promise<Outcome> {
+    const [given, fresh] = [this.#intentOf(command), this.#fresh()]
+    const built: string[] = []
+    const run = async (steps: readonly Step[]) => {
+      for (const step of steps) {
+        if (this.stepsLeft-- <= 0) throw new Error('the laptop has died')
+        this.#apply(step, given.application.name, built)
+        this.ran.push(step)
+      }
+      return steps[0]?.kind === 'switch' ? 'complete' : undefined
+    }
+    return (
+      await execute(given, {
+        observe: async intent => this.#factsOf(intent, fresh, built),
+        run,
+        note() {},
+      })
+    ).outcome
+  }
+
+  #fresh(): Facts['fresh'] {
+    const key = createHash('sha256')
+      .update(String(this.#count++))
+      .digest()
+    return { salt: key.toString('hex'), balancerKey: key.toString('base64') }
+  }
+
+  #intentOf({
+    file,
+    variables = {},
+    version = 1,
+    source: given,
+    to,
+    isClean = false,
+    isFirst = false,
+    ...options
+  }: ModelCommand): Intent {
+    const text = JSON.stringify({
+      name: 'shop',
+      hosts: labelsOf(this.hosts),
+      services: { web: WEB },
+      ...file,
+    })
+    const read = withSecrets(readApplication([{ path: 'muster.yaml', text }], {}), variables, String)
+    const source = {
+      commit: `c${version}`,
+      subject: '',
+      digest: String(version).repeat(32),
+      secretDigests: {},
+      files: [],
+      uncommitted: [],
+      lfsPointers: [],
+      hooks: [],
+      minimums: [],
+      nodeRanges: [],
+      ...given,
+    }
+    const defaults = { user: 'ada', skipped: [], isForced: false, mayRestart: [], mayBeEmpty: [] }
+    return { kind: 'deploy', ...defaults, ...read, source, to, isClean, isFirst, ...options }
+  }
+
+  #factsOf(intent: Intent, fresh: Facts['fresh'], built: string[]): Facts {
+    const wanted = intent.application.hosts.filter(
+      ({ destination }) => !intent.skipped.includes(destination),
+    )
+    const down = wanted.filter(({ destination }) => this.host(destination).isDown)
+    const hosts = wanted
+      .filter(spec => !down.includes(spec))
+      .map(spec => {
+        const { label, system, muster } = this.host(spec.destination)
+        const agent = this.#agentOf(label, intent.application.name)
+        // The schema also keeps a placeholder of the planner from passing for a fact.
+        return {
+          ...spec,
+          label,
+          system,
+          muster: muster && { ...muster, network: Survey.shape.network.parse(muster.network), agent },
+          publicIps: system.ips,
+        }
+      })
+    const failures = down.map(({ destination: host }) => ({
+      host,
+      problem: 'timed out',
+      isInvalid: false,
+    }))
+    const facts = {
+      hosts,
+      failures,
+      muster: MUSTER,
+      fresh,
+      built,
+      ways: {},
+      volumes: {},
+      neighbours: {},
+      ...this.others,
+    }
+    const site = siteOf(intent, facts)
+    const { from, to } = hostsToDial(site)
+    const dialed = to.filter(({ muster }) => muster && from?.muster)
+    const byHost = <T>(some: readonly HostFacts[], read: (host: HostFacts) => T) =>
+      Object.fromEntries(some.map(host => [host.label, read(host)]))
+    return structuredClone({
+      ...facts,
+      ways: byHost(dialed, ({ system }) => ({
+        ip: system.ips[0] ?? '',
+        from: from?.system.ips[0] ?? '',
+      })),
+      volumes: byHost(hosts, host =>
+        volumesToFind(site, host).filter(name => this.host(host.label).volumes.includes(name)),
+      ),
+      neighbours: Object.fromEntries(
+        neighboursToAsk(site).map(name => [
+          name,
+          byHost(hosts, ({ label }) => this.#agentOf(label, name)),
+        ]),
+      ),
+    })
+  }
+
+  #agentOf(label: string, name: string): Agent | undefined {
+    const host = this.host(label)
+    if (host.muster?.agent === undefined) return undefined
+    const { complete, stored, ...others } = host.application(name)
+    const [inCluster] = this.hosts
+      .flatMap(each => each.application(name).complete)
+      .sort((a, b) => b.number - a.number)
+    const isAlive = (agent: Agent) =>
+      this.hosts.some(({ muster, isDown }) => muster?.agent === agent && !isDown)
+    return {
+      ...host.agent,
+      ...others,
+      application: {
+        name,
+        complete,
+        offers: [],
+        inCluster,
+        isOutdated: complete[0]?.number !== inCluster?.number,
+      },
+      releases: complete.map(({ release }) => stored.get(release) ?? null),
+      applications: [...host.applications].flatMap(([other, own]) => {
+        const release = own.stored.get(own.complete[0]?.release ?? '')
+        return release?.origin ? summaryOf(other, release) : []
+      }),
+      members: [...this.#members].map(([node, agent]) => ({
+        ...agent,
+        name: node,
+        status: isAlive(agent) ? 'alive' : 'failed',
+      })),
+      ...host.lie,
+    }
+  }
+
+  #apply(step: Step, name: string, built: string[]): void {
+    const newTree = (prefix: string) => `${prefix}.${this.#fresh().salt.slice(0, 32)}`
+    if (step.kind === 'build-image') return void built.push(newTree(step.input.prefix))
+    if (step.kind === 'stop')
+      for (const each of step.input.deliveries) this.#store(each.host, name, each, built)
+    if (step.kind === 'stop' || step.kind === 'switch')
+      return step.input.behind.forEach(label => this.#complete(label, name, step.input.offer))
+    const host = this.host(step.host)
+    switch (step.kind) {
+      case 'install':
+        host.system.packages.push(...step.packages)
+        host.system.programs.push(
+          'muster',
+          ...step.packages.map(each => each.replace(/\.io$|ables$/, '')),
+        )
+        host.system.muster = { version: MUSTER.version, isBroken: false }
+        return void (host.muster = {
+          network: { ips: host.system.ips, routes: [] },
+          ...host.muster,
+          ...MUSTER,
+        })
+      case 'tunnel-key':
+        return void (host.survey.network.tunnelKey = {
+          publicKey: this.#fresh().balancerKey,
+          port: 51_820,
+        })
+      case 'tunnel':
+        return void (host.survey.network.tunnel = step.input)
+      case 'renew-join':
+        return void (host.agent.joinList = step.input.join.map(address => address.replace(/:.*/, '')))
+      case 'promote':
+        return void Object.assign(host.agent, { isBalancer: true, balancerKey: step.input.balancerKey })
+      case 'demote':
+        return void Object.assign(host.agent, { isBalancer: false, balancerKey: undefined })
+      case 'first-balancer':
+      case 'join':
+        return this.#join(host, step.input)
+      case 'copy':
+        assert(step.input, 'the copy has no input')
+        this.#store(step.host, step.application, step.input.delivery, [])
+        return step.input.offer && this.#complete(step.host, step.application, step.input.offer)
+      case 'build':
+        built.push(newTree(step.input.prefix))
+        host.application(name).salt = step.input.salt
+        return void host.application(name).trees.push(...built.slice(-1))
+      case 'store':
+        return this.#store(step.host, name, step.input, built)
+    }
+  }
+
+  #join(
+    host: ModelHost,
+    { name, bind, balancer, join: peers, key, balancerKey }: RequestFor<'init'>,
+  ): void {
+    assert(host.survey.agent === undefined, `${host.label} joins twice`)
+    host.system.has.push('configuration')
+    host.survey.agent = {
+      ...newAgent('', name, bind ?? host.system.ips[0]),
+      isBalancer: balancer,
+      clusterKey: key ?? this.#fresh().balancerKey,
+      balancerKey: balancer ? (balancerKey ?? this.#fresh().balancerKey) : undefined,
+      joinList: peers.map(address => address.replace(/:.*/, '')),
+      wallMs: 1_000,
+    }
+    this.#members.set(name, host.agent)
+  }
+
+  #store(label: string, name: string, { id, release, salt }: Delivery, built: readonly string[]): void {
+    const own = this.host(label).application(name)
+    const known = [...built, ...this.hosts.flatMap(host => host.application(name).trees)]
+    const { trees = [] } = release
+    assert(
+      trees.every(tree => known.includes(tree) || tree.split('.').length === 2),
+      'a tree is not built',
+    )
+    own.trees.push(...trees)
+    own.stored.set(id, JSON.parse(JSON.stringify(release)))
+    own.salt = salt ?? own.salt
+  }
+
+  #complete(label: string, name: string, offer: Switch['offer']): void {
+    const host = this.host(label)
+    const own = host.application(name)
+    const [deploy, release] = [{ ...offer, atMs: 0 }, own.stored.get(offer.release)]
+    assert(release, `${label} lacks the release`)
+    own.complete = [deploy, ...historyBefore(deploy, own.complete)]
+    if (!offer.keepsDatabases) own.databases = release
+    host.volumes.push(...Object.values(release.settings.services).flatMap(writableVolumesOf))
+    if (release.dataPaths) host.volumes.push(pathsOf(host.agent.stateDir, name).data)
+  }
+}
