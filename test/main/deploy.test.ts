@@ -11,7 +11,7 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   await using fleet = await openShop([1, 2])
   const first = await deploy(fleet)
   expect(JSON.parse((await get(fleet.tier.site)).body)).toEqual({ version: 'v1', secret: SECRET })
-  expect(first).toContain('migrating with ***')
+  expect(first).toMatch(/migrating with +\*\*\*/)
   expect(first).not.toContain('quotes')
 
   await using load = loadOn(fleet.tier)

@@ -2,12 +2,11 @@
 import { appendFileSync, existsSync, writeFileSync } from 'node:fs'
 import { basename, resolve } from 'node:path'
 import { createInterface } from 'node:readline/promises'
+import type { Draft, Project } from '../../application/index.ts'
 import {
   type Answers,
   APPLICATION_FILE,
-  Draft,
   labelOf,
-  Project,
   propose,
   SOURCE_KINDS,
   type SourceKind,

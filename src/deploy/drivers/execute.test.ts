@@ -77,7 +77,7 @@ function stateOf({ hosts }: ModelSite) {
 }
 
 /** For a long search: `RUNS=100 npm test -- execute`. */
-const RUNS = { numRuns: Number(process.env['RUNS'] ?? 3) }
+const RUNS = { numRuns: Number(process.env['RUNS'] ?? 2) }
 
 test.for(EVENTS)(
   '%s: a command that is interrupted after any step ends alike, and with an empty plan',

@@ -1,9 +1,15 @@
 /** Collects the facts for the planner. It changes nothing. */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
-import { assetsOf, dataPathsOf, type HostSpec, labelOf } from '../../application/index.ts'
+import {
+  type ApplicationSpec,
+  assetsOf,
+  dataPathsOf,
+  type HostSpec,
+  labelOf,
+} from '../../application/index.ts'
 import { isPrivate, messageOf, newKey, VERSION } from '../../base/tools/index.ts'
-import { volumesToFind } from '../plan/data.ts'
+import { mayLeaveWritten, volumesToFind } from '../plan/data.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { neighboursToAsk } from '../plan/neighbours.ts'
 import { hostsToDial } from '../plan/network.ts'
@@ -12,9 +18,12 @@ import { type Site, siteOf } from '../plan/site.ts'
 import { activeDeployOn } from '../plan/switch.ts'
 import { ownDigest, scriptCommand, scriptText } from '../protocol/drivers/own-files.ts'
 import { INSTALL_LOCK, ProgramError } from '../protocol/drivers/programs.ts'
-import { InvalidResponseError, parseSystem, Survey, System } from '../protocol/survey.ts'
+import type { RequestFor } from '../protocol/operations.ts'
+import type { System } from '../protocol/survey.ts'
+import { InvalidResponseError, parseSystem, Survey } from '../protocol/survey.ts'
 import { compareCommit } from './source.ts'
-import { Connection, hostnameOf } from './ssh.ts'
+import type { Connection } from './ssh.ts'
+import { hostnameOf } from './ssh.ts'
 import { call, onEach, type Work } from './work.ts'
 
 /** Returns the facts of a command that has not asked anybody yet. */
@@ -81,10 +90,12 @@ async function surveyHost(
   work: Work,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
+  // An application can draw the search for its files out. So it is repeated only if it can stop the deploy.
+  const request = before && mayLeaveWritten(intent) ? {} : { data: dataPlacesOf(intent.application) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),
-      surveyMuster(host.label, intent, work),
+      surveyMuster(host.label, request, work),
     ])
   let [system, muster] = await ask(before?.system)
   if (system.muster?.isBroken || (system.programs.includes('muster') && muster?.agent === undefined)) {
@@ -113,20 +124,22 @@ async function surveySystem(connection: Connection, intent: Intent, { signal }: 
   return parseSystem(output, languages)
 }
 
+function dataPlacesOf(application: ApplicationSpec) {
+  const assets = application.hosts.flatMap(({ destination }) => assetsOf(application, destination))
+  return {
+    assets: [...new Set(assets.map(({ folder }) => folder))],
+    paths: application.services.flatMap(dataPathsOf),
+  }
+}
+
 /** Returns undefined if the host has no Muster, or another build that cannot answer this one. */
 async function surveyMuster(
   host: string,
-  { application }: Intent,
+  request: RequestFor<'survey'>,
   work: Work,
 ): Promise<Survey | undefined> {
-  const data = {
-    assets: application.hosts
-      .flatMap(({ destination }) => assetsOf(application, destination))
-      .map(({ folder }) => folder),
-    paths: application.services.flatMap(dataPathsOf),
-  }
   try {
-    return await call(work, host, 'survey', { data })
+    return await call(work, host, 'survey', request)
   } catch (failure) {
     const other =
       failure instanceof InvalidResponseError &&

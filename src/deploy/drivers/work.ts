@@ -5,7 +5,7 @@ import { groupBy, messageOf } from '../../base/tools/index.ts'
 import type { Remark, Wording } from '../plan/sentences.ts'
 import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.ts'
 import type { CallOptions } from './receiver.ts'
-import { Connection } from './ssh.ts'
+import type { Connection } from './ssh.ts'
 
 /** `host` is the label of the host that a text is about. */
 export interface Output {

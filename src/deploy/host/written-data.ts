@@ -1,6 +1,6 @@
 /** Tells data from the other files that an application has written beside its code. Pure. */
 import type { RequestFor } from '../protocol/operations.ts'
-import { WrittenData } from '../protocol/survey.ts'
+import type { WrittenData } from '../protocol/survey.ts'
 
 const DATABASE = /\.(sqlite\d?|db3?|rdb|aof|duckdb|mdb)$/i
 const DATA_FOLDER = /(^|\/)(uploads?|media|attachments|storage|data)\//i

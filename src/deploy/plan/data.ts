@@ -7,7 +7,9 @@ import {
 } from '../../application/index.ts'
 import { fullNameOf, shortNameOf } from '../../cluster/tags/tags.ts'
 import { touchedDatabases } from '../../replicas/applications/index.ts'
-import { pathsOf, Release } from '../../replicas/applications/schema.ts'
+import type { Release } from '../../replicas/applications/schema.ts'
+import { EMPTY_RELEASE, pathsOf } from '../../replicas/applications/schema.ts'
+import type { Agent } from '../protocol/survey.ts'
 import type { HostFacts, Intent, Member } from './facts.ts'
 import { NEW_STATE_DIR } from './setup.ts'
 import type { Site } from './site.ts'
@@ -79,12 +81,23 @@ export function volumesToFind({ application, history }: Site, { muster }: HostFa
   return past.length === 0 ? [] : [...new Set(all)]
 }
 
+export function mayLeaveWritten(intent: Intent): boolean {
+  return intent.kind !== 'deploy' || intent.isForced || intent.isClean
+}
+
+/** Returns the release whose data a host has. A clean start can have ended after its stop, whose release names no data. */
+function dataReleaseOf({ application, releases }: Agent): Release | undefined {
+  const isStop = (id: string) => id.startsWith(EMPTY_RELEASE) && id !== EMPTY_RELEASE
+  return releases[application.complete.findIndex(({ release }) => !isStop(release))] ?? undefined
+}
+
 /** The next release starts without what the running one has written beside its code. */
 function* checkWritten(intent: Intent, { label: host, agent }: Member, next: Release): Findings {
   const { written, releases } = agent
   if (written === undefined || releases[0]?.writableLayer === next.writableLayer) return
-  const mayLeave = intent.kind !== 'deploy' || intent.isForced || intent.isClean
-  if ('problem' in written) yield { code: 'written-data-unknown', host, ...written }
+  const mayLeave = mayLeaveWritten(intent)
+  if ('problem' in written)
+    yield { code: mayLeave ? 'written-data-unknown' : 'written-data-unread', host, ...written }
   else if (written.count > 0)
     yield {
       code: written.isNeeded && !mayLeave ? 'written-data' : 'written-data-left',
@@ -98,7 +111,7 @@ function* checkPathsKept({ members }: Site, target: Target): Findings {
   const namesIn = ({ dataPaths }: Release) =>
     dataPaths === undefined ? [] : ['DATA_DIR', ...dataPaths.map(path => path.replace(/\/$/, ''))]
   const kept = members.flatMap(host => namesIn(target.partOf(host).release))
-  const running = members.flatMap(({ agent }) => agent.releases[0] ?? []).flatMap(namesIn)
+  const running = members.flatMap(({ agent }) => dataReleaseOf(agent) ?? []).flatMap(namesIn)
   const paths = [...new Set(running)].filter(
     name => !kept.some(other => `${name}/`.startsWith(`${other}/`)),
   )
@@ -111,8 +124,8 @@ function* checkVolumes(
   { label, agent }: Member,
   next: Release,
 ): Findings {
-  const [running] = agent.releases
-  const before = members.flatMap(host => host.agent.releases[0] ?? [])
+  const running = dataReleaseOf(agent)
+  const before = members.flatMap(host => dataReleaseOf(host.agent) ?? [])
   // The processes with `data` share one folder, whatever their names are.
   const hadData = (name: string, hasFolder: boolean, isAlone: boolean) =>
     before.some(({ origin, hosts: ips = {} }) =>

@@ -77,3 +77,11 @@ test('a rollback finds a host that has another name in the file', () => {
     ['db2'],
   )
 })
+
+test('a plain host names only its own secrets for the masks of a rollback', () => {
+  const hosts = [hostWith('lb', [3, 1]), hostWith('web', [3, 1]), hostWith('db', [3, 1])]
+  Object.assign(hosts[1]?.agent.releases[1]?.origin ?? {}, { secrets: ['secr'] })
+  Object.assign(hosts[2]?.agent.releases[1]?.origin ?? {}, { secrets: ['secret'] })
+  const history = new History(hosts, SHOP)
+  expect(history.secretsOf(resultOf(history.target(undefined)))).toEqual(['secret'])
+})

@@ -1,5 +1,5 @@
 /** Reads the hosts' earlier releases, and chooses the target of a rollback. */
-import { type ApplicationSpec, labelOf, saltedHash } from '../../application/index.ts'
+import { type ApplicationSpec, labelOf, saltedHash, textsIn } from '../../application/index.ts'
 import type { ApplicationReport } from '../../cluster/api/index.ts'
 import { hasRoutes, type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
@@ -193,9 +193,17 @@ export class History {
       .find(written => saltedHash(origin.salt, written) === digest)
   }
 
-  /** Each host knows only the secrets that it uses. */
-  secretsOf({ name }: PastRelease): string[] {
-    return this.#all.flatMap(copy => (copy.name === name ? (copy.origin.secrets ?? []) : []))
+  /** Each host knows only the secrets that it uses. By naming others, a plain host could test guesses against another host's masks. */
+  secretsOf(past: PastRelease): string[] {
+    const digests = past.origin.services.map(({ digest }) => digest)
+    const copies = this.#all.filter(({ name }) => name === past.name)
+    return copies.flatMap(({ isTrusted, origin: { services, secrets = [] } }) => {
+      const own = services.filter(({ written }) =>
+        digests.includes(saltedHash(past.origin.salt, written)),
+      )
+      const texts = textsIn(own.map(({ written }) => written.settings.env))
+      return secrets.filter(secret => isTrusted || texts.some(text => text.includes(secret)))
+    })
   }
 
   /** After a rollback, the repository still has the bad code. A new secret or host must not bring it back. */

@@ -11,7 +11,7 @@ import { isRunningBalancer } from './balancers.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { PastRelease } from './history.ts'
 import { missingPackages } from './hosts.ts'
-import { type Site, siteOf, willBalance } from './site.ts'
+import { ipsWithStatus, type Site, siteOf, willBalance } from './site.ts'
 import type { Copy, Findings } from './steps.ts'
 import { hasTree, keyOf, needsOf, targetOf } from './targets.ts'
 
@@ -56,11 +56,12 @@ function neighboursOf(site: Site) {
 }
 
 /** True if a host lacks an application that belongs there, or is a balancer without its routes. */
-function isLacking({ witnesses, members }: Site, host: Member, summary: ApplicationSummary): boolean {
+function isLacking(site: Site, host: Member, summary: ApplicationSummary): boolean {
+  const { witnesses, members } = site
   const { isBalancer, applications } = host.agent
   const own = copyOn(host, summary.name)
   if (own !== undefined) return isBalancer && !own.hasRoutes
-  if (labelIn(summary, host) !== undefined) return true
+  if (labelIn(site, summary, host) !== undefined) return true
   // A new balancer stands in for one that the application has lost.
   const alive = witnesses
     .flatMap(({ agent }) => agent.members)
@@ -96,14 +97,14 @@ function* planCopies(
 }
 
 /** The other application's file can have other names for the hosts. Its balancers are those that this one has checked. */
-function siteOfNeighbour(
-  { intent, facts, members }: Site,
-  summary: ApplicationSummary,
-  lacking: readonly Member[],
-): Site {
+function siteOfNeighbour(site: Site, summary: ApplicationSummary, lacking: readonly Member[]): Site {
+  const { intent, facts, members } = site
   const { name } = summary
   const hosts = members.flatMap(host => {
-    const [label, told] = [labelIn(summary, host) ?? host.label, facts.neighbours[name]?.[host.label]]
+    const [label, told] = [
+      labelIn(site, summary, host) ?? `${host.label} of ${intent.application.name}`,
+      facts.neighbours[name]?.[host.label],
+    ]
     if (!host.muster || !told || !(lacking.includes(host) || copyOn(host, name))) return []
     const { application, releases, trees, databases } = told
     const muster = { ...host.muster, agent: { ...host.agent, application, releases, trees, databases } }
@@ -168,9 +169,13 @@ function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined
 }
 
 /** Returns the name of a host in an application's file. Undefined if it is none of its hosts. */
-function labelIn({ hosts }: ApplicationSummary, { label, agent }: Member): string | undefined {
-  return (
-    Object.keys(hosts).find(name => hosts[name] === agent.ip) ??
-    (Object.hasOwn(hosts, label) ? label : undefined)
-  )
+function labelIn(
+  site: Site,
+  { hosts }: ApplicationSummary,
+  { label, agent }: Member,
+): string | undefined {
+  // Two files can have one name for two machines.
+  const isReplaced =
+    Object.hasOwn(hosts, label) && !ipsWithStatus(site, 'alive').includes(hosts[label] ?? '')
+  return Object.keys(hosts).find(name => hosts[name] === agent.ip) ?? (isReplaced ? label : undefined)
 }

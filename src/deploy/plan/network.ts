@@ -2,7 +2,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { labelOf } from '../../application/index.ts'
 import { isPrivate } from '../../base/tools/index.ts'
-import { freeTunnelIp, Peer, subnetOf, tunnelOf } from '../protocol/tunnel.ts'
+import type { Peer } from '../protocol/tunnel.ts'
+import { freeTunnelIp, subnetOf, tunnelOf } from '../protocol/tunnel.ts'
 import { checkAddress, isUnrecorded, peersKnownTo, recordedPeersOf, routesOf } from './addresses.ts'
 import { isRunningBalancer } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, membersOf } from './facts.ts'
@@ -24,7 +25,7 @@ export function* planNetwork(site: Site): Findings<Addresses> {
   ]
   for (const host of newHostsOf(site)) {
     const isInside = ips.get(host) === INSIDE
-    const ip = isInside ? freeTunnelIp(taken, routesOf(site)) : ips.get(host)
+    const ip = isInside ? freeTunnelIp(taken, routesOf(site.hosts)) : ips.get(host)
     const [recorded] = releasedIpsOf(site, host.label)
     ips.set(host, ip)
     if (ip !== undefined) taken.push({ ip, isInside })
@@ -57,10 +58,16 @@ function* chooseNetworks(site: Site): Findings<Addresses> {
   const undialed = to.filter(({ label }) => facts.ways[label] === undefined)
   if (undialed.length > 0) yield { code: 'private-network', hosts: labelsOf(undialed) }
   const reached = to.filter(({ label }) => facts.ways[label] !== null)
-  for (const host of reached) ips.set(host, facts.ways[host.label]?.ip)
+  for (const host of reached) ips.set(host, facts.ways[host.label]?.ip ?? expectedIpOf(site, host))
   if (from !== undefined && !ips.has(from) && (reached.length > 0 || hosts.length === 1))
     ips.set(from, facts.ways[reached[0]?.label ?? '']?.from)
   return new Map(hosts.map(host => [host, ips.has(host) ? ips.get(host) : INSIDE]))
+}
+
+/** A reinstalled host cannot be dialed before it has Muster. But its addresses show whether it has moved. */
+function expectedIpOf(site: Site, host: HostFacts): string | undefined {
+  const [recorded] = releasedIpsOf(site, host.label)
+  return recorded && (ipsOf(host).includes(recorded) ? recorded : ipsOf(host).find(isPrivate))
 }
 
 /** Returns the addresses that need no choice. A reinstalled host gets its former one, because the releases have that. */
@@ -117,7 +124,7 @@ function* planTunnel(site: Site, ips: Addresses, subnet: string): Findings {
     const [member] = membersOf([host])
     if (holder !== undefined) yield { code: 'address-taken', host: host.label, holder: holder.label }
     else if (member && !self.isInside && added.includes(self) && isUnrecorded(site, member))
-      yield { code: 'address-changed', host: host.label, ip: self.ip, recorded: undefined }
+      yield { code: 'address-changed', host: host.label, ip: self.ip }
   }
 }
 

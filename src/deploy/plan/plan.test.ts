@@ -2,7 +2,8 @@
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { groupBy } from '../../base/tools/index.ts'
-import { type Agent, System } from '../protocol/survey.ts'
+import type { System } from '../protocol/survey.ts'
+import { type Agent } from '../protocol/survey.ts'
 import type { Facts } from './facts.ts'
 import { type Remark, remarkText } from './sentences.ts'
 import { stepText } from './step-text.ts'
@@ -42,6 +43,8 @@ const password = (TOKEN: string) => ({
   variables: { TOKEN },
 })
 const ONE_BALANCER = file({ balancers: ['a'] })
+const rename = (old: string, label: string) => (site: ModelSite) =>
+  Object.assign(site.host(old), { label })
 const lose = (label: string) => (site: ModelSite) => (site.host(label).isDown = true)
 const lie = (label: string, words: Partial<Agent>) => (site: ModelSite) =>
   (site.host(label).lie = words)
@@ -64,11 +67,11 @@ const PYTHON = {
 }
 
 /** Root of c writes a `tunnel.json` with the address of a managed database. */
-function forgeTunnel(site: ModelSite): void {
+function forgeTunnel(site: ModelSite, isInside = true): void {
   const self = {
     label: 'c',
     ip: '10.0.5.50',
-    isInside: true,
+    isInside,
     publicKey: `${'A'.repeat(43)}=`,
     publicIps: [],
     port: 1,
@@ -273,6 +276,23 @@ const ROWS: Record<string, Row> = {
     change: site => site.reinstall('c', '203.0.113.3'),
     command: file({ wireguard: true }),
   },
+  'a reinstalled host with another address is refused before the installation': {
+    change: site => site.reinstall('c', '10.0.5.9'),
+    refusals: ['address-changed c'],
+  },
+  'the only balancer gets its place in the tunnel back': {
+    networks: PUBLIC,
+    before: [ONE_BALANCER],
+    change: site => site.reinstall('a'),
+    command: ONE_BALANCER,
+    steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, switch',
+  },
+  'another machine under the same name gets no neighbour': {
+    before: [blog({ hosts: ['a', 'b'], balancers: ['a'] })],
+    change: both(rename('b', 'd'), rename('c', 'b')),
+    command: file({ hosts: { a: null, b: { cluster: { bind: '10.0.5.3' } } }, balancers: ['a'] }),
+    steps: 'install b, join b, build b, store a b, switch',
+  },
 
   // A lying host
   'a host cannot take the address of a managed database': {
@@ -295,6 +315,22 @@ const ROWS: Record<string, Row> = {
     networks: PUBLIC,
     change: lie('c', { ip: '10.0.5.50' }),
     refusals: ['address-changed c'],
+  },
+  'a host cannot take it under another name': {
+    change: both(lie('c', { ip: '10.0.5.50' }), rename('c', 'd')),
+    refusals: ['address-changed d'],
+  },
+  'an honest host can get another name': { change: rename('c', 'd') },
+  'a host cannot take it while the only balancer is reinstalled': {
+    networks: PUBLIC,
+    before: [ONE_BALANCER],
+    command: ONE_BALANCER,
+    refusals: ['address-changed c'],
+    change: both(
+      site => forgeTunnel(site, false),
+      lie('c', { ip: '10.0.5.50' }),
+      site => site.reinstall('a'),
+    ),
   },
   'a forged tunnel gives no other host one': { change: forgeTunnel, steps: '' },
   'a forged tunnel does not count if the host also hides its agent': {
@@ -477,6 +513,22 @@ const ROWS: Record<string, Row> = {
     before: [web({ data: ['db/shop.db'] })],
     command: web({ data: ['db'] }),
   },
+  'a clean start that ends at its stop leaves the data guarded': {
+    before: [db()],
+    command: db(),
+    refusals: ['no-data'],
+    async change(site) {
+      site.stepsLeft = 5
+      await expect(site.run({ ...db(), isClean: true })).rejects.toThrow()
+      expect(site.ran.at(-1)?.kind).toBe('stop')
+      site.reinstall('c')
+    },
+  },
+  'a deploy stops if nobody can look for written files': {
+    change: lie('a', { written: { problem: 'timed out' } }),
+    command: V2,
+    refusals: ['written-data-unread a'],
+  },
   'written files do not stop a rollback': {
     before: [{}, V2],
     change: lie('a', WRITTEN),
@@ -547,7 +599,7 @@ test.for(Object.entries(ROWS))('%s', async ([, row]) => {
   const { networks = ['lan', 'lan', 'lan'], before = [{}], refusals = [] } = row
   const site = new ModelSite(...networks)
   for (const command of before) await site.run(command)
-  row.change?.(site)
+  await row.change?.(site)
 
   const plan = site.plan(row.command)
 

@@ -1,7 +1,8 @@
 /** Makes an earlier release again, for the hosts of today. */
 import { applicationFrom } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { Release, releaseNameOf } from '../../replicas/applications/schema.ts'
+import type { Release } from '../../replicas/applications/schema.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { changedAccess, changedVariables } from './changes.ts'
 import { labelsOf } from './facts.ts'
 import { refOf } from './history.ts'

@@ -7,7 +7,7 @@ import { MusterError, shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
-import { System, WrittenData } from '../protocol/survey.ts'
+import type { System, WrittenData } from '../protocol/survey.ts'
 
 /** What each sentence may use besides its fields. */
 export interface Wording {
@@ -61,8 +61,13 @@ const REFUSALS = {
     `${joinNames(hosts)} both lead to the member ${node}`,
   'founding-with-skip': (_fields: object) =>
     'no cluster is founded while a host is skipped, because that host may be in one',
-  'address-changed': ({ host, ip, recorded }: On<{ ip: string; recorded: string | undefined }>) =>
-    `it says that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}. If that is true, give it this setting in "hosts": cluster: { bind: ${ip} }. If not, somebody may have broken in there. ${toSkip(host)}`,
+  'address-changed': ({
+    host,
+    ip,
+    recorded,
+    isHearsay,
+  }: On<{ ip: string; recorded?: string; isHearsay?: boolean }>) =>
+    `it says that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No balancer confirms that record, so another host may be the one that lies' : ''}. If ${ip} is right, give it this setting in "hosts": cluster: { bind: ${ip} }. If not, somebody may have broken in there. ${toSkip(host)}`,
   'address-taken': ({ host, holder }: On<{ holder: string }>) =>
     `it has the address or the WireGuard key of ${holder}. If it is no copy of that host, somebody may have broken in there. ${toSkip(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
@@ -149,6 +154,8 @@ const REFUSALS = {
     `${service} has no data on ${on}. To restore a backup, start it without data first: ${shell`muster deploy --empty ${service}`}${fileOption}\n${manual}/guides/backups.md has all steps`,
   'written-data': ({ paths, count }: On<WrittenData>, { manual }) =>
     `the running release has written ${someOf(paths, count)} beside its code, and the next one would start without that. To keep it, see ${manual}/guides/deploying.md#move-files-into-data. To go on without it, add --force`,
+  'written-data-unread': ({ problem }: On<{ problem: string }>) =>
+    `the running release may have written data beside its code, but ${problem}\nTo go on without such files, add --force`,
   'database-restarts': ({ services }: { services: Names }) =>
     `this release restarts or stops ${joinNames(services)}, which has data. A failed deploy does not take that back. To allow it, add${services.map(name => shell` --restart ${name}`).join('')}`,
 

@@ -147,9 +147,11 @@ function* planJoins(
   return names
 }
 
+/** The balancers come first, so that one of them sees a new host at once. */
 function joinListFor({ members }: Site, host: string): string[] {
   return members
     .filter(({ label }) => label !== host)
+    .sort((a, b) => Number(b.agent.isBalancer) - Number(a.agent.isBalancer))
     .slice(0, JOIN_COUNT)
     .map(({ agent }) => formatAddress(agent))
 }

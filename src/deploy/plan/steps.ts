@@ -1,7 +1,8 @@
 /** The output of the planner. All of it is plain data. */
-import { Deploy, type DockerBuild } from '../../replicas/applications/schema.ts'
+import type { Deploy } from '../../replicas/applications/schema.ts'
+import { type DockerBuild } from '../../replicas/applications/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import { Tunnel } from '../protocol/tunnel.ts'
+import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
 import type { Later, Note, Refusal } from './sentences.ts'
 

@@ -1,5 +1,6 @@
 /** Decides which hosts lack a release, and which number its deploy gets. */
-import { Deploy, isPartial, Release } from '../../replicas/applications/schema.ts'
+import type { Deploy, Release } from '../../replicas/applications/schema.ts'
+import { isPartial } from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
 import type { Switch } from './steps.ts'

@@ -105,7 +105,7 @@ test('if the first host crashes during its watch, all other hosts keep their ver
   const { run, steps, history } = standUp({ 'GET /v1/rollout': () => rollouts.shift() ?? READY })
   expect((await run()).end).toBe('failed')
   expect(steps).toEqual(['migration', 'a'])
-  expect(history.at(-1)).toContain('failed; 0 of 3 hosts done; shop_web does not work on a')
+  expect(history.at(-1)).toContain('failed; 0 of 3 hosts done; web does not work on a')
 })
 
 test('a first host that fails its few requests is watched until it has five errors', async () => {

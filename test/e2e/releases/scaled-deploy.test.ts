@@ -119,7 +119,7 @@ test(
     const crashing = (host: TierAgent) => ({
       shop_web: { ...version('v2')(host).shop_web, command: 'exit 1' },
     })
-    expect((await runDeploy(hosts, crashing)).error?.message).toBe('shop_web does not work on host-2')
+    expect((await runDeploy(hosts, crashing)).error?.message).toBe('web does not work on host-2')
     await untilServing(lb, hosts, 0)
 
     const deploy = await beginDeploy(hosts, version('v3'), 600_000)

@@ -1,5 +1,6 @@
-import { apiRequest, type CertificateReport } from '../index.ts'
 import { poll, printable } from '../../../base/tools/index.ts'
+import type { CertificateReport } from '../responses/certificates.ts'
+import { apiRequest } from './client.ts'
 
 const POLL_MS = 300
 const NAMES_SHOWN_MAX = 10

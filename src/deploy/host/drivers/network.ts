@@ -17,7 +17,7 @@ import {
 import { GOSSIP_PORT, ownIps } from '../../../init/index.ts'
 import { scriptText } from '../../protocol/drivers/own-files.ts'
 import { run, succeeds } from '../../protocol/drivers/programs.ts'
-import { Survey } from '../../protocol/survey.ts'
+import type { Survey } from '../../protocol/survey.ts'
 import { endpointOf, subnetOf, TUNNEL, Tunnel } from '../../protocol/tunnel.ts'
 
 const FOLDER = '/etc/wireguard'

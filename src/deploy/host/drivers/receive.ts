@@ -1,6 +1,6 @@
 /** Serves the requests of one deploy. */
 import type { Readable, Writable } from 'node:stream'
-import { DeployReport } from '../../../replicas/rollout/responses.ts'
+import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { type Message, readMessages, writeMessage } from '../../protocol/channel.ts'
 import { type Operation, OPERATIONS, type RequestFor } from '../../protocol/operations.ts'
 import { HANDLERS, HostState, type OperationContext } from './operations.ts'
