@@ -18,11 +18,9 @@ import { newAgent } from '../../src/deploy/plan/setup.ts'
 import { siteOf } from '../../src/deploy/plan/site.ts'
 import type { Delivery, Switch } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
-import type { System } from '../../src/deploy/protocol/survey.ts'
-import { type Agent, summaryOf, Survey } from '../../src/deploy/protocol/survey.ts'
+import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
 import { historyBefore } from '../../src/replicas/applications/application.ts'
-import type { Deploy, Release } from '../../src/replicas/applications/schema.ts'
-import { pathsOf } from '../../src/replicas/applications/schema.ts'
+import { type Deploy, pathsOf, type Release } from '../../src/replicas/applications/schema.ts'
 
 const MUSTER = { version: '1.0.0', digest: 'own' }
 export const WEB = { build: 'make', command: 'serve', domains: 'shop.example.org' }

@@ -15,8 +15,7 @@ import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
 import { pairs } from '../../host/supervisor/index.ts'
 import { splitWritableLayers } from '../../replicas/applications/index.ts'
-import type { Release } from '../../replicas/applications/schema.ts'
-import { type Sections } from '../../replicas/applications/schema.ts'
+import type { Release, Sections } from '../../replicas/applications/schema.ts'
 import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationService,

@@ -417,7 +417,7 @@ export class Election {
   }
 
   /**
-   * True if this balancer may raise its priority to take a transfered address. It must have set up packet
+   * True if this balancer may raise its priority to take the address in a transfer. It must have set up packet
    * forwarding (step 2 at the top of this file), and must no longer wait for stick tables.
    */
   #mayTake({ forwarding, learningFrom }: ElectionView): boolean {

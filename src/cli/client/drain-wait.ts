@@ -1,5 +1,4 @@
-import { AgentUnreachableError } from '../../cluster/api/index.ts'
-import type { DrainList, DrainReport } from '../../cluster/api/index.ts'
+import { AgentUnreachableError, type DrainList, type DrainReport } from '../../cluster/api/index.ts'
 import { type Clock, poll, printable } from '../../base/tools/index.ts'
 import { joinNames, progressText } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'

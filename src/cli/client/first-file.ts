@@ -2,11 +2,12 @@
 import { appendFileSync, existsSync, writeFileSync } from 'node:fs'
 import { basename, resolve } from 'node:path'
 import { createInterface } from 'node:readline/promises'
-import type { Draft, Project } from '../../application/index.ts'
 import {
   type Answers,
   APPLICATION_FILE,
+  type Draft,
   labelOf,
+  type Project,
   propose,
   SOURCE_KINDS,
   type SourceKind,

@@ -1,6 +1,13 @@
 import { printable, shell, UsageError } from '../../base/tools/index.ts'
-import { alertHeadline, apiRequest, columnsOf, HISTORY_KINDS } from '../../cluster/api/index.ts'
-import type { HistoryPools, HistoryRecord, RequestOf } from '../../cluster/api/index.ts'
+import {
+  alertHeadline,
+  apiRequest,
+  columnsOf,
+  HISTORY_KINDS,
+  type HistoryPools,
+  type HistoryRecord,
+  type RequestOf,
+} from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, formatTime, parseTime } from '../options/history-time.ts'

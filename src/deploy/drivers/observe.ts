@@ -19,11 +19,9 @@ import { activeDeployOn } from '../plan/switch.ts'
 import { ownDigest, scriptCommand, scriptText } from '../protocol/drivers/own-files.ts'
 import { INSTALL_LOCK, ProgramError } from '../protocol/drivers/programs.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import type { System } from '../protocol/survey.ts'
-import { InvalidResponseError, parseSystem, Survey } from '../protocol/survey.ts'
+import { InvalidResponseError, parseSystem, Survey, type System } from '../protocol/survey.ts'
 import { compareCommit } from './source.ts'
-import type { Connection } from './ssh.ts'
-import { hostnameOf } from './ssh.ts'
+import { type Connection, hostnameOf } from './ssh.ts'
 import { call, onEach, type Work } from './work.ts'
 
 /** Returns the facts of a command that has not asked anybody yet. */

@@ -4,11 +4,11 @@ import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import maxSatisfying from 'semver/ranges/max-satisfying.js'
 import validRange from 'semver/ranges/valid.js'
-import type { Project } from '../../application/index.ts'
 import {
   type ApplicationSpec,
   packageOf,
   processFoldersOf,
+  type Project,
   type Requirement,
   type Runtime,
   RUNTIMES_FOLDER,

@@ -3,8 +3,7 @@
  * that. With an address of its choice, a host would get the requests and queries for whoever has it (docs/decisions/0071).
  */
 import { labelOf } from '../../application/index.ts'
-import type { Peer } from '../protocol/tunnel.ts'
-import { isTunnelRange } from '../protocol/tunnel.ts'
+import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
 import { isRunningBalancer } from './balancers.ts'
 import type { HostFacts, Member } from './facts.ts'
 import { releasedIpsOf, type Site, willBalance } from './site.ts'

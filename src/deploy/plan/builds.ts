@@ -9,8 +9,7 @@ import {
   saltedHash,
 } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
-import type { Origin } from '../../replicas/applications/schema.ts'
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type DeployIntent, labelsOf, type Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'

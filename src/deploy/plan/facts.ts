@@ -7,8 +7,7 @@ import type {
   UnsetVariable,
 } from '../../application/index.ts'
 import { isLoopback, isPrivate } from '../../base/tools/index.ts'
-import type { Survey, System } from '../protocol/survey.ts'
-import { type Agent } from '../protocol/survey.ts'
+import type { Agent, Survey, System } from '../protocol/survey.ts'
 
 /** Hosts are named by their labels, which are their destinations without the user. */
 export type Intent = {

@@ -1,8 +1,7 @@
 /** Makes an earlier release again, for the hosts of today. */
 import { applicationFrom } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import type { Release } from '../../replicas/applications/schema.ts'
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { changedAccess, changedVariables } from './changes.ts'
 import { labelsOf } from './facts.ts'
 import { refOf } from './history.ts'

@@ -10,8 +10,7 @@ import {
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import type { RolloutOutcome } from '../../replicas/rollout/responses.ts'
-import { type Judged, type PreDeployEvent } from '../../replicas/rollout/responses.ts'
+import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
 import type { Step } from './steps.ts'
 

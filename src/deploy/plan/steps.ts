@@ -1,6 +1,5 @@
 /** The output of the planner. All of it is plain data. */
-import type { Deploy } from '../../replicas/applications/schema.ts'
-import { type DockerBuild } from '../../replicas/applications/schema.ts'
+import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'

@@ -1,6 +1,5 @@
 /** Decides which hosts lack a release, and which number its deploy gets. */
-import type { Deploy, Release } from '../../replicas/applications/schema.ts'
-import { isPartial } from '../../replicas/applications/schema.ts'
+import { type Deploy, isPartial, type Release } from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
 import type { Switch } from './steps.ts'

@@ -12,8 +12,12 @@ import {
   withAddresses,
 } from '../../application/index.ts'
 import { memoize } from '../../base/tools/index.ts'
-import type { Deploy, Origin, Release } from '../../replicas/applications/schema.ts'
-import { EMPTY_RELEASE } from '../../replicas/applications/schema.ts'
+import {
+  type Deploy,
+  EMPTY_RELEASE,
+  type Origin,
+  type Release,
+} from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 import { placedOf, type Site } from './site.ts'
 

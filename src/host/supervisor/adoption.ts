@@ -46,6 +46,13 @@ export function missingInstances(
  * `register` and `public_ports` settings are taken from the wanted specification.
  */
 export function adoptedSpecOf(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
-  const { stop, register, public_ports, replicaOf } = wanted ?? outdated
-  return { ...outdated, stop, register, public_ports, ...(register && replicaOf && { replicaOf }) }
+  const { stop, register, public_ports, secrets, replicaOf } = wanted ?? outdated
+  return {
+    ...outdated,
+    stop,
+    register,
+    public_ports,
+    secrets,
+    ...(register && replicaOf && { replicaOf }),
+  }
 }

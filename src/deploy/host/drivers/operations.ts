@@ -35,8 +35,7 @@ import { EMPTY_RELEASE, isPartial, type Release } from '../../../replicas/applic
 import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
-import type { Survey } from '../../protocol/survey.ts'
-import { summaryOf } from '../../protocol/survey.ts'
+import { summaryOf, type Survey } from '../../protocol/survey.ts'
 import { HostFiles, readReleaseIfAny } from './host-files.ts'
 import {
   awaitHandshakes,
