@@ -138,7 +138,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       const output = await type(
         'sed -i s/1.19/1.99/ go.mod; ! muster deploy --dirty && git checkout -q go.mod',
       )
-      assert.match(output, /asks for Go 1\.99.*nothing was built\. A Dockerfile/)
+      assert.match(output, /asks for Go 1\.99.*A Dockerfile.*\nNothing was changed/)
     },
   },
   dockerfile: { images: ['node:18'] },
