@@ -64,7 +64,7 @@ export class Terminal implements Output, Disposable {
   }
 
   remark(remark: Remark): void {
-    const prefix = isRefusal(remark) ? 'refused: ' : isLater(remark) ? 'known only later: ' : ''
+    const prefix = isRefusal(remark) ? 'error: ' : isLater(remark) ? 'known only later: ' : ''
     this.say(prefix + remarkText(remark, this.wording), 'host' in remark ? remark.host : undefined)
   }
 
