@@ -236,6 +236,12 @@ const ROWS: Record<string, Row> = {
     steps: 'install b c, renew-join b c, promote b c, store b c, switch',
     notes: ['neighbour-without-routes', 'hosts-dropped'],
   },
+  'a hook moves no neighbour whose routes are lost': {
+    before: [ONE_BALANCER, blog({ balancers: ['a'] })],
+    change: lose('a'),
+    command: file({ hosts: ['b', 'c'], balancer: { failover: { hook: './dns.sh' } } }),
+    says: 'the visitors of shop.example.org to the',
+  },
   'a lost host leaves the tunnel with the file': {
     networks: PUBLIC,
     change: lose('c'),

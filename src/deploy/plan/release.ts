@@ -120,7 +120,9 @@ function* checkHook({ members, application }: Site): Findings<boolean> {
   const domains = publicNamesOf(application).filter(name => !hadHook || !before.includes(name))
   const withOthers =
     !hadHook &&
-    balancers.some(({ applications }) => applications.some(({ name }) => name !== application.name))
+    balancers.some(({ applications }) =>
+      applications.some(({ name, hasRoutes }) => hasRoutes && name !== application.name),
+    )
   if (domains.length === 0 && !withOthers) return false
   yield { code: 'hook-moves-visitors', domains, withOthers }
   return true
