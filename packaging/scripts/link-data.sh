@@ -12,9 +12,9 @@ for path; do
   if [ -e "$kept" ]; then
     :
   elif [ -e "$path" ]; then
-    rm -rf "$kept.new"
-    cp -RpH -- "$path" "$kept.new"
-    mv -T "$kept.new" "$kept"
+    rm -rf "$kept.muster-partial"
+    cp -RpH -- "$path" "$kept.muster-partial"
+    mv -T "$kept.muster-partial" "$kept"
   else
     case ${path##*/} in ?*.*) ;; *) mkdir "$kept" ;; esac
   fi
