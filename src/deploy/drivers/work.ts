@@ -1,4 +1,4 @@
-/** What the drivers of one command share. */
+/** The things that the drivers of one command share. */
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { groupBy, messageOf } from '../../base/tools/index.ts'

@@ -9,7 +9,7 @@ import { IN_CLEAR } from '../../init/sentences.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System, WrittenData } from '../protocol/survey.ts'
 
-/** What each sentence may use besides its fields. */
+/** The values that each sentence may use besides its fields. */
 export interface Wording {
   readonly application: string
   /** The file that has the application's name. */

@@ -1,4 +1,4 @@
-/** What all rules of one plan share. */
+/** The facts that all rules of one plan share. */
 import { type ApplicationSpec, labelOf, type PlacedHost } from '../../application/index.ts'
 import { chooseBalancers, isRunningBalancer } from './balancers.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'

@@ -10,7 +10,7 @@ export interface Plan {
   readonly steps: readonly Step[]
   readonly refusals: readonly Refusal[]
   readonly notes: readonly Note[]
-  /** What can be known only after some of the steps. */
+  /** The facts that are known only after some of the steps. */
   readonly later: readonly Later[]
   /** Undefined if the facts do not tell it yet. */
   readonly goal: Goal | undefined

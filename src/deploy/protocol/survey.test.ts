@@ -1,4 +1,4 @@
-/** What a host says is input. */
+/** A host's survey is hostile input. */
 import { expect, test } from 'vitest'
 import { newAgent } from '../plan/setup.ts'
 import { scriptCommand } from './drivers/own-files.ts'

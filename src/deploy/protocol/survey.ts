@@ -1,4 +1,4 @@
-/** What a host says about itself. It gets into the settings of other hosts, and into URLs that the laptop requests. */
+/** A host's description of itself. It gets into the settings of other hosts, and into URLs that the laptop requests. */
 import * as z from 'zod'
 import { APPLICATION_KEYS } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
@@ -20,7 +20,7 @@ export const System = z.object({
   /** Such as `debian 12`. */
   name: z.string(),
   hostname: z.string(),
-  /** As Debian calls it, such as `amd64`. */
+  /** Debian's name for the architecture, such as `amd64`. */
   cpu: z.string().regex(/^[\w-]*$/),
   ips: z.array(ip),
   freeKib: z.number(),
@@ -30,7 +30,7 @@ export const System = z.object({
   muster: z.object({ version: z.string(), isBroken: z.boolean() }).optional(),
   has: z.array(z.enum(['systemd', 'configuration', 'wireguard'])),
   programs: texts,
-  /** Those of apt, and the runtimes. */
+  /** The packages of apt, and the runtimes. */
   packages: texts,
   listeners: z.array(z.object({ port, program: z.string().optional() })),
   /** Such as `{ Python: '3.11' }`. */
