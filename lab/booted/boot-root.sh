@@ -4,7 +4,8 @@
 # Boots the Debian system in the directory ROOT, and runs a command in it. The directory FILES is /mnt there. The system has a
 # small disk, and no network but its loopback. With BOOT_NETWORK=own it has the network of the caller. With BOOT_CONTAINERS=yes
 # it can run Docker. At the end, also when this is killed, its processes are gone, and ROOT is as it was. Needs to be root.
-# BOOT_KEEP names a directory that keeps what the system writes, for its next boot. BOOT_MEMORY limits its memory, such as 1G.
+# BOOT_KEEP names a directory that keeps what the system writes, for its next boot. BOOT_MEMORY limits its memory, such as 1G,
+# and BOOT_TASKS its processes and threads. With cgroups of version 1, a system that can run Docker has no controllers.
 set -eu
 
 if [ -z "${BOOT_DISK:-}" ]; then
@@ -45,25 +46,34 @@ fi
 mount -t tmpfs -o size=$size tmpfs "$BOOT_DISK"
 written=${BOOT_KEEP:-$BOOT_DISK}
 mkdir -p "$written/upper" "$written/work" "$BOOT_DISK/root"
-mount -t overlay -o "lowerdir=$root,upperdir=$written/upper,workdir=$written/work" overlay "$BOOT_DISK/root"
+# With xino, files have the device of their folder, as `du -x` expects.
+mount -t overlay -o "xino=on,lowerdir=$root,upperdir=$written/upper,workdir=$written/work" overlay "$BOOT_DISK/root"
 # In a control group that is also another system's, systemd would count that one's processes as its own.
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
   [ -e "$hierarchy/cgroup.procs" ] || continue
   mkdir "$hierarchy/$BOOT_GROUP"
   echo $$ >"$hierarchy/$BOOT_GROUP/cgroup.procs"
 done
-if [ -n "${BOOT_MEMORY:-}" ] && [ -d /sys/fs/cgroup/memory ]; then
-  group=/sys/fs/cgroup/memory$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)/$BOOT_GROUP
-  mkdir "$group"
-  echo "$BOOT_MEMORY" >"$group/memory.limit_in_bytes"
+memory_max=/sys/fs/cgroup/$BOOT_GROUP/memory.max tasks_max=/sys/fs/cgroup/$BOOT_GROUP/pids.max
+for controller in cpu cpuacct memory pids; do
+  own=$(sed -En "s/^[0-9]*:(.*,)?$controller(,[^:]*)?://p" /proc/self/cgroup)
+  [ -n "$own" ] || continue
+  group=/sys/fs/cgroup/$controller${own%/"$BOOT_GROUP"}/$BOOT_GROUP # cpu and cpuacct can share a tree
+  mkdir -p "$group"
   echo $$ >"$group/cgroup.procs"
-elif [ -n "${BOOT_MEMORY:-}" ]; then
-  echo "$BOOT_MEMORY" >"/sys/fs/cgroup/$BOOT_GROUP/memory.max"
-fi
+  case $controller in memory) memory_max=$group/memory.limit_in_bytes ;; pids) tasks_max=$group/pids.max ;; esac
+done
+[ -z "${BOOT_MEMORY:-}" ] || echo "$BOOT_MEMORY" >"$memory_max"
+[ -z "${BOOT_TASKS:-}" ] || echo "$BOOT_TASKS" >"$tasks_max"
+# systemd-nspawn mounts the controllers of version 1 read-only, and systemd looks at them only at its start.
+# shellcheck disable=SC2016 # the booted system expands it
+start='for controller in cpu cpuacct memory pids; do
+  [ ! -d /sys/fs/cgroup/$controller ] || mount -o remount,bind,rw /sys/fs/cgroup/$controller
+done; exec /sbin/init'
 ip link set lo up
 # As on a machine, `ip` and `sysctl` can change the settings of the network.
-SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --boot --register=no --keep-unit \
-  --capability=CAP_NET_ADMIN --system-call-filter="$calls" --bind-ro="$files:/mnt" \
+SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --kill-signal=SIGRTMIN+3 --register=no --keep-unit \
+  --capability=CAP_NET_ADMIN --system-call-filter="$calls" --bind-ro="$files:/mnt" sh -c "$start" \
   </dev/null >"$BOOT_DISK/console" 2>&1 &
 nspawn=$!
 

@@ -18,14 +18,24 @@ export class Host {
   readonly ip: string
   readonly mac: string
   readonly #diskSize: string
+  readonly #variables: string
   /** A process on the host. */
   protected pid = ''
 
-  /** @param number 10 to 99. The address 100 of its network is the gateway */
-  constructor(name: string, number: number, { network = '10.0.0', disk = '900m' } = {}) {
+  /**
+   * @param number 10 to 99. The address 100 of its network is the gateway
+   * @param options.disk its size, or `shared` for this machine's disk, which does not count as the host's memory
+   * @param options.variables for boot-root.sh
+   */
+  constructor(
+    name: string,
+    number: number,
+    { network = '10.0.0', disk = '900m', variables = '' } = {},
+  ) {
     this.name = name
     this.ip = `${network}.${number}`
     this.#diskSize = disk
+    this.#variables = variables
     this.mac = `02:00:00:00:00:${number}`
   }
 
@@ -40,7 +50,9 @@ export class Host {
   }
 
   async setUp(): Promise<void> {
-    await sh(`cd ${FILES}; mkdir ${this.name}; mount -t tmpfs -o size=${this.#diskSize} tmpfs ${this.name}
+    const source =
+      this.#diskSize === 'shared' ? `--bind ${this.name}` : `-t tmpfs -o size=${this.#diskSize} tmpfs`
+    await sh(`cd ${FILES}; mkdir ${this.name}; mount ${source} ${this.name}
       mkdir -p ${this.name}/upper/etc; cd ${this.name}/upper/etc; echo ${this.name} >hostname; cp ${FILES}/resolv.conf .`)
     await this.boot()
     await this.sh(SET_UP)
@@ -48,7 +60,7 @@ export class Host {
 
   async boot(): Promise<void> {
     const { name, ip, mac, disk } = this
-    const variables = `BOOT_MAC=${mac} BOOT_GATEWAY=${ip.replace(/\d+$/, '100')} BOOT_KEEP=${disk}`
+    const variables = `${this.#variables} BOOT_MAC=${mac} BOOT_GATEWAY=${ip.replace(/\d+$/, '100')} BOOT_KEEP=${disk}`
     await sh(`${variables} sh ${HOST_SCRIPT} boot ${name} ${ip}`)
     this.pid = await sh(`sh ${HOST_SCRIPT} pid ${name}`)
   }
@@ -66,7 +78,7 @@ export class Host {
   /** Also deletes its disk. `setUp` then installs it anew. */
   async destroy(): Promise<void> {
     await this.cutPower()
-    await sh(`umount -l ${this.disk}; rmdir ${this.disk}`)
+    await sh(`umount -l ${this.disk}; rm -r --one-file-system ${this.disk}`)
   }
 
   /** Runs lines of the shell there. @returns the output. @throws if a line fails */
