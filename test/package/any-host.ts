@@ -323,7 +323,7 @@ async function restore(): Promise<void> {
     await host.setUp()
     // No registry can be reached, and Docker's overlay cannot be on the machine's overlay.
     await host.sh(`mkdir /var/lib/docker; mount -t tmpfs tmpfs /var/lib/docker; apt-get install -qq -y --no-install-recommends docker.io
-      docker import -c 'USER postgres' -c 'CMD ["sh", "/postgres.sh"]' /mnt/postgres.tar postgres:15`)
+      docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/postgres.tar postgres:15`)
   }
   await Promise.all([first, second].map(setUp))
   const storage = spawn('rclone', ['serve', 'restic', '--addr', `${OUTSIDE}:8081`, `${FILES}/restic`], {

@@ -85,7 +85,7 @@ make_image() { # make_image NAME PACKAGE OPTIONS
   sh test/package/deploy/make-image.sh "$2" | "$on" bastion "docker import ${3:-} - $1 >/dev/null"
 }
 make_image node:18 nodejs
-make_image postgres:15 postgresql "-c 'USER postgres' -c 'CMD [\"sh\", \"/postgres.sh\"]'"
+make_image postgres:15 postgresql "$(cat test/package/deploy/postgres.options)"
 
 open_ledger "$home/executed" # the applications put the ids of all POSTs there
 

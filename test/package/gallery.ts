@@ -46,7 +46,11 @@ const NPX = 'npx --yes -p node@24 -p'
 /** No registry of images can be reached, so Debian's packages stand in. The last item has the engines that get it. */
 const IMAGES = {
   'node:18': ['nodejs', '', 'bastion'],
-  'postgres:17': ['postgresql', `-c 'USER postgres' -c 'CMD ["sh", "/postgres.sh"]'`, 'lb-1'],
+  'postgres:17': [
+    'postgresql',
+    readFileSync('test/package/deploy/postgres.options', 'utf8').trim(),
+    'lb-1',
+  ],
 } as const
 
 const EXAMPLES: Readonly<Record<string, Example>> = {
