@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:https'
 import { connect as connectPlain, type Socket } from 'node:net'
 import { join } from 'node:path'
@@ -13,6 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { promisify } from 'node:util'
 import { TINY_APP } from '../../lab/harness/programs.ts'
+import { until } from '../../lab/harness/wait.ts'
 import { JobQueue } from '../../src/base/tools/index.ts'
 import type { Alert } from '../../src/cluster/api/index.ts'
 
@@ -22,6 +23,8 @@ const BALANCER = '10.0.0.1'
 const ATTACKER = '10.0.0.66'
 const HOSTS = ['lb-1', 'web-1']
 const FAULTS_MS = 180_000
+/** After a boot, workers and second replicas start last. */
+const SETTLE_MS = 30_000
 const RESPONSE_MS_MAX = 30_000
 
 /** The first three have these names because their workers do that. */
@@ -68,6 +71,43 @@ assert.deepEqual(
 console.log(
   `muster: ${counts.requests} requests to 47 applications beside five faults, and none was lost`,
 )
+
+rmSync(join(FILES, 'faults'))
+await timeBoot()
+await timeCrashes()
+
+/** Both hosts lose their power. */
+async function timeBoot(): Promise<void> {
+  const host = (words: string) => promisify(execFile)('sh', ['-c', words])
+  for (const name of HOSTS) await host(`sh lab/booted/host.sh cut-power ${name}`)
+  await host('ip neighbour flush all')
+  const startMs = Date.now()
+  const boot = (name: string, index: number) =>
+    host(`BOOT_KEEP=${FILES}/disk-${index + 1} sh lab/booted/host.sh boot ${name} 10.0.0.${index + 1}`)
+  await Promise.all(HOSTS.map(boot))
+  for (const name of [...QUIET, ...TROUBLED]) await untilServes(name)
+  console.log(`from a boot until all fifty serve: ${Date.now() - startMs} ms`)
+}
+
+/** Kills all servers of one application after another. */
+async function timeCrashes(): Promise<void> {
+  await sleep(SETTLE_MS)
+  const timesMs: number[] = []
+  for (const name of QUIET.slice(0, 9)) {
+    const kill = `for pid in $(pgrep -u muster-${name} -f 'pl web'); do kill -KILL $pid; done`
+    await Promise.all(HOSTS.map(host => on(host, kill)))
+    const startMs = Date.now()
+    await untilServes(name)
+    timesMs.push(Date.now() - startMs)
+    await sleep(2_000)
+  }
+  console.log(`from a crash to serving again: ${timesMs.sort((a, b) => a - b).join(', ')} ms`)
+}
+
+function untilServes(name: string): Promise<void> {
+  const ask = () => send(`${name}.org`, 'GET', false).catch(String)
+  return until(async () => (await ask()).startsWith(`200 ${name} `), `${name} does NOT serve`)
+}
 
 async function deploy(name: string): Promise<void> {
   const cwd = join(FILES, 'laptop', name)
