@@ -25,7 +25,7 @@ if [ "$version" != - ]; then
   cp -r bin dist packaging examples package.json $lib
   sed -i '1s|.*|#!/usr/lib/muster/node --|' $lib/bin/muster
   ln -s ../lib/muster/bin/muster root/usr/bin/muster
-  cp examples/service-managers/muster.service root/usr/lib/systemd/system
+  cp -r examples/service-managers/muster.service packaging/systemd/* root/usr/lib/systemd/system
   cat packaging/copyright dist/licenses.txt >root/usr/share/doc/muster/copyright
   [ ! -e package/LICENSE ] || cat package/LICENSE >>root/usr/share/doc/muster/copyright
   cp packaging/postinst packaging/prerm packaging/postrm root/DEBIAN

@@ -9,6 +9,7 @@ import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import {
   chmodSync,
+  cpSync,
   mkdirSync,
   mkdtempSync,
   readFileSync,
@@ -117,6 +118,7 @@ write(
   join(root, 'usr/lib/systemd/system/muster.service'),
   readFileSync('examples/service-managers/muster.service'),
 )
+cpSync('packaging/systemd', join(root, 'usr/lib/systemd/system'), { recursive: true })
 
 for (const name of ['postinst', 'prerm', 'postrm'])
   write(join(root, 'DEBIAN', name), readFileSync(join('packaging', name)), 0o755)

@@ -50,6 +50,7 @@ export const SUITES = {
       'second-balancer',
       'any-host',
       'applications',
+      'isolation',
       'containers',
     ].map(name => script('test/package', name)),
   ],

@@ -54,7 +54,7 @@ async function nextRows(): Promise<void> {
   const folder = fleet.folderOf('shop')
   const npmCache = join(fleet.tier.directory, 'npm')
   copyNextApp(folder, npmCache)
-  const { build, env, ...web } = nextService(npmCache)
+  const { build, env, ...web } = nextService(fleet.onHosts(npmCache))
   // `times` prints the user and system time of the shell, and in a second line those of its children.
   const timed = `${build} && times >>"$MIGRATIONS"`
   fleet.configure('shop', NEXT_HOSTS, {

@@ -22,13 +22,16 @@ import { eventually } from './wait.ts'
 
 /** All hosts have the same path for their state, or each would need a build of its own. */
 const STATE_DIR = '/run/state'
+/** The hosts have the test's folder here, because an application cannot see their /tmp. */
+const SHARED = '/run/test'
 /** Each host has its own users and runtimes, and keeps them over a boot. */
 const MOUNTS = `for name in etc opt; do
   mkdir -p "$0/$name" "$0/$name-work"
   mount -t overlay -o "lowerdir=/$name,upperdir=$0/$name,workdir=$0/$name-work" overlay /$name
 done
 mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /var/log && mkdir /run/sshd
-mkdir -p "$1" ${STATE_DIR} && mount --bind "$1" ${STATE_DIR}`
+mkdir -p "$1" ${STATE_DIR} && mount --bind "$1" ${STATE_DIR}
+mkdir ${SHARED} && mount --bind "$0/.." ${SHARED}`
 
 /** A command on the laptop that has ended. */
 export interface Ended {
@@ -66,7 +69,12 @@ export class DeployTier implements AsyncDisposable {
 
   /** The variables that the sample application needs. */
   get env(): Record<string, string> {
-    return { LEDGER: this.#path('shop.ledger'), MIGRATIONS: this.#path('migrations') }
+    return { LEDGER: `${SHARED}/shop.ledger`, MIGRATIONS: `${SHARED}/migrations` }
+  }
+
+  /** Returns the path at which an application finds a file in the test's folder. */
+  onHosts(path: string): string {
+    return path.replace(this.tier.directory, SHARED)
   }
 
   /** The versions whose migration has run. */
@@ -166,7 +174,7 @@ export class DeployTier implements AsyncDisposable {
 
   #prepareLaptop(): void {
     chmodSync(this.tier.directory, 0o755)
-    for (const path of Object.values(this.env)) {
+    for (const path of Object.values(this.env).map(each => this.#path(basename(each)))) {
       writeFileSync(path, '')
       chmodSync(path, 0o666)
     }

@@ -41,7 +41,7 @@ export async function startScene(scope: Scope): Promise<Scene> {
       hosts: HOSTS.slice(name === 'shop' ? 0 : 1).map(host => fleet.destination(host)),
       env: {
         TAKES_MS: String(8 + ((name.charCodeAt(1) * 7) % 50)),
-        FAULTS: name === 'shop' ? faults : '',
+        FAULTS: name === 'shop' ? fleet.onHosts(faults) : '',
       },
     }
     const mailer = {

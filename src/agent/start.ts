@@ -53,6 +53,7 @@ import {
   manageDrains,
   manageServices,
   replaceOutdatedServices,
+  watchLimits,
 } from './components/services.ts'
 import { prepareShipping } from './components/shipping.ts'
 import { feedTraefik } from './components/traefik.ts'
@@ -112,9 +113,10 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   })
   updateFirewall(node, firewall, configuring)
   registerServices(node, { services, configuring })
+  watchLimits(node)
   const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)
-  followReleases(node, applications, { configuring, balancing })
+  followReleases(node, applications, { configuring, balancing, firewall })
   const deploys = await manageDeploys(node, applications, configuring)
   const schedules = await runSchedules(node, applications)
   const scaling = scaleWithTraffic(node, { balancing, configuring, overrides, deploys })

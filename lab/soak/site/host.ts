@@ -69,7 +69,7 @@ export class Host extends BootedHost {
   async state(): Promise<HostState> {
     const doctor = await this.run('muster doctor')
     const inventory =
-      await this.sh(`for process in $(grep -l /muster.service /proc/[0-9]*/cgroup 2>/dev/null); do
+      await this.sh(`for process in $(grep -lE '/muster.(service|slice)' /proc/[0-9]*/cgroup 2>/dev/null); do
       grep -qs 'app.cjs\\|check-haproxy' \${process%/*}/cmdline || cat \${process%/*}/comm; done
       nft list tables; find /tmp /var/tmp -mindepth 1 -maxdepth 1 ! -name '.*' ! -name 'systemd-*'`)
     return {

@@ -7,7 +7,9 @@ import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import { visitsIn } from '../../replicas/rollout/index.ts'
 import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
-import { variablesOf, wordsOf } from '../../host/supervisor/index.ts'
+import { DockerClient } from '../../base/docker/index.ts'
+import type { Firewall } from '../../host/firewall/index.ts'
+import { cgroupParentOf, variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
 import { electedAddressesOf } from '../../balancer/vip/schema.ts'
 import { Applications, singlePointsOf } from '../../replicas/applications/index.ts'
@@ -25,7 +27,11 @@ export function openApplications(node: NewNode): Applications {
 export function followReleases(
   node: NewNode,
   applications: Applications,
-  { configuring, balancing }: { configuring: Configuring; balancing: Balancing | undefined },
+  {
+    configuring,
+    balancing,
+    firewall,
+  }: { configuring: Configuring; balancing: Balancing | undefined; firewall: Firewall },
 ): void {
   const { config, serf, keyring, scope, components } = node
   const ending = new AbortController()
@@ -90,6 +96,7 @@ export function followReleases(
           publicMembers: others.filter(isPublic).map(({ name }) => name),
         }
       },
+      'POST /internal/firewall': () => firewall.update().then(() => ({})),
       'POST /internal/lease': request => applications.lease(request),
       'GET /internal/service-context': ({ service }) => contextOf(node, service),
       ...(balancing && judgingHandlers(node, balancing)),
@@ -159,12 +166,30 @@ function sinceStartOfServers(
   })
 }
 
-function contextOf({ node, config, supervisor }: NewNode, service: string): ServiceContext {
+async function contextOf(
+  { node, config, supervisor }: NewNode,
+  service: string,
+): Promise<ServiceContext> {
   const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
   if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
-  const { user, cwd, writableLayer, image, volumes, networks } = spec
+  const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : wordsOf(spec.entrypoint)
   const dockerSocket = config.docker.socket
   const env = variablesOf(spec)
-  return { user, cwd, writableLayer, env, image, entrypoint, volumes, networks, dockerSocket }
+  const slice = await cgroupParentOf(spec, new DockerClient(dockerSocket))
+  const noNewPrivileges = spec.no_new_privileges
+  return {
+    application,
+    slice,
+    noNewPrivileges,
+    user,
+    cwd,
+    writableLayer,
+    env,
+    image,
+    entrypoint,
+    volumes,
+    networks,
+    dockerSocket,
+  }
 }

@@ -1,5 +1,7 @@
 import { componentLog, Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
+import { applicationsIn } from '../../replicas/applications/index.ts'
+import { buildUserOf, userOf } from '../../replicas/applications/schema.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -21,6 +23,12 @@ export function updateFirewall(node: NodeContext, firewall: Firewall, configurin
   const { sources } = firewall
   sources.settings = () => configuring.active.firewall
   sources.members = () => serf.members().filter(({ name }) => name !== node.node)
+  sources.users = () =>
+    new Map(
+      applicationsIn(node.config.state_dir).flatMap(name =>
+        [userOf(name), buildUserOf(name)].map(user => [user, name]),
+      ),
+    )
   sources.readyPorts = () =>
     supervisor.services().flatMap(({ state, spec }) => (state === 'ready' ? (spec.port ?? []) : []))
   const update = () => void firewall.update()
@@ -33,7 +41,10 @@ export function updateFirewall(node: NodeContext, firewall: Firewall, configurin
   components.add({
     alerts: () => firewall.alerts(),
     stop: async how => {
-      if (how === 'stop') sources.services = () => []
+      if (how === 'stop') {
+        sources.services = () => []
+        sources.users = () => new Map()
+      }
       await firewall.update()
       await updates[Symbol.asyncDispose]()
     },

@@ -5,7 +5,6 @@ import type { Firewall } from '../../host/firewall/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
 import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
-import { isDiskFull } from '../drivers/usage.ts'
 import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
@@ -17,16 +16,13 @@ import { ALL_ROUTES } from '../routes.ts'
  * so that no other agent uses them.
  */
 export async function claimHost(host: HostContext): Promise<void> {
-  const { config, clock, log, scope, signal, components } = host
+  const { config, clock, log, scope, signal } = host
   const { state_dir } = config
   for (const warning of config.warnings) log.warn({}, warning)
   assertTagsFit(config.node.tags, config.services)
   const lock = await lockRunDir(config.run_dir, clock, signal)
   scope.defer(() => lock.release({ remove: true }))
   claimDirectory('state_dir', state_dir)
-  components.add({
-    alerts: () => (isDiskFull(state_dir) ? [{ code: 'disk-full', path: state_dir }] : []),
-  })
 }
 
 /**

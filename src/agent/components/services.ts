@@ -1,4 +1,6 @@
 import { join } from 'node:path'
+import { DockerClient } from '../../base/docker/index.ts'
+import { messageOf, poll } from '../../base/tools/index.ts'
 import { type ReportedDeploys, startDeploys } from '../../replicas/rollout/index.ts'
 import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
@@ -7,6 +9,7 @@ import {
   guardHostMemory,
   KILL_REPORTED_MS,
   KilledStops,
+  LimitWatch,
   type ServiceReason,
   type ServiceStatus,
   watchMemoryLimits,
@@ -16,6 +19,7 @@ import type { Applications } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
+import { DiskWatch } from '../drivers/disk-watch.ts'
 import { readMemoryWithSwap } from '../drivers/usage.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
 import { logsOf } from '../services/logs.ts'
@@ -25,6 +29,7 @@ import type { NewNode } from './gossip.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
 const KILL_RECORDS_MAX = 1_000
+const LIMITS_PAUSE_MS = 5_000
 
 /** Lets operators restart this host's services, read their logs, and see their resource usage. */
 export function manageServices(
@@ -146,6 +151,21 @@ export function enforceMemoryLimits(node: NodeContext): void {
   node.scope.run(signal =>
     guardHostMemory({ ...node, measureMemory, readMemory: readMemoryWithSwap }, signal),
   )
+}
+
+/** Raises an alert if an application meets a limit, or if the disk is nearly full. */
+export function watchLimits({ config, clock, log, supervisor, scope, components }: NodeContext): void {
+  const limits = new LimitWatch(clock)
+  const disk = new DiskWatch(config.state_dir, new DockerClient(config.docker.socket), clock)
+  const warn = (failure: unknown) =>
+    log.warn({ reason: messageOf(failure) }, 'cannot read what the services use')
+  const repeat = (look: (signal: AbortSignal) => Promise<void>) =>
+    scope.run(signal =>
+      poll(() => look(signal).catch(warn), { pauseMs: LIMITS_PAUSE_MS, clock, signal }),
+    )
+  repeat(async () => limits.look(supervisor.services()))
+  repeat(signal => disk.look(signal))
+  components.add({ alerts: () => [...limits.alerts(), ...disk.alerts()] })
 }
 
 /**

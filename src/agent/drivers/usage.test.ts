@@ -37,5 +37,7 @@ test('mapped files do not count as memory, and shared pages count once', () => {
     if (pid > 2)
       writeFileSync(`${proc}/${pid}/smaps_rollup`, 'Pss_Anon: 7\nPss_File: 450\nPss_Shmem: 10')
   }
-  expect([[1], [1, 2], [3, 4]].map(pids => memoryBytesOf(pids, proc) / 1024)).toEqual([30, 40, 34])
+  expect([[1], [1, 2], [3, 4]].map(pids => memoryBytesOf(pids, { proc }) / 1024)).toEqual([30, 40, 34])
+  // The files in /dev/shm replace the shared pages, because those can be the same.
+  expect(memoryBytesOf([1], { proc, shmBytes: 100 * 1024 }) / 1024).toBe(110)
 })

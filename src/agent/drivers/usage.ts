@@ -1,5 +1,5 @@
 /** Reads what this host and its processes use, from /proc and /sys. See proc(5) and cgroups(7). */
-import { readFileSync, readlinkSync, statfsSync, statSync } from 'node:fs'
+import { readFileSync, readlinkSync, statSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { cpus, freemem, totalmem, uptime } from 'node:os'
 import { dirname } from 'node:path'
@@ -63,18 +63,20 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
 /**
  * Returns the anonymous and shared memory of these processes, also in swap. A page that they share is counted once.
  * Mapped files are not counted, because the kernel can drop them.
+ * @param shmBytes the files in their own /dev/shm, which they may have mapped
  */
-export function memoryBytesOf(pids: readonly number[], proc = '/proc'): number {
-  let [ownKb, sharedKb] = [0, 0]
+export function memoryBytesOf(pids: readonly number[], { shmBytes = 0, proc = '/proc' } = {}): number {
+  let [ownKb, partsKb, sharedKb] = [0, 0, 0]
   for (const pid of pids) {
     const status = readText(`${proc}/${pid}/status`)
     const rollup = pids.length > 1 ? readText(`${proc}/${pid}/smaps_rollup`) : '' // slow for large processes
     const partKb = numberIn(rollup, 'Pss_Shmem:')
-    ownKb += (numberIn(rollup, 'Pss_Anon:') ?? numberIn(status, 'RssAnon:') ?? 0) + (partKb ?? 0)
+    ownKb += numberIn(rollup, 'Pss_Anon:') ?? numberIn(status, 'RssAnon:') ?? 0
+    partsKb += partKb ?? 0
     ownKb += numberIn(rollup, 'SwapPss:') ?? numberIn(status, 'VmSwap:') ?? 0
     if (partKb === undefined) sharedKb = Math.max(sharedKb, numberIn(status, 'RssShmem:') ?? 0)
   }
-  return (ownKb + sharedKb) * 1024
+  return ownKb * 1024 + Math.max(shmBytes, (partsKb + sharedKb) * 1024)
 }
 
 export function userOf(pid: number): number | undefined {
@@ -168,19 +170,6 @@ function memoryCgroups(): string[] {
 export async function readDisk(path: string): Promise<HostReport['disk'] | undefined> {
   const disk = await statfs(path).catch(() => undefined)
   return disk && { freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize }
-}
-
-/**
- * True if the disk's free space is below 1 MiB, and also below 1 %. Space that is reserved for root does
- * not count as free.
- */
-export function isDiskFull(path: string): boolean {
-  try {
-    const { bavail, blocks, bsize } = statfsSync(path)
-    return bavail * bsize < 2 ** 20 && bavail < blocks / 100
-  } catch {
-    return false
-  }
 }
 
 function numberIn(text: string, key: string): number | undefined {

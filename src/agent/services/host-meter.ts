@@ -1,6 +1,14 @@
 import type { HostReport } from '../../cluster/api/index.ts'
 import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
-import { markOf, type ServiceStatus, type Supervisor } from '../../host/supervisor/index.ts'
+import {
+  markOf,
+  memoryOf,
+  pidsOf,
+  scopeOf,
+  sharedMemoryOf,
+  type ServiceStatus,
+  type Supervisor,
+} from '../../host/supervisor/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import { findVersion } from '../drivers/release-version.ts'
 import {
@@ -30,6 +38,8 @@ interface HostMeterDeps {
 interface Subject extends ServiceUsage {
   readonly pid?: number | undefined
   readonly mark?: number | undefined
+  /** The cgroup that has all its processes, if it is in a slice. */
+  readonly scope?: string | undefined
   readonly containerId?: string | undefined
 }
 
@@ -103,32 +113,48 @@ export class HostMeter {
   }
 }
 
-/** Returns the pids of each service, by its name. Reads all of /proc. */
+/** Returns the pids of each service, by its name. */
 export async function findProcesses(
   services: readonly ServiceStatus[],
 ): Promise<Map<string, number[]>> {
   const subjects = services.map(subjectOf)
-  const processesOf = await assignProcesses(subjects)
-  return new Map(subjects.map(subject => [subject.name, processesOf(subject).map(({ pid }) => pid)]))
+  const pidsFor = await findPids(subjects)
+  return new Map(subjects.map(subject => [subject.name, pidsFor(subject)]))
 }
 
-/**
- * Returns the memory usage of each instance. Reads all of /proc.
- */
+/** Returns the memory usage of each instance. */
 export async function measureMemory(
   services: readonly ServiceStatus[],
 ): Promise<{ instanceId: string; bytes: number; pids: number[] }[]> {
-  const subjects = services.map(subjectOf)
-  const processesOf = await assignProcesses(subjects)
-  return services.flatMap((service, index) => {
-    const pids = processesOf(subjects[index] as Subject).map(({ pid }) => pid)
-    const bytes = memoryBytesOf(pids)
-    return service.instance === undefined ? [] : { instanceId: service.instance.id, bytes, pids }
+  const subjects = services.flatMap(service =>
+    service.instance ? { ...subjectOf(service), instanceId: service.instance.id } : [],
+  )
+  const pidsFor = await findPids(subjects)
+  return subjects.map(subject => {
+    const pids = pidsFor(subject)
+    return { instanceId: subject.instanceId, bytes: bytesOf(subject, pids), pids }
   })
 }
 
+/** Reads all of /proc, unless each service has a scope. */
+async function findPids(subjects: readonly Subject[]): Promise<(subject: Subject) => number[]> {
+  const hasOthers = subjects.some(({ scope }) => scope === undefined)
+  const processesOf = hasOthers ? await assignProcesses(subjects) : () => []
+  return subject => (subject.scope ? pidsOf(subject.scope) : processesOf(subject).map(({ pid }) => pid))
+}
+
+function bytesOf({ scope, pid }: Subject, pids: readonly number[]): number {
+  const counted = scope === undefined ? undefined : memoryOf(scope)
+  return counted ?? memoryBytesOf(pids, { shmBytes: (pid && sharedMemoryOf(pid)?.usedBytes) ?? 0 })
+}
+
 function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
-  const known = { name, pool: spec.pool, port: spec.port }
+  const known = {
+    name,
+    pool: spec.pool,
+    port: spec.port,
+    scope: pid === undefined ? undefined : scopeOf(pid),
+  }
   // An agent in a container may see another process under the pid of a service's container.
   if (spec.image !== undefined)
     return { ...known, version: withTag(spec.image), containerId: instance?.id }
@@ -143,7 +169,7 @@ function withTag(image: string): string {
 }
 
 async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<ServiceUsage> {
-  const { pid: _pid, mark: _mark, containerId: _id, ...known } = subject
+  const { pid: _pid, mark: _mark, scope: _scope, containerId: _id, ...known } = subject
   const processes = now.processesOf(subject)
   const [first] = processes
   if (first === undefined) return known
@@ -155,13 +181,16 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
     ...(directory !== undefined && { version: await findVersion(directory, startedAtMs) }),
     startedAtMs,
     cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
-    memoryBytes: memoryBytesOf(processes.map(({ pid }) => pid)),
+    memoryBytes: bytesOf(
+      subject,
+      processes.map(({ pid }) => pid),
+    ),
     diskFreeBytes: (await readDisk(`/proc/${first.pid}/cwd`))?.freeBytes,
   }
 }
 
 /**
- * Reads all of /proc. The result finds the processes of a container, or those with a service's session or mark, and
+ * Reads all of /proc. The result finds the processes of a scope or a container, or those with a service's session or mark, and
  * all their children.
  */
 async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['processesOf']> {
@@ -171,7 +200,9 @@ async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['pr
   const known = new Set([0, ...subjects.map(({ pid }) => pid)]) // the kernel's threads have the session 0
   const daemons = processes.filter(({ session }) => !known.has(session))
   const marked = groupBy(daemons, ({ pid }) => markOf(pid))
-  return ({ pid, mark, containerId }) => {
+  const byPid = new Map(processes.map(facts => [facts.pid, facts]))
+  return ({ pid, mark, scope, containerId }) => {
+    if (scope !== undefined) return pidsOf(scope).flatMap(each => byPid.get(each) ?? [])
     if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
     if (pid === undefined) return []
     // Any process can copy a mark, and so make a neighbour look large.

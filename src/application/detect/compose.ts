@@ -63,6 +63,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   entrypoint: (value, reading) => ({ entrypoint: withoutVariables(value, 'entrypoint', reading) }),
   working_dir: same('cwd'),
   cpus: (value, { expand }) => ({ cpus: Number(expand(value)) }),
+  pids_limit: value => (Number(value) > 0 ? { pids_limit: Number(value) } : undefined),
   pull_policy: value => (value === 'always' ? { pull_policy: value } : undefined),
   stop_grace_period: value => ({ stop: { timeout: value } }),
   stop_signal: value => ({ stop: { signal: value } }),

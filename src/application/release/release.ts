@@ -45,6 +45,7 @@ export interface BuildCommand {
   readonly command: string
   readonly cwd: string
   readonly env: Record<string, string>
+  readonly cloudMetadata?: true | undefined
 }
 
 /** A folder of assets on one host. */
@@ -176,14 +177,13 @@ export function buildCommandsOf(application: ApplicationSpec, stateDir: string):
   for (const service of application.services) {
     const { build: command } = service
     if (typeof command !== 'string') continue
-    const { cwd = '', env } = settingsOf(
-      { ...application, commit: undefined },
-      service,
-      stateDir,
-      part => part,
-    )
+    const {
+      cwd = '',
+      env,
+      cloud_metadata: cloudMetadata,
+    } = settingsOf({ ...application, commit: undefined }, service, stateDir, part => part)
     if (!commands.has(`${cwd} ${command}`))
-      commands.set(`${cwd} ${command}`, { command, cwd, env: pairs.parse(env) ?? {} })
+      commands.set(`${cwd} ${command}`, { command, cwd, env: pairs.parse(env) ?? {}, cloudMetadata })
   }
   return [...commands.values()]
 }

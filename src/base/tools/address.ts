@@ -1,7 +1,7 @@
 import { BlockList, isIP, isIPv6 } from 'node:net'
 
 /** The metadata services of clouds. They give the secrets of a machine to whoever asks from it. */
-const METADATA_ADDRESSES = [
+export const METADATA_ADDRESSES: readonly string[] = [
   '169.254.169.254', // most clouds
   '169.254.170.2', // AWS ECS
   '169.254.170.23', // AWS EKS
@@ -13,6 +13,7 @@ const METADATA_ADDRESSES = [
   '192.0.0.192', // Oracle
   'fd00:c1::a9fe:a9fe', // Oracle
   'fd00:a9fe:a9fe::1', // Akamai
+  '169.254.42.42', // Scaleway
   'fd00:42::42', // Scaleway
 ]
 

@@ -7,6 +7,7 @@ export {
   ipToBytes,
   isLoopback,
   isMetadataAddress,
+  METADATA_ADDRESSES,
   isPrivate,
   isWildcard,
   networkTest,

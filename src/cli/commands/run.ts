@@ -5,7 +5,7 @@ import { isatty } from 'node:tty'
 import { OOM_SCORES, shellQuote, systemProgram, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
-import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
+import { commandFor, makeServiceSpec, securityOptionsOf } from '../../host/supervisor/index.ts'
 import { runNow } from '../client/run-now.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
@@ -39,6 +39,12 @@ export const command: CommandSpec = {
 const DOCKERS_OWN =
   /^(PATH|HOME|LD_\w+|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK)|DOCKER_(API_VERSION|CERT_PATH|CLI_\w+|CONFIG|CONTENT_TRUST(_SERVER)?|CONTEXT|CUSTOM_HEADERS|DEFAULT_PLATFORM|HOST|TLS(_VERIFY)?))$/
 
+interface Started {
+  readonly argv: readonly string[]
+  readonly env: NodeJS.ProcessEnv
+  readonly killScope?: () => void
+}
+
 async function runHere(
   service: string,
   program: readonly string[],
@@ -46,7 +52,7 @@ async function runHere(
 ): Promise<number> {
   const context = await apiRequest(socketOf(options), 'GET /internal/service-context', { service })
   const hasTerminal = process.stdin.isTTY && process.stdout.isTTY
-  const { argv, env } =
+  const { argv, env, killScope }: Started =
     context.image === undefined
       ? asProcess(context, program, hasTerminal)
       : asContainer(context, program, hasTerminal)
@@ -60,19 +66,22 @@ async function runHere(
   child.stderr?.pipe(process.stderr)
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
     process.on(signal, () => child.kill(signal))
-  const [status, signal] = (await once(child, 'close')) as [number | null, NodeJS.Signals]
+  const [[status, signal]] = (await Promise.all([
+    once(child, 'close'),
+    once(child, 'exit').then(killScope),
+  ])) as [[number | null, NodeJS.Signals], unknown]
   return status ?? 128 + constants.signals[signal]
 }
 
 function asProcess(
-  { user, cwd, writableLayer, env }: ServiceContext,
+  { application, user, cwd, writableLayer, env }: ServiceContext,
   program: readonly string[],
   hasTerminal: boolean,
 ) {
   const inFolder = user === undefined && cwd !== undefined ? [systemProgram('env'), '-C', cwd] : []
-  const { file, args, options } = commandFor(
-    makeServiceSpec('run', program, { user, cwd, writableLayer, env }),
-    OOM_SCORES.build,
+  const { file, args, options, killScope } = commandFor(
+    makeServiceSpec('run', program, { application, user, cwd, writableLayer, env }),
+    { oomScore: OOM_SCORES.build },
   )
   const argv = [...inFolder, file, ...args]
   // `script` gives it a terminal of its own.
@@ -83,12 +92,14 @@ function asProcess(
     '/dev/null',
   ]
   return hasTerminal
-    ? { argv: inTerminal, env: { ...options.env, SHELL: '/bin/sh' } }
-    : { argv, env: options.env }
+    ? { argv: inTerminal, env: { ...options.env, SHELL: '/bin/sh' }, killScope }
+    : { argv, env: options.env, killScope }
 }
 
 export function asContainer(context: ServiceContext, program: readonly string[], hasTerminal: boolean) {
   const { image = '', user, cwd, entrypoint, volumes = [], networks = [], dockerSocket } = context
+  const { application, slice, noNewPrivileges: no_new_privileges } = context
+  const { CapDrop = [], SecurityOpt = [] } = securityOptionsOf({ application, no_new_privileges })
   const variables = Object.entries(context.env)
   const argv = [
     systemProgram('docker'),
@@ -98,6 +109,9 @@ export function asContainer(context: ServiceContext, program: readonly string[],
     '--rm',
     '--init',
     `--oom-score-adj=${OOM_SCORES.build}`,
+    ...CapDrop.map(name => `--cap-drop=${name}`),
+    ...SecurityOpt.map(option => `--security-opt=${option}`),
+    ...(slice === undefined ? [] : [`--cgroup-parent=${slice}`]),
     hasTerminal ? '-it' : '-i',
     ...variables.map(([name, value]) => `--env=${DOCKERS_OWN.test(name) ? `${name}=${value}` : name}`),
     ...volumes.map(volume => `--volume=${volume}`),

@@ -59,7 +59,14 @@ export const OPERATIONS = {
     {
       code: tree,
       prefix: text,
-      commands: z.array(z.object({ command: text, cwd: text, env: z.record(text, text) })),
+      commands: z.array(
+        z.object({
+          command: text,
+          cwd: text,
+          env: z.record(text, text),
+          cloudMetadata: z.literal(true).optional(),
+        }),
+      ),
     },
     { tree },
   ),

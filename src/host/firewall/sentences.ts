@@ -6,6 +6,8 @@ export type FirewallAlert =
   | { readonly code: 'ports-open'; readonly problem: string; readonly ports: readonly string[] }
   /** The ports of these services stay open, because other systems send them requests. */
   | { readonly code: 'ports-announced'; readonly services: readonly string[] }
+  /** The table has refused a cloud's metadata service to a process or a build. */
+  | { readonly code: 'metadata-refused'; readonly application: string }
   /** The table has refused these private addresses. `allow` is the present setting. */
   | {
       readonly code: 'ports-refused'
@@ -33,6 +35,16 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
     description: ({ services }) =>
       say`the ports of ${services} stay open to everybody, because this host announces them to other systems (register or api.traefik)`,
     next: 'Close them to strangers with another firewall',
+  },
+  'metadata-refused': {
+    topic: 'host',
+    severity: 'info', // many libraries only ask to learn where they run
+    subject: ({ application }) => application,
+    summary: ({ application, node }) =>
+      say`${node} has refused the cloud's metadata service to ${application}`,
+    description: ({ application, node }) =>
+      say`in the last hour, ${application} or its build has tried to reach the cloud's metadata service, which has the secrets of ${node}. The firewall has refused that`,
+    next: 'If it needs the service, such as for an IAM role, write cloud_metadata: true in its service',
   },
   'ports-refused': {
     topic: 'host',

@@ -1,6 +1,7 @@
 /** Generates the commands for nft, and reads its listing. Pure. */
 import { createHash } from 'node:crypto'
-import type { HostPort } from '../supervisor/index.ts'
+import { METADATA_ADDRESSES } from '../../base/tools/index.ts'
+import { type HostPort, LAYER_GIDS } from '../supervisor/index.ts'
 import type { PortRules } from './ports.ts'
 
 /** Matches the names that Docker and Podman give their bridges. `br-*` would also match an uplink. */
@@ -51,6 +52,42 @@ export function noTableText(table: string): string {
   return `add table ${table}\ndelete table ${table}\n`
 }
 
+/** The set of the users to whom the metadata service was refused. A counter of the same name shows new refusals. */
+export const METADATA_SET = 'metadata_refused'
+
+/**
+ * Returns nft's commands that leave only the rules for a cloud's metadata service. They refuse TCP to the processes
+ * and builds of applications. Google has its DNS server at the same address.
+ */
+export function metadataText(table: string): string {
+  const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
+  const addressesOf = (ip: string) =>
+    METADATA_ADDRESSES.filter(address => address.includes(':') === (ip === 'ip6'))
+  return `add table ${table}
+flush table ${table}
+table ${table} {
+  counter ${METADATA_SET} {}
+  set ${METADATA_SET} { type uid; size 1024; flags dynamic, timeout; timeout 1h; }
+  chain refuse_metadata {
+    update @${METADATA_SET} { meta skuid } counter name ${METADATA_SET}
+    reject with tcp reset
+  }
+  chain metadata {
+    type filter hook output priority -111; policy accept;
+    ${forFamilies(({ ip }) => rule`${ip} daddr ${addressesOf(ip)} ${isClosed} goto refuse_metadata`)}
+  }
+}
+`
+}
+
+/** Returns a text that changes with each refusal of the metadata service. It is empty before the first. */
+export function metadataCountIn(listing: string): string {
+  return (
+    listing.match(new RegExp(`(?<=counter ${METADATA_SET} \\{\\s+packets )[1-9]\\d*`, 'g'))?.join() ??
+    ''
+  )
+}
+
 /**
  * Returns nft's commands that replace the rules in one step. Decision 52 explains them.
  * - `first` closes the known ports. It runs before Docker's DNAT, which has the priority -100. So a published
@@ -90,9 +127,7 @@ export function tableText(
         `set ${name}_${ip} { type ${type}${key}; size ${size}; flags dynamic, timeout; timeout ${timeout}; }`,
     ),
   )
-  return `add table ${table}
-flush table ${table}
-table ${table} {
+  return `${metadataText(table)}table ${table} {
     ${[...sets, CLIENTS].join('\n    ')}
   chain refuse {
     meta l4proto udp drop
@@ -158,14 +193,14 @@ export function refusedSetsIn(listing: string): string[] {
  * nobody has emptied the table, or has loaded an old copy from `/etc/nftables.conf`.
  */
 export function markText(table: string, text: string): string {
-  return `add rule ${table} first return comment "${digestOf(text)}"\n`
+  return `add rule ${table} metadata return comment "${digestOf(text)}"\n`
 }
 
 export function hasMark(listing: string, text: string): boolean {
   return listing.includes(`comment "${digestOf(text)}"`)
 }
 
-/** Returns the refused addresses in the output of `nft list set`. */
+/** Returns the refused addresses or user ids in the output of `nft list set`. */
 export function refusedIn(listing: string): string[] {
   return listing.match(/(?<=\s)[\da-f.:]+(?= (timeout \w+ )?expires )/g)?.sort() ?? []
 }

@@ -114,11 +114,6 @@ export const containerKeys = {
     .describe(
       'Without `ready.http` and `ready.tcp`, the service is ready when `test` ends with the status 0.',
     ),
-  cpus: z
-    .number('takes a number')
-    .positive()
-    .optional()
-    .describe('Maximum number of CPUs, such as `1.5`.'),
   pull_policy: z
     .enum(['missing', 'always'], 'takes missing or always')
     .optional()

@@ -38,7 +38,23 @@ export { readEnvFile, readEnvFiles } from './drivers/env-file.ts'
 export { commandFor } from './drivers/process/command.ts'
 export { markOf } from './drivers/process/leftovers.ts'
 export { memoryReserveOf } from './memory-growth.ts'
-export { mountLayer } from './drivers/process/writable-layer.ts'
+export { LimitWatch } from './drivers/limit-watch.ts'
+export { cgroupParentOf } from './drivers/container/cgroup-parent.ts'
+export { securityOptionsOf } from './drivers/container/create-options.ts'
+export {
+  findScopes,
+  killScopes,
+  memoryOf,
+  pidsOf,
+  scopeOf,
+  setFrozen,
+} from './drivers/process/slices.ts'
+export {
+  LAYER_GIDS,
+  mountLayer,
+  sessionsFolderOf,
+  sharedMemoryOf,
+} from './drivers/process/writable-layer.ts'
 export { nextTimeOf } from './times.ts'
 export { isWritable } from './volumes.ts'
 export { wordsOf } from './words.ts'

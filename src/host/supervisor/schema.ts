@@ -307,7 +307,7 @@ export const service = settings({
     .boolean('takes true or false')
     .optional()
     .describe(
-      'A process with a `user` cannot get more rights by a setuid program, such as `sudo` or some `sendmail`. `false` allows that. Default `true`.',
+      "A process with a `user`, or a container, cannot get more rights by a setuid program, such as `sudo` or some `sendmail`. `false` allows that. Default `true`, except for a container of a host's own file.",
     ),
   ignore_sigpipe: z
     .boolean('takes true or false')
@@ -366,6 +366,28 @@ export const service = settings({
     .describe(
       'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](../guides/services.md#a-limit-for-memory)).',
     ),
+  cpus: z
+    .number('takes a number')
+    .positive()
+    .max(10_000)
+    .optional()
+    .describe(
+      'Maximum number of CPUs of an instance, such as `1.5`. For a process, it needs systemd ([more](../guides/services.md#what-the-kernel-keeps-apart)).',
+    ),
+  pids_limit: z
+    .int('takes a whole number')
+    .min(8)
+    .max(2 ** 22)
+    .optional()
+    .describe(
+      "Maximum number of processes and threads of an instance. For a process, it needs systemd. Default in an application: 15 % of the host's, which is about 1,100 for each GB of memory.",
+    ),
+  cloud_metadata: z
+    .literal(true, 'takes only true')
+    .optional()
+    .describe(
+      "Lets an application's processes, and this service's build, ask the cloud's metadata service, such as for an IAM role. A container, and a service of a host's own file, always can.",
+    ),
   ...containerKeys,
   scale: serviceScale
     .optional()
@@ -399,7 +421,7 @@ export const service = settings({
         ['port'],
         'with an "image", write the port in the container. A free port of the host is chosen anyway',
       )
-    for (const key of ['no_new_privileges', 'ignore_sigpipe', 'before'] as const)
+    for (const key of ['ignore_sigpipe', 'before'] as const)
       if (given[key] !== undefined) report([key], 'is for a process of this host, not for an "image"')
     if (given.finish !== undefined || fd !== undefined)
       report([], '"finish" and "ready.fd" need a "command" of this host')

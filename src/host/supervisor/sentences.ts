@@ -2,6 +2,7 @@
 import {
   age,
   type AlertTypes,
+  count,
   ifKnown,
   quoteLine,
   say,
@@ -9,6 +10,7 @@ import {
   shell,
   size,
   UNWRITABLE_DISK,
+  USUAL_START_MS,
 } from '../../base/tools/index.ts'
 import type {
   CheckLimit,
@@ -58,7 +60,56 @@ export type ServiceAlert =
    * The disk of `state_dir` is full for services. The space that is reserved for root may be used up
    * too.
    */
-  | { readonly code: 'disk-full'; readonly path: string }
+  | (DiskUsage & { readonly code: 'disk-full' })
+  | (DiskUsage & { readonly code: 'disk-low' })
+  /** The kernel has refused a new process or thread. Without `application`, it was a service of the host's own file. */
+  | {
+      readonly code: 'tasks-limit'
+      readonly application: string | undefined
+      readonly tasks: number | undefined
+    }
+  | {
+      readonly code: 'shm-limit'
+      readonly application: string | undefined
+      readonly service: string
+      readonly bytes: number
+    }
+  | {
+      readonly code: 'no-limits'
+      readonly cause: keyof typeof WITHOUT_LIMITS
+      readonly services: readonly string[]
+    }
+
+interface DiskUsage {
+  readonly path: string
+  readonly percent: number
+  readonly unit: 'bytes' | 'inodes'
+  /** The largest is first. Empty until they are counted. */
+  readonly users: readonly DiskUser[]
+}
+
+/** An application or a folder. Its amount is Infinity if it has too many files to count. */
+export interface DiskUser {
+  readonly name: string
+  readonly amount: number
+}
+
+/** The reason why services have no limits, and the advice. */
+const WITHOUT_LIMITS = {
+  'no-systemd': [
+    "the agent is not root under systemd, or Muster's package has not installed muster.slice",
+    'Give each application a host or a container of its own',
+  ],
+  'no-controller': [
+    'systemd cannot use the controllers of cgroups here',
+    'If this host is a container, delegate cpu, memory and pids to it',
+  ],
+  container: [
+    'their containers are in no slice',
+    'Give Docker the cgroup driver systemd, and restart them',
+  ],
+  adopted: ['an earlier agent has started them', 'Restart them'],
+} as const
 
 /**
  * Explains the exit statuses that mean a signal. A shell or a container engine reports a signal as 128
@@ -146,6 +197,13 @@ export const OF_SERVICE = {
   subject: ({ service }: { readonly service: string }) => service,
 } as const
 
+const LIMIT_REACHED = {
+  code: 'limit-reached',
+  topic: 'host',
+  severity: 'warning',
+  subject: ({ application }: { readonly application: string | undefined }) => application,
+} as const
+
 export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'stop-killed': {
     ...OF_SERVICE,
@@ -181,13 +239,63 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   },
   'disk-full': {
     ...UNWRITABLE_DISK,
-    description: ({ path }) =>
-      say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow`,
-    next: ({ path }) => [
-      'Free some space. To find large files',
-      shell`find ${path} /tmp /var/log -xdev -type f -size +100M -ls`,
+    description: usage =>
+      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but their logs lose older lines, and their own files cannot grow`,
+    next: findLargeFiles,
+  },
+  'disk-low': {
+    topic: 'host',
+    severity: 'warning',
+    summary: ({ node }) => say`The disk of ${node} is nearly full`,
+    description: usage =>
+      say`${usage.percent} % of the ${usage.unit === 'bytes' ? 'space' : 'inodes'} on the disk of ${usage.path} are in use${usersText(usage)}`,
+    next: findLargeFiles,
+  },
+  'tasks-limit': {
+    ...LIMIT_REACHED,
+    summary: ({ application = 'A service', node }) =>
+      say`${application} has reached its limit of tasks on ${node}`,
+    description: ({ application = 'a service of muster.yaml', node, tasks }) =>
+      say`in the last 10 minutes, the kernel of ${node} has refused ${application} a new process or thread${ifKnown`. It then had ${tasks}`}`,
+    next: ({ node }) => [
+      say`If it leaks them, restart it. If it needs more, raise the service's pids_limit. To see who has them, on ${node}`,
+      'systemd-cgtop --order=tasks muster.slice',
     ],
   },
+  'shm-limit': {
+    ...LIMIT_REACHED,
+    summary: ({ application, node }) => say`${application} has filled its /dev/shm on ${node}`,
+    description: ({ service, node, bytes }) =>
+      say`in the last 10 minutes, ${service} on ${node} had ${size(bytes)} in /dev/shm, which is its limit`,
+    next: ({ service }) => [
+      'Let it write large files to /tmp. To empty the folder',
+      shell`muster restart ${service}`,
+    ],
+  },
+  'no-limits': {
+    topic: 'host',
+    severity: 'info',
+    forMs: USUAL_START_MS,
+    summary: ({ node }) => say`Services on ${node} have no limits for CPU and tasks`,
+    description: ({ services, node, cause }) =>
+      say`${node} runs ${services} without Muster's limits for CPU and tasks, because ${WITHOUT_LIMITS[cause]?.[0]}. So one application can stop another`,
+    next: ({ cause }) => say`${WITHOUT_LIMITS[cause]?.[1]}`,
+  },
+}
+
+function usersText({ users, unit }: DiskUsage): string {
+  const amountText = (amount: number) => (unit === 'bytes' ? size(amount) : count(amount, 'file'))
+  const all = users.map(
+    ({ name, amount }) => `${name} (${amountText(amount) ?? 'too many files to count'})`,
+  )
+  return ifKnown`. The largest users: ${all}`
+}
+
+function findLargeFiles({ path }: DiskUsage): [string, string] {
+  return [
+    'Free some space. To find large files',
+    shell`find ${path} /tmp /var/log -xdev -type f -size +100M -ls`,
+  ]
 }
 
 function replaceCauseText(cause: ReplaceCause | undefined): string | undefined {

@@ -144,6 +144,11 @@ export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number |
   return ownsData === true ? OOM_SCORES.data : OOM_SCORES.replica
 }
 
+/** True if the kernel should limit the service. An application has limits with no setting. */
+export function hasLimits({ application, cpus, pids_limit }: ServiceSpec): boolean {
+  return (application ?? cpus ?? pids_limit) !== undefined
+}
+
 /** True if the service uses a fixed port of the host, so two instances cannot run side by side. */
 export function hasFixedPort(spec: ServiceSpec): boolean {
   const { port, hasAutoPort, ports = [], public_ports = [] } = spec
@@ -378,6 +383,8 @@ export function hashOf(spec: ServiceSpec): string {
     ...(spec.writableLayer === undefined ? [] : [spec.writableLayer]),
     ...(image === undefined ? [] : [image, ...ofContainer, mem_limit, cpus]),
     ...(image === undefined ? [] : (spec.public_ports ?? [])),
+    ...(image === undefined && cpus !== undefined ? [{ cpus }] : []),
+    ...(spec.pids_limit === undefined ? [] : [{ pids: spec.pids_limit }]),
   ])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)
 }

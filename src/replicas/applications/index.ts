@@ -7,7 +7,7 @@
 export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
 export { applicationsIn, readRelease, readSaved, savedReleaseSetOf } from './drivers/files.ts'
-export { gidsInUse, killProcessesOf, LAYER_GIDS } from './drivers/leftovers.ts'
+export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
 export { singlePointsOf } from './single-points.ts'
 export {
   domainsOf,

@@ -59,6 +59,10 @@ export type LeaseReport = Infer<typeof LeaseReport>
 
 /** The user, folder, variables and image of a service, for `muster run`. */
 export const ServiceContext = z.object({
+  application: text.optional(),
+  /** The slice for a container. */
+  slice: text.optional(),
+  noNewPrivileges: z.boolean().optional(),
   user: text.optional(),
   cwd: text.optional(),
   writableLayer: text.optional(),

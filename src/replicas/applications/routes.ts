@@ -28,6 +28,12 @@ export const APPLICATION_ROUTES = {
     }),
     response: async () => z.object({}),
   },
+  /** Answers when the firewall knows a new application. Its first build waits for that. */
+  'POST /internal/firewall': {
+    rights: ['socket'],
+    response: async () => z.object({}),
+    isIdempotent: true,
+  },
   /** Says what the loss of which host would cost one application, or all. */
   'GET /internal/single-points': {
     rights: ['socket'],

@@ -201,5 +201,9 @@ export function userOf(application: string): string {
   return `muster-${application}`
 }
 
+export function buildUserOf(application: string): string {
+  return `mbuild-${application}`
+}
+
 /** The id of the release without services, which `muster deploy --remove` activates. */
 export const EMPTY_RELEASE = '0'.repeat(12)

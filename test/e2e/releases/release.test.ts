@@ -12,7 +12,10 @@ const SLOW = { tags: 'slow' } as const
 /** Like Next.js, it puts a random id into each build. It also notes who has built, and how. */
 const BUILD = `node app.js build && head -c 8 /dev/urandom | od -An -tx8 >BUILD_ID &&
   echo {} >assets/.manifest-$(cat version).json && head -c 2000000 /dev/zero | openssl enc -aes-128-ctr -K 0 -iv 0 >large 2>/dev/null &&
-  echo $(id -un) $(nice) $(cat /proc/self/oom_score_adj) $(ls -A ~) >BUILDER`.replaceAll('\n', '')
+  echo $(id -un) $(nice) $(cat /proc/self/oom_score_adj) $(find ~ -type f) >BUILDER`.replaceAll(
+  '\n',
+  '',
+)
 
 function configure(fleet: DeployTier, hosts: number[], web: object = {}): void {
   const env = { ...fleet.env, SECRET: '${SHOP_SECRET:-none}' }

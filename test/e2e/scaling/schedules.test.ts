@@ -183,7 +183,7 @@ test('deploys start no run, and let one finish in its release; --clean ends it',
   await using fleet = await DeployTier.open([1, 2])
   const hold = join(fleet.tier.directory, 'hold')
   // The subshell leaves a child that no process of root waits for.
-  const command = `(sleep 900 & echo $! >child); while [ -e ${hold} ]; do sleep 0.1; done; kill $(cat child) && echo "ran $(cat version)"`
+  const command = `(sleep 900 & echo $! >child); while [ -e ${fleet.onHosts(hold)} ]; do sleep 0.1; done; kill $(cat child) && echo "ran $(cat version)"`
   const report = {
     command,
     schedule: FAR_AWAY,

@@ -104,7 +104,7 @@ test("a neighbour that takes a server's port gets no connection, and an alert na
 }, async () => {
   await using fleet = await DeployTier.open([1])
   const { tier, machines } = fleet
-  const command = `until [ ! -e ${tier.directory}/slow ]; do sleep 0.1; done; exec node app.js`
+  const command = `until [ ! -e ${fleet.onHosts(tier.directory)}/slow ]; do sleep 0.1; done; exec node app.js`
   const web = { command, port: 3000, domains: '*', ready: { http: '/up' }, env: fleet.env }
   fleet.configure('shop', [1], { web })
   fleet.commit('shop', 'v1')

@@ -186,7 +186,7 @@ test('a server whose backlog is full is reached by SYN cookies, and a thief of i
   const { fleet, ip, on, runAs, deploy } = host
   const server = 'http.createServer((_, response) => response.end()).listen({ port: 3000, backlog: 2 })'
   const slow = `${fleet.tier.directory}/slow`
-  const command = `until [ ! -e ${slow} ]; do sleep 0.1; done; exec node -e '${server}'`
+  const command = `until [ ! -e ${fleet.onHosts(slow)} ]; do sleep 0.1; done; exec node -e '${server}'`
   await deploy('shop', { web: { command, port: 3000, domains: '*' } })
   const isOpen = () =>
     on(`timeout 2 bash -c ': </dev/tcp/${ip}/3000'`).then(

@@ -131,7 +131,7 @@ a second line"
   expect 0 5
   SECRET=first-secret
   [ "$application" = code ] || continue
-  ! ssh web-1 'sudo systemctl start user@$(id -u muster-code)' 2>/dev/null || fail 'the application can have a systemd of its OWN'
+  ! muster run web --host web-1 -- test -e /run/dbus/system_bus_socket || fail 'the application can ask for a systemd of its OWN'
   is_closed 10.0.0.2:5432
   echo 'SELECT count(*) FROM django_migrations' |
     muster run db -- sh -c 'PGPASSWORD=$POSTGRES_PASSWORD psql -At -h 10.0.0.2' | grep -x 1 || fail 'muster run does NOT reach the database'

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
+import { hasCode } from '../errors.ts'
 
 export interface Account {
   readonly name: string
@@ -44,7 +45,7 @@ export function systemProgram(name: string): string {
   return paths.find(path => existsSync(path)) ?? `/usr/bin/${name}`
 }
 
-/** Looks up a user by name or uid. @returns undefined if there is no such user */
+/** Looks up a user by name or uid. @returns undefined if there is no such user. @throws if the host cannot start the lookup */
 export function findAccount(user: string): Account | undefined {
   const outputOf = (program: string, ...args: string[]) =>
     execFileSync(systemProgram(program), args, { encoding: 'utf8', timeout: LOOKUP_MS, stdio: 'pipe' })
@@ -52,7 +53,8 @@ export function findAccount(user: string): Account | undefined {
     const [name = '', , uid, gid, , home = '/'] = outputOf('getent', 'passwd', '--', user).split(':')
     const groups = outputOf('id', '-G', '--', name).trim().split(' ').map(Number)
     return { name, uid: Number(uid), gid: Number(gid), groups, home }
-  } catch {
+  } catch (failure) {
+    if (hasCode(failure, 'EAGAIN') || hasCode(failure, 'ENOMEM')) throw failure
     return undefined
   }
 }

@@ -1,36 +1,65 @@
 /** Runs the build commands of an application on this host, as a user that the running application cannot touch. */
-import { chownSync, existsSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { chownSync, existsSync, mkdirSync, statSync, symlinkSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { BuildCommand } from '../../../application/index.ts'
 import {
   type Account,
-  commandAs,
   OOM_SCORES,
   poll,
-  shellQuote,
   systemClock,
+  systemProgram,
   waitForLock,
 } from '../../../base/tools/index.ts'
-import { commandFor, makeServiceSpec } from '../../../host/supervisor/index.ts'
-import { killProcessesOf } from '../../../replicas/applications/index.ts'
-import { scriptCommand, scriptText } from '../../protocol/drivers/own-files.ts'
+import {
+  commandFor,
+  findScopes,
+  killScopes,
+  makeServiceSpec,
+  type ServiceSpec,
+} from '../../../host/supervisor/index.ts'
+import { killInLayers } from '../../../replicas/applications/index.ts'
+import { scriptCommand } from '../../protocol/drivers/own-files.ts'
+import { ProgramError, run, type RunOptions } from '../../protocol/drivers/programs.ts'
+import type { LocalTree } from '../../protocol/drivers/tree.ts'
 import { type Disk, remove } from './disk.ts'
-import { ProgramError, run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
 
 interface BuildOptions extends Pick<RunOptions, 'onLine'> {
+  readonly application: string
   /** The folder of the build's layer. It is at the same path as the running application, because builds note their path. */
   readonly layer: string
+  /** The group of that layer. */
+  readonly gid: number
   readonly user: Account
   readonly disk: Disk
   readonly signal: AbortSignal
 }
 
+/** The label of a build's scopes. */
+export const BUILD_LABEL = 'build'
+
+/** The folders in HOME that stay for the next build. None of them has settings. */
+const CACHES = [
+  '.npm/_cacache',
+  '.local/share/pnpm/store',
+  '.yarn/berry/cache',
+  '.cache/yarn',
+  '.cache/pip',
+  '.cache/uv',
+  '.cache/composer',
+  '.cache/go-build',
+  'go/pkg/mod',
+  '.cargo/registry',
+  '.m2/repository',
+]
+/** Matches the files that name dependencies. */
+const DEPENDENCIES =
+  /[.-]lock(b|\.json|\.yaml)?$|requirements.*\.(txt|in)$|(^|\/)((package|composer|npm-shrinkwrap)\.json|(pyproject|Cargo)\.toml|setup\.(py|cfg)|go\.(mod|sum)|pom\.xml|Gemfile|Pipfile)$/
+/** Caches never shrink by themselves, so they begin anew after this time. */
+const CACHES_MS = 30 * 86_400_000
 const LOCK_WAIT_MS = 3_600_000
-/** The caches in HOME never shrink by themselves, so HOME begins anew after this time. */
-const HOME_MS = 30 * 86_400_000
 const KILL_MS = 60_000
 const KILLED = [137, null]
-const IN_SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=-.slice', '-pCPUWeight=10']
 
 /** Waits until no other build of this application runs here. */
 export async function lockBuild(layer: string, signal: AbortSignal): Promise<Disposable> {
@@ -40,36 +69,33 @@ export async function lockBuild(layer: string, signal: AbortSignal): Promise<Dis
 }
 
 /**
- * Builds in a copy of the code. Only HOME stays for the next build.
+ * Builds in a copy of the code. Only caches stay for the next build.
  * @param onBuilt gets a folder with the result, which only root has ever reached
  * @throws ProgramError, or the errors of `Disk.watch`
  */
 export async function runBuild<T>(
-  code: string,
+  code: LocalTree,
   commands: readonly BuildCommand[],
   options: BuildOptions,
   onBuilt: (folder: string) => Promise<T>,
 ): Promise<T> {
-  const { layer, user, disk } = options
+  const { application, layer, user, disk } = options
   const [app, home] = [`${layer}/current/app`, `${layer}/current/home`]
-  const scratch = [app, `${layer}/current/tmp`, `${layer}/data`]
+  const scratch = [app, home, `${layer}/current/tmp`, `${layer}/data`]
   const result = `${layer}/result`
-  await killAll(user) // those of a deploy that was killed
-  const isOld =
-    existsSync(`${layer}/since`) && Date.now() > statSync(`${layer}/since`).mtimeMs + HOME_MS
-  await remove(...scratch, result, ...(isOld ? [layer] : []))
+  await killAll(application, user, BUILD_LABEL) // those of a deploy that was killed
+  const since = `${layer}/since-${cacheKeyOf(code, commands)}`
+  const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHES_MS
+  await remove(...(keepsCaches ? [...scratch, result] : [layer]))
   let isFull = false
   try {
-    for (const folder of [home, ...scratch.slice(1)]) {
-      mkdirSync(folder, { recursive: true })
-      chownSync(folder, user.uid, user.gid)
-    }
-    chownSync(layer, 0, user.gid)
-    mkdirSync(`${layer}/since`, { recursive: true })
+    for (const folder of [since, ...scratch.slice(1)]) mkdirSync(folder, { recursive: true })
+    chownSync(layer, 0, options.gid)
+    linkCaches(options)
     await disk.watch(options.signal, async signal => {
       signal.addEventListener('abort', () => (isFull = !options.signal.aborted))
-      await run(['cp', '-a', '--reflink=auto', code, app], { signal })
-      await run(['chown', '-hR', `${user.uid}:${user.gid}`, app])
+      await run(['cp', '-a', '--reflink=auto', code.folder, app], { signal })
+      await run(['chown', '-hR', `${user.uid}:${user.gid}`, ...scratch])
       for (const command of commands) await runCommand(command, { ...options, signal })
       await takeResult(result, { ...options, signal })
     })
@@ -81,70 +107,71 @@ export async function runBuild<T>(
 }
 
 /**
- * Kills all processes of a user. A `kill -1` as that user reaches them all at once, so none escapes by a fork. But
- * they can kill that command first. So root also kills them one by one, until the command has run and none is left.
+ * Kills the processes of an application, and waits for their end. Its containers run on.
+ * @param label only in the scopes with this label
  * @throws if new processes keep coming
  */
-export async function killAll(user: Account): Promise<void> {
-  const attempt = async () => {
-    killProcessesOf(user.uid)
-    // During a fork bomb, even the start of the command can fail. The next attempt follows.
-    const hasRun = await succeeds(killCommandOf(user)).catch(() => false)
-    return killProcessesOf(user.uid) === 0 && hasRun
-  }
+export async function killAll(application: string, user: Account, label?: string): Promise<void> {
+  const attempt = async () =>
+    !killScopes(findScopes({ application, ...(label && { label }) })) && !killInLayers(user.uid)
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
-    throw new Error(`processes of the user ${user.name} do not end. Reboot this host`)
+    throw new Error(`processes of ${application} do not end. Reboot this host`)
+}
+
+/** A dependency can poison a cache, and few tools would notice. So caches end with any change of the dependencies, as a Dockerfile's layers do. */
+function cacheKeyOf({ entries }: LocalTree, commands: readonly BuildCommand[]): string {
+  const lists = entries.flatMap(({ path, content }) => (DEPENDENCIES.test(path) ? [path, content] : []))
+  const input = JSON.stringify([lists, commands.map(({ command }) => command)])
+  return createHash('sha256').update(input).digest('hex').slice(0, 16)
+}
+
+/** HOME still belongs to root. The caches are beside it, so root never walks through a folder of the build. */
+function linkCaches({ layer, user }: BuildOptions): void {
+  for (const path of CACHES) {
+    const [link, cache] = [`${layer}/current/home/${path}`, `${layer}/current/caches/${path}`]
+    for (const folder of [cache, posix.dirname(link)]) mkdirSync(folder, { recursive: true })
+    chownSync(cache, user.uid, user.gid)
+    symlinkSync(posix.relative(posix.dirname(link), cache), link)
+  }
 }
 
 /** A build can pass an open folder to a process of another user. That one can put a link into a path at any time. */
-async function takeResult(folder: string, { layer, user, signal }: BuildOptions): Promise<void> {
-  const spec = { cwd: posix.resolve(layer, '../../current/app'), user: user.name, writableLayer: layer }
-  const { file, args, options } = commandFor(makeServiceSpec('build', ['tar', '-c', '.'], spec))
+async function takeResult(folder: string, options: BuildOptions): Promise<void> {
+  const cwd = posix.resolve(options.layer, '../../current/app')
+  const { argv, env } = inBuild({ command: ['tar', '-c', '.'], cwd }, options)
   const failure = 'the user of the build cannot read its result:'
-  await run(scriptCommand('take-build.sh', folder, file, ...args), {
-    env: options.env,
-    signal,
-    failure,
+  await run(scriptCommand('take-build.sh', folder, ...argv), { env, signal: options.signal, failure })
+}
+
+/** The application's services get the CPU before its build. */
+function inBuild(settings: Partial<ServiceSpec>, { application, layer, user }: BuildOptions) {
+  const spec = makeServiceSpec('build', [], {
+    ...settings,
+    application,
+    user: user.name,
+    writableLayer: layer,
   })
+  const { file, args, options } = commandFor(spec, {
+    oomScore: OOM_SCORES.build,
+    label: BUILD_LABEL,
+    cpuWeight: 10,
+  })
+  return { argv: [systemProgram('nice'), '-n', '10', file, ...args], env: options.env }
 }
 
-function killCommandOf(user: Account): string[] {
-  return [
-    'timeout',
-    '-s',
-    'KILL',
-    '5',
-    ...commandAs(user),
-    '/bin/sh',
-    '-c',
-    'kill -KILL -1 2>/dev/null; :',
-  ]
-}
-
-async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOptions): Promise<void> {
-  const { layer, user, signal, onLine } = options
+async function runCommand(
+  { command, cwd, env: own }: BuildCommand,
+  options: BuildOptions,
+): Promise<void> {
+  const { application, user, signal, onLine } = options
   // Python then checks its compiled files by hash, so they stay equal from build to build.
   const epoch = { SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1_000)) }
-  const spec = { command, cwd, env: { ...epoch, ...env }, user: user.name, writableLayer: layer }
-  const {
-    file,
-    args,
-    options: spawn,
-  } = commandFor(makeServiceSpec('build', [], spec), OOM_SCORES.build)
-  const words = (argv: readonly string[]) => argv.map(shellQuote).join(' ')
-  // It is a file, because systemd would replace variables in arguments.
-  const lines = [
-    `build() { nice -n 10 ${words([file, ...args])}; }`,
-    `kill_leftovers() { ${words(killCommandOf(user))}; }`,
-    scriptText('run-build.sh'),
-  ]
-  writeFileSync(`${layer}/build.sh`, lines.join('\n'))
-  const scope = (await succeeds([...IN_SCOPE, 'true'])) ? IN_SCOPE : []
-  const stop = () => void killAll(user).catch(() => undefined) // `finally` tries again, and throws
+  const { argv, env } = inBuild({ command, cwd, env: { ...epoch, ...own } }, options)
+  const onExit = () => killAll(application, user, BUILD_LABEL)
+  const stop = () => void onExit().catch(() => undefined) // `run` tries again, and throws
   signal.addEventListener('abort', stop)
   try {
-    const failure = `the build has failed: ${command}`
-    await run([...scope, '/bin/sh', `${layer}/build.sh`], { env: spawn.env, signal, onLine, failure })
+    await run(argv, { env, signal, onLine, onExit, failure: `the build has failed: ${command}` })
   } catch (failure) {
     if (!(failure instanceof ProgramError) || !KILLED.includes(failure.status)) throw failure
     const advice =
@@ -152,6 +179,5 @@ async function runCommand({ command, cwd, env }: BuildCommand, options: BuildOpt
     throw new Error(`${failure.message}\n${advice}`, { cause: failure })
   } finally {
     signal.removeEventListener('abort', stop)
-    await killAll(user)
   }
 }

@@ -1,12 +1,12 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, mkdirSync, readdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, test } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
-import { killProcessesOf, LAYER_GIDS } from '../../../replicas/applications/index.ts'
+import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 import { killAll } from './build.ts'
-import { cleanUser, HostFiles } from './host-files.ts'
+import { HostFiles } from './host-files.ts'
 
 /** No real user has this id. */
 const ID = 65_431
@@ -15,27 +15,21 @@ const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)
 
 afterEach(endAll)
 
-test('all processes of a user end, also those that flee into new sessions', {
+test('all processes of a layer end, also those in new sessions, but no other process with the same user id', {
   tags: 'root',
 }, async () => {
   const script =
     'for i in 1 2 3; do setsid sh -c "while :; do sleep 60 & sleep 0.05; done" & done; echo'
-  const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: ID, cwd: '/' })
+  const database = spawn('cat', { uid: ID, gid: ID, cwd: '/' })
+  endings.push(async () => void database.kill())
+  const ended = once(database, 'exit')
+  const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: LAYER_GIDS.last, cwd: '/' })
   const closed = once(child, 'close') // each of them holds the output open
   await once(child.stdout, 'data')
-  await killAll(USER)
-  expect(killProcessesOf(ID)).toBe(0)
+  await killAll('no-such-application', USER)
   await closed
-})
-
-test('a clean start fails if the crontab of the user stays', { tags: 'root' }, async () => {
-  const folder = temporaryDirectory()
-  vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
-  endings.push(async () => void vi.unstubAllEnvs())
-  writeFileSync(`${folder}/crontab`, '#!/bin/sh\nexit 1', { mode: 0o755 })
-  await cleanUser(USER)
-  writeFileSync(`${folder}/crontab`, '#!/bin/sh\n[ "$1" = -l ]')
-  await expect(cleanUser(USER)).rejects.toThrow('still has a crontab')
+  database.stdin.end()
+  expect(await ended).toEqual([0, null])
 })
 
 /** Makes a host that names the releases `RUNNING` and `EARLIER`. Each release has a tree and a layer, from 1970. */

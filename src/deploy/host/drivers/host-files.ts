@@ -18,33 +18,29 @@ import {
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import type { ApplicationReport } from '../../../cluster/api/index.ts'
+import { findScopes, LAYER_GIDS, sessionsFolderOf, setFrozen } from '../../../host/supervisor/index.ts'
 import { readRelease, readSaved } from '../../../replicas/applications/index.ts'
-import { pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
+import { buildUserOf, pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Agent } from '../../protocol/survey.ts'
 import { writtenDataIn } from '../written-data.ts'
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
-import { killAll, lockBuild, runBuild } from './build.ts'
+import { BUILD_LABEL, killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'
 import { run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
 import { copyTree, listFolder, LocalTree, type TreeReceiver } from '../../protocol/drivers/tree.ts'
 import { partOf, TreeStore } from './tree-store.ts'
-import { WritableLayers } from './writable-layers.ts'
+import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
 
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
 const ROOT = { uid: 0, gid: 0 }
 /** Another deploy may have stored a release, and not offered it yet. So this many recent ones stay. */
 const UNNAMED_MAX = 3
-/** The folders in which every user can write. */
-const SHARED_FOLDERS = [
-  '/tmp',
-  '/var/tmp',
-  '/dev/shm',
-  '/dev/mqueue',
-  '/run/lock',
-  '/var/spool/cron/atjobs',
-]
+/** The ids of the users. The usual system ids will not do: the images of PostgreSQL and Redis have 999, and could be signalled. */
+const IDS = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
+/** The agent replaces a frozen server, so the new one must be frozen, too. */
+const FREEZE_MS = 100
 
 export class HostFiles {
   readonly paths: ReturnType<typeof pathsOf>
@@ -57,22 +53,25 @@ export class HostFiles {
   readonly #loads = new JobQueue()
   #account: Account | undefined
   #mustPrune = false
+  #isPrepared = false
+  #freezing: NodeJS.Timeout | undefined
 
   constructor(stateDir: string, application: string) {
     this.paths = pathsOf(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
-    this.#disk = new Disk(
-      existsSync(dirname(this.paths.folder)) ? dirname(this.paths.folder) : stateDir,
-    )
+    this.#disk = new Disk(dirname(this.paths.folder))
     this.trees = new TreeStore(this.paths, this.#disk)
     this.#layers = new WritableLayers(this.paths, this.#disk)
   }
 
-  /** Makes the application's user and folders. Only root and that user can enter them. */
-  async prepare(salt: string | undefined): Promise<void> {
+  /** Makes the application's user and folders. Only root and that user can enter them. Makes room on a full disk. */
+  async prepare(salt: string | undefined, isClean = false): Promise<void> {
     const { folder, data, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
+    this.#isPrepared = true
+    if (isClean && this.#disk.isFull) await this.#freeze()
+    this.#disk.freeBallast()
     this.#account ??= await this.#addUser(userOf(this.#application))
     if (!existsSync(layers)) {
       const user = this.#account.name
@@ -113,7 +112,7 @@ export class HostFiles {
     using _lock = await lockBuild(layer, work.signal)
     const done = this.trees.names().find(name => name.startsWith(`${prefix}.`))
     if (done !== undefined) return done
-    const user = await this.#addUser(`mbuild-${this.#application}`, '--groups', this.#user().name)
+    const user = await this.#addUser(buildUserOf(this.#application), '--groups', this.#user().name)
     const keep = async (folder: string) => {
       const result = new LocalTree(folder, listFolder(folder), 0)
       const name = `${prefix}.${result.digest}`
@@ -121,8 +120,9 @@ export class HostFiles {
       return name
     }
     try {
-      const options = { ...work, layer, user, disk: this.#disk }
-      return await runBuild(this.trees.open(code).folder, commands, options, keep)
+      const gid = this.#layers.freeGid(commands.some(({ cloudMetadata }) => cloudMetadata))
+      const options = { ...work, application: this.#application, layer, gid, user, disk: this.#disk }
+      return await runBuild(this.trees.open(code), commands, options, keep)
     } catch (failure) {
       if (!this.#namedTrees().includes(code)) await this.trees.delete(code)
       throw failure
@@ -146,7 +146,15 @@ export class HostFiles {
     for (const tree of trees) await this.#load(tree, work) // `docker image prune` may have removed it
     const isInUse = [running, tried].some(other => other?.writableLayer === writableLayer)
     if (writableLayer !== undefined && !isInUse) {
-      await this.#layers.renew(writableLayer, this.trees.open(appOf(release)), this.#user())
+      const hasMetadata = Object.values(release.settings.services).some(
+        each => each.writable_layer && each.cloud_metadata,
+      )
+      await this.#layers.renew(
+        writableLayer,
+        this.trees.open(appOf(release)),
+        this.#user(),
+        hasMetadata,
+      )
       if (dataPaths?.length) await this.#layers.linkData(writableLayer, dataPaths, this.#user())
     }
     for (const plan of assets) await this.#shareAssets(plan, release, running, work)
@@ -170,9 +178,13 @@ export class HostFiles {
     }
   }
 
-  /** Ends and deletes all that the application's user has outside of its data. Its services must have stopped. */
-  clean(): Promise<void> {
-    return cleanUser(this.#user())
+  /** Ends the application's processes, and deletes its temporary files and sessions. Its services must have stopped. */
+  async clean(): Promise<void> {
+    await killAll(this.#application, this.#user())
+    this.#thaw()
+    await this.#layers.emptyTmp()
+    const sessions = sessionsFolderOf(this.#application)
+    if (sessions !== undefined) await remove(sessions)
   }
 
   /** Deletes the caches of the builds. */
@@ -183,8 +195,10 @@ export class HostFiles {
 
   /** Removes what a deploy has left that has failed, or whose laptop is gone. */
   async close(): Promise<void> {
+    this.#thaw()
     await this.trees.removeUnfinished()
     if (this.#mustPrune) await this.prune()
+    if (this.#isPrepared) await this.#disk.fillBallast()
   }
 
   /** Deletes the releases, layers, trees and images that the agent no longer names. */
@@ -207,6 +221,29 @@ export class HostFiles {
       await this.trees.delete(tree)
     }
     await pruneRuntimes(dirname(this.paths.folder))
+  }
+
+  /** Pauses the application until `clean`. Otherwise an intruder would fill the ballast's space at once. */
+  async #freeze(): Promise<void> {
+    const application = this.#application
+    const freeze = () => {
+      const all = findScopes({ application })
+      const own = [BUILD_LABEL, DEPLOY_LABEL].flatMap(label => findScopes({ application, label }))
+      setFrozen(
+        all.filter(scope => !own.includes(scope)),
+        true,
+      )
+    }
+    freeze()
+    this.#freezing ??= setInterval(freeze, FREEZE_MS)
+    await this.#layers.emptyTmp()
+  }
+
+  #thaw(): void {
+    if (this.#freezing === undefined) return
+    clearInterval(this.#freezing)
+    this.#freezing = undefined
+    setFrozen(findScopes({ application: this.#application }), false)
   }
 
   /** Missing assets cost old pages their scripts for a moment. That must not block a deploy or a rollback. */
@@ -278,34 +315,19 @@ export class HostFiles {
     const known = findAccount(name)
     const kind = ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin']
     const home = ['--home-dir', `${this.paths.current}/home`]
+    const ids = Object.entries(IDS).flatMap(([end, id]) => [
+      `-KSYS_UID_${end}=${id}`,
+      `-KSYS_GID_${end}=${id}`,
+    ])
     if (known === undefined)
-      await run(['useradd', ...kind, ...home, ...more, name]).catch((failure: unknown) => {
+      await run(['useradd', ...kind, ...ids, ...home, ...more, name]).catch((failure: unknown) => {
         if (findAccount(name) === undefined) throw failure // another deploy may have made it
       })
     const account = known ?? findAccount(name)
     if (account === undefined || account.uid === 0)
       throw new Error(`${name} is no user for an application`)
-    // A user's own systemd would start processes outside of each layer, and with new privileges, as for crontab.
-    // A known user gets the mask, too, because the deploy that made it may have died before this step.
-    if (existsSync('/run/systemd/system'))
-      await run(['systemctl', 'mask', '--no-reload', `user@${account.uid}.service`])
     return account
   }
-}
-
-/** Ends the processes of a user, and deletes its crontab and its files in shared folders. @throws if a process or the crontab stays */
-export async function cleanUser(user: Account): Promise<void> {
-  // Each of these could start a process, and a process could set each up again.
-  for (const _ of [1, 2]) {
-    await succeeds(['loginctl', 'disable-linger', user.name]) // it fails without logind, and then nothing lingers
-    await succeeds(['crontab', '-r', '-u', user.name]) // it also fails if there is no crontab
-    await killAll(user)
-    const folders = SHARED_FOLDERS.filter(folder => existsSync(folder))
-    const own = ['-mindepth', '1', '-maxdepth', '1', '-ignore_readdir_race', '-user', user.name]
-    await run(['find', ...folders, ...own, '-exec', 'rm', '-rf', '--one-file-system', '{}', '+'])
-  }
-  if (await succeeds(['crontab', '-l', '-u', user.name]))
-    throw new Error(`the user ${user.name} still has a crontab. Run there: crontab -r -u ${user.name}`)
 }
 
 /** A release whose file is damaged must not block the next one. */

@@ -110,7 +110,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   setJoinList: (request, context) => alone(context, () => setJoinList(request, context)),
   async prepare({ salt, isClean }, context) {
     const files = await context.host.files()
-    await files.prepare(salt)
+    await files.prepare(salt, isClean)
+    await apiRequest(context.socket, 'POST /internal/firewall')
     if (isClean) await files.forgetBuilds(context)
   },
   listTree: async ({ tree }, { host }) => ({

@@ -13,18 +13,21 @@ import {
 } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { type Account, sumOf, systemProgram } from '../../../base/tools/index.ts'
-import { commandFor, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
-import { gidsInUse, LAYER_GIDS } from '../../../replicas/applications/index.ts'
+import { commandFor, LAYER_GIDS, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
+import { gidsInUse } from '../../../replicas/applications/index.ts'
 import type { pathsOf } from '../../../replicas/applications/schema.ts'
 import { scriptCommand } from '../../protocol/drivers/own-files.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
-import { run, type RunOptions } from '../../protocol/drivers/programs.ts'
+import { run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 
 /** The folder of a layer is called `ID.TIME`, and the link `ID` leads to the newest. */
 const LAYER = /^([0-9a-f]{12})\.\d+$/
 /** So many layers stay for each release that the host keeps, and so many recent ones of failed deploys. */
 const KEPT_MAX = 2
+
+/** The label of the scopes in which a deploy works as the application's user. */
+export const DEPLOY_LABEL = 'deploy'
 
 export class WritableLayers {
   readonly #paths: ReturnType<typeof pathsOf>
@@ -36,10 +39,10 @@ export class WritableLayers {
   }
 
   /** Makes an empty layer over a tree. An earlier layer with this id stays on disk, but nothing starts in it. */
-  async renew(id: string, tree: LocalTree, { uid, gid }: Account): Promise<void> {
+  async renew(id: string, tree: LocalTree, { uid, gid }: Account, hasMetadata: boolean): Promise<void> {
     const link = this.#paths.layer(id)
     const layer = `${link}.${Date.now()}`
-    const layerGid = this.#freeGid()
+    const layerGid = this.freeGid(hasMetadata)
     mkdirSync(layer, 0o700)
     try {
       chownSync(layer, 0, layerGid)
@@ -81,7 +84,7 @@ export class WritableLayers {
   }
 
   /**
-   * Unmounts the layers in which nothing runs, and deletes the oldest.
+   * Unmounts the layers in which nothing runs, empties their /tmp, and deletes the oldest.
    * @param active the ids of the layers that run, or may run soon
    * @param kept the ids of the layers of earlier releases
    */
@@ -99,6 +102,7 @@ export class WritableLayers {
       if ((counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))) {
         // A recent layer stays mounted, because another deploy may be about to use it.
         if (group !== '') await unmount(layer)
+        await emptyTmp(layer)
         continue
       }
       if (isLinked) rmSync(link)
@@ -106,15 +110,14 @@ export class WritableLayers {
     }
   }
 
-  async #copy(tree: LocalTree, layer: string): Promise<void> {
-    this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
-    await remove(...['current/app', 'work', 'files', 'lower'].map(name => `${layer}/${name}`))
-    await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
-    symlinkSync('current/app', `${layer}/files`)
+  /** Deletes the temporary files of all layers. */
+  async emptyTmp(): Promise<void> {
+    for (const name of newestFirst(this.#paths.layers))
+      if (LAYER.test(name)) await emptyTmp(this.#paths.layer(name))
   }
 
-  /** Returns a group that no process has, and no layer of any application. */
-  #freeGid(): number {
+  /** Returns a group that no process has, and no layer of any application. @param hasMetadata see `LAYER_GIDS` */
+  freeGid(hasMetadata: boolean): number {
     const used = gidsInUse()
     const applications = dirname(this.#paths.folder)
     for (const application of readdirSync(applications)) {
@@ -122,12 +125,19 @@ export class WritableLayers {
       for (const name of newestFirst(layers))
         used.add(statSync(`${layers}/${name}`, { throwIfNoEntry: false })?.gid ?? 0)
     }
-    const { first, last } = LAYER_GIDS
+    const { first, firstWithoutMetadata, last } = LAYER_GIDS
     const free = Array.from({ length: last - first + 1 }, (_, index) => first + index).filter(
-      gid => !used.has(gid),
+      gid => !used.has(gid) && gid < firstWithoutMetadata === hasMetadata,
     )
     if (free.length === 0) throw new Error('this host has no free group for another writable layer')
     return free[randomInt(free.length)] as number
+  }
+
+  async #copy(tree: LocalTree, layer: string): Promise<void> {
+    this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
+    await remove(...['current/app', 'work', 'files', 'lower'].map(name => `${layer}/${name}`))
+    await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
+    symlinkSync('current/app', `${layer}/files`)
   }
 }
 
@@ -137,8 +147,9 @@ export async function runInLayer(
   { layer, user }: { layer: string; user: string },
   options: Pick<RunOptions, 'input' | 'failure'>,
 ): Promise<string> {
-  const spec = makeServiceSpec('deploy', command, { user, cwd: '/', writableLayer: layer })
-  const { file, args, options: spawn } = commandFor(spec)
+  const application = basename(dirname(dirname(layer)))
+  const spec = makeServiceSpec('deploy', command, { application, user, cwd: '/', writableLayer: layer })
+  const { file, args, options: spawn } = commandFor(spec, { label: DEPLOY_LABEL })
   return await run([systemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
     ...options,
     env: spawn.env,
@@ -159,6 +170,11 @@ async function unmount(layer: string): Promise<void> {
   const app = statSync(`${layer}/current/app`, { throwIfNoEntry: false })
   if (app !== undefined && app.dev !== statSync(layer).dev)
     await run(['nsenter', '--target=1', '--mount', 'umount', '--lazy', `${layer}/current/app`])
+}
+
+/** `find` follows no link, also if one appears meanwhile. A file that stays only costs space. */
+async function emptyTmp(layer: string): Promise<void> {
+  await succeeds(['find', `${layer}/current/tmp`, '-xdev', '-mindepth', '1', '-delete'])
 }
 
 async function deleteLayer(layer: string): Promise<void> {

@@ -29,6 +29,8 @@ export interface RunOptions extends Pick<SpawnOptions, 'cwd' | 'env'> {
   readonly onLine?: ((line: string) => unknown) | undefined
   /** Ends the program, with all that it has started. */
   readonly signal?: AbortSignal | undefined
+  /** Runs when the program has ended. A process that it has left can keep the output open until this ends it. */
+  readonly onExit?: () => unknown
   /** The beginning of the error's message. Default: `PROGRAM has failed`. */
   readonly failure?: string
 }
@@ -64,7 +66,8 @@ export async function run(
       if (line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX) lastLines.shift()
     })
   try {
-    const [status] = (await once(child, 'close')) as [number | null]
+    await Promise.all([once(child, 'close'), once(child, 'exit').then(options.onExit)])
+    const status = child.exitCode
     signal?.throwIfAborted()
     if (bytes > OUTPUT_BYTES_MAX) throw new ProgramError('the output is too long', status, [])
     if (status !== 0)

@@ -33,6 +33,9 @@ import {
   hasMark,
   LIST_RULES,
   markText,
+  METADATA_SET,
+  metadataCountIn,
+  metadataText,
   noTableText,
   refusedIn,
   refusedSetsIn,
@@ -79,6 +82,8 @@ interface Sources {
   settings(): FirewallSettings
   /** Returns the specifications of the configured services, and of all instances, also if they are about to start. */
   services(): readonly ServiceSpec[]
+  /** Maps the users of all applications and of their builds to the application, also before its first release. */
+  users(): ReadonlyMap<string, string>
   /** Returns the ports of the instances that are ready. */
   readyPorts(): readonly number[]
   /** Returns the other members. */
@@ -108,11 +113,13 @@ export class Firewall {
   #loaded: string | undefined
   #problem: string | undefined
   #refused: string[] = []
+  #metadata = { count: '', applications: [] as string[] }
 
   private constructor(config: FirewallConfig, settings: FirewallSettings, deps: Deps) {
     this.sources = {
       settings: () => settings,
       services: () => [],
+      users: () => new Map(),
       readyPorts: () => [],
       members: () => [],
     }
@@ -163,6 +170,14 @@ export class Firewall {
   }
 
   alerts(): FirewallAlert[] {
+    const refused = this.#hasTable ? this.#metadata.applications : []
+    return [
+      ...this.#portAlerts(),
+      ...refused.map(application => ({ code: 'metadata-refused', application }) as const),
+    ]
+  }
+
+  #portAlerts(): FirewallAlert[] {
     const { enabled, allow } = this.sources.settings()
     const specs = this.#guardedServices()
     if (enabled !== true && specs.length === 0) return []
@@ -195,6 +210,16 @@ export class Firewall {
       refusedSetsIn(rules).map(set => list(`list set ${this.#table} ${set}`)),
     )
     this.#refused = refusedIn(sets.join(''))
+    const count = metadataCountIn(rules)
+    if (count === this.#metadata.count && this.#metadata.applications.length === 0) return
+    const [refused, uids] = [
+      refusedIn(await list(`list set ${this.#table} ${METADATA_SET}`)),
+      localUsers(),
+    ]
+    const applications = [...this.sources.users()].flatMap(([user, application]) =>
+      refused.includes(String(uids.get(user))) ? application : [],
+    )
+    this.#metadata = { count, applications: [...new Set(applications)] }
   }
 
   get #hasTable(): boolean {
@@ -234,8 +259,10 @@ export class Firewall {
   /** Returns the commands for the wanted table. There is no table while nothing is closed. */
   #wantedText(): string {
     const rules = this.#rulesOf(this.#guardedServices())
-    if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers)
-      return noTableText(this.#table)
+    if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) {
+      const mayBuild = this.sources.settings().enabled !== false && this.sources.users().size > 0
+      return mayBuild ? metadataText(this.#table) : noTableText(this.#table)
+    }
     const nowMs = this.#deps.clock.nowMs()
     const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
     const sockets = [...this.#udpSockets, ...this.#otherUdpPorts.renew(others, nowMs)]

@@ -2,6 +2,7 @@
 import type { Alert } from '../../../cluster/api/index.ts'
 import {
   type AlertType,
+  bySeverity,
   isFault,
   parseHostPort,
   say,
@@ -37,7 +38,9 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   const severity = valueFor(type.severity, fields)
   const pools = poolsFor(condition, topic, subject)
   // All applications of a host share its disk.
-  const sharing = code === UNWRITABLE_DISK.code ? facts.services.map(({ name }) => name) : []
+  const sharing = [UNWRITABLE_DISK.code, 'disk-low'].includes(code)
+    ? facts.services.map(({ name }) => name)
+    : []
   const names = [...pools, subject, about?.service?.name ?? '', ...sharing]
   const named = 'application' in condition ? [condition.application] : names.map(applicationOf)
   // A server keeps its id when its fault changes, for example when it hangs and then its host fails.
@@ -75,6 +78,11 @@ export function toPublic(active: ActiveAlert): Alert {
   return alert
 }
 
+/** True if other hosts get this alert. `muster doctor` in an application's folder asks only one of them. */
+export function isShared(alert: Pick<Alert, 'severity' | 'code'>): boolean {
+  return isFault(alert) || alert.code === 'metadata-refused' || alert.code === 'no-limits'
+}
+
 /**
  * Converts an alert for another agent.
  * @param isRestricted true if that agent may not read logs. A description can quote one
@@ -107,11 +115,12 @@ export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number
  */
 export function limitedToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   return alerts
-    .filter(isFault)
+    .filter(isShared)
+    .sort(bySeverity)
     .slice(0, MEMBER_ALERTS_MAX)
     .map(alert => ({
       ...alert,
-      severity: 'warning',
+      severity: isFault(alert) ? 'warning' : 'info',
       cause: undefined,
       isInhibited: undefined,
       forMs: alert.forMs && Math.min(alert.forMs, USUAL_START_MS),

@@ -30,7 +30,7 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Sample } from '../../../balancer/metrics/index.ts'
-import { toPublic, toShared } from '../alerts/alert.ts'
+import { isShared, toPublic, toShared } from '../alerts/alert.ts'
 import { alertsOf } from '../alerts/alerts.ts'
 import { lostMembers, makeCases } from '../alerts/cases.ts'
 import type { Facts, RaisedAlert } from '../alerts/facts.ts'
@@ -523,7 +523,7 @@ export class Reporter {
   #ownView(): DatedBalancerView {
     return {
       balancer: this.#deps.sources.serf.local().name,
-      alerts: this.#own.filter(isFault).slice(0, SHARED_ALERTS_MAX),
+      alerts: this.#own.filter(isShared).slice(0, SHARED_ALERTS_MAX),
       notifies: this.#deps.config().notify !== undefined,
       notified: this.notifier.notified,
     }

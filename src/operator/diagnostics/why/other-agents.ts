@@ -1,5 +1,5 @@
 import type { HostFacts, HostServiceFacts } from '../responses.ts'
-import { backoffMs, type Clock, crowdPauseMs, sumOf } from '../../../base/tools/index.ts'
+import { backoffMs, type Clock, crowdPauseMs, isFault, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
@@ -197,7 +197,7 @@ export class OtherAgents {
   #isUnwell(member: SerfMember): boolean {
     const { services = [], alerts = [] } = this.#known.get(member.name)?.response?.facts ?? {}
     const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'ended'
-    return alerts.length > 0 || services.some(isBad) || unreadyPool({ member }) !== undefined
+    return alerts.some(isFault) || services.some(isBad) || unreadyPool({ member }) !== undefined
   }
 
   /** False for a member that has been asked, and has never answered. */

@@ -2,8 +2,7 @@
 import type { Handlers } from '../../../cluster/api/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
-import { isFault } from '../../../base/tools/index.ts'
-import { toShared } from '../alerts/alert.ts'
+import { isShared, toShared } from '../alerts/alert.ts'
 import { raisedAlerts } from '../alerts/alerts.ts'
 import { isWell } from '../alerts/facts.ts'
 import { collectFacts } from './collect.ts'
@@ -39,7 +38,7 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
     )
     const alerts =
       sources.balancer === undefined && what === undefined
-        ? await raisedFaults(sources, isRestricted)
+        ? await sharedAlerts(sources, isRestricted)
         : []
     // Parsing drops the fields that only this agent needs.
     return (await import('../responses.ts')).HostFacts.parse({
@@ -70,10 +69,10 @@ function withoutOutput(service: ServiceStatus): ServiceStatus {
   }
 }
 
-async function raisedFaults(sources: Sources, isRestricted?: boolean): Promise<SharedAlert[]> {
+async function sharedAlerts(sources: Sources, isRestricted?: boolean): Promise<SharedAlert[]> {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
-  const faults = raisedAlerts(facts).filter(isFault).slice(0, SHARED_ALERTS_MAX)
-  return faults.map(alert => toShared(alert, facts.nowMs, isRestricted))
+  const alerts = raisedAlerts(facts).filter(isShared).slice(0, SHARED_ALERTS_MAX)
+  return alerts.map(alert => toShared(alert, facts.nowMs, isRestricted))
 }
 
 function wellLast<T>(all: readonly T[], isGood: (item: T) => boolean, countMax: number): T[] {

@@ -1,9 +1,7 @@
-/** Finds the processes of writable layers by their group, which a process cannot leave. */
+/** Finds the processes of writable layers by their group, which a process cannot leave. That also works on a host without slices. */
 import { readFileSync, statSync } from 'node:fs'
 import { processIds, readProc } from '../../../base/tools/index.ts'
-
-/** The groups of writable layers. They have no names. Neither Debian nor systemd gives these ids away. */
-export const LAYER_GIDS = { first: 60_578, last: 61_183 }
+import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 
 const DEPTH_MAX = 100
 
@@ -33,18 +31,20 @@ export function killLeftovers(data: string, layers: readonly string[]): void {
     const above = parent > 1 && depth < DEPTH_MAX ? all.get(parent) : undefined
     return above !== undefined && (above.uid === 0 || isWaitedFor(above, depth + 1))
   }
-  for (const [pid, found] of all) {
-    const { uid, gid } = found
-    const isOfLayer = uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last
-    if (isOfLayer && !kept.includes(gid) && !isWaitedFor(found)) kill(pid)
-  }
+  for (const [pid, found] of all)
+    if (isInLayer(found, user) && !kept.includes(found.gid) && !isWaitedFor(found)) kill(pid)
 }
 
-/** Kills the processes that a user has now. A child that is forked meanwhile escapes. @returns their number */
-export function killProcessesOf(user: number): number {
-  const own = [...allProcesses()].filter(([, { uid }]) => uid === user)
+/** Kills the processes in all layers of a user. A child that is forked meanwhile escapes. @returns false if there was none */
+export function killInLayers(user: number): boolean {
+  const own = [...allProcesses()].filter(([, found]) => isInLayer(found, user))
   for (const [pid] of own) kill(pid)
-  return own.length
+  return own.length > 0
+}
+
+/** The user's id alone says nothing, because an image can have the same one. */
+function isInLayer({ uid, gid }: Credentials, user: number): boolean {
+  return uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last
 }
 
 function kill(pid: number): void {

@@ -42,6 +42,7 @@ import {
 import { ContainerLog } from './container-log.ts'
 import { aliasesOf, createOptions, healthTestOf } from './create-options.ts'
 import { cgroupOf, watchCgroup } from './cgroup.ts'
+import { cgroupParentOf } from './cgroup-parent.ts'
 import { makeNetwork } from './networks.ts'
 
 /** The labels that name the agent and the service of a container. */
@@ -145,7 +146,7 @@ export class ContainerRuntime implements Runtime {
       const name = `${spec.name}-${Math.floor(this.#deps.random.float() * 16 ** 6).toString(16)}`
       const created = await this.#engine.ask('POST', '/containers/create', Created, {
         query: { name },
-        body: createOptions(spec, labels),
+        body: createOptions(spec, labels, await cgroupParentOf(spec, this.#engine)),
       })
       id = created.Id
       for (const network of spec.networks?.slice(1) ?? [])

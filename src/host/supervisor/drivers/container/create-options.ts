@@ -11,7 +11,11 @@ type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 const LOG_FILES = { 'max-size': '10m', 'max-file': '2' }
 
 /** Returns the body of `POST /containers/create`, in the engine's own names. */
-export function createOptions(spec: ServiceSpec, labels: Readonly<Record<string, string>>): object {
+export function createOptions(
+  spec: ServiceSpec,
+  labels: Readonly<Record<string, string>>,
+  slice?: string,
+): object {
   const { image, entrypoint, user, cwd, healthcheck, networks = [], containerPort } = spec
   const command = wordsOf(spec.command)
   const variables = {
@@ -40,10 +44,25 @@ export function createOptions(spec: ServiceSpec, labels: Readonly<Record<string,
       PortBindings: bindingsOf(ports),
       ...(spec.mem_limit !== undefined && { Memory: spec.mem_limit, MemorySwap: spec.mem_limit }),
       ...(spec.cpus !== undefined && { NanoCpus: Math.round(spec.cpus * 1e9) }),
+      ...(spec.pids_limit !== undefined && { PidsLimit: spec.pids_limit }),
+      ...(slice !== undefined && { CgroupParent: slice }),
+      ...securityOptionsOf(spec),
     },
     ...(networks.length > 0 && {
       NetworkingConfig: { EndpointsConfig: { [network]: { Aliases: aliasesOf(spec) } } },
     }),
+  }
+}
+
+/** With `NET_RAW`, a container could claim the address of another one on its bridge, by ARP. */
+export function securityOptionsOf({
+  application,
+  no_new_privileges,
+}: Pick<ServiceSpec, 'application' | 'no_new_privileges'>) {
+  const isOfApplication = application !== undefined
+  return {
+    ...(isOfApplication && { CapDrop: ['NET_RAW'] }),
+    ...((no_new_privileges ?? isOfApplication) && { SecurityOpt: ['no-new-privileges'] }),
   }
 }
 

@@ -52,7 +52,7 @@ async function problemOf(
   clock: Clock,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const { file, args, options } = commandFor(stepSpecOf(spec, step))
+  const { file, args, options, killScope } = commandFor(stepSpecOf(spec, step))
   const lock = await lockAfterLastStep(paths.stepLock, step, clock, signal)
   using _ = { [Symbol.dispose]: () => lock.release({ remove: true }) }
   signal.throwIfAborted()
@@ -84,6 +84,7 @@ async function problemOf(
     killTimer?.cancel()
     signal.removeEventListener('abort', end)
     if (identity !== undefined) signalGroup(identity, 'SIGKILL') // what it has left in the background
+    killScope()
   }
 }
 

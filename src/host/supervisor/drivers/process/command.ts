@@ -1,7 +1,9 @@
+import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { commandAs, findAccount, systemProgram, withOomScore } from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
 import { argvOf, oomScoreOf, type ServiceSpec, variablesOf } from '../../spec.ts'
+import { findScopes, getsScope, inScope, killScopes } from './slices.ts'
 import { enterLayer } from './writable-layer.ts'
 
 /** The arguments of `spawn`. */
@@ -11,6 +13,16 @@ export interface SpawnCommand {
   /** Undefined if the command runs as the agent's user. */
   readonly uid?: number
   readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
+  /** Kills all processes of the command's scope, if it has one. @throws the errors of `killScopes` */
+  readonly killScope: () => void
+}
+
+interface CommandOptions {
+  /** Default: that of the service. */
+  readonly oomScore?: number
+  /** See `inScope`. Default: a new one. */
+  readonly label?: string
+  readonly cpuWeight?: number
 }
 
 /**
@@ -26,7 +38,7 @@ const AS_PROGRAM = ['/bin/sh', '-c', 'exec "$0" "$@"']
 const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] as const
 
 /**
- * Returns the arguments for `spawn` that start a service's command in a new session, with its user,
+ * Returns the arguments for `spawn` that start a service's command in a new session, with its scope, user,
  * variables and directory.
  *
  * With a `user`, the process first drops root's rights. Only then does it enter the directory, set the
@@ -34,22 +46,39 @@ const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] a
  * (docs/decisions/0018).
  * @throws LaunchError if there is no such user or directory; the errors of `enterLayer`
  */
-export function commandFor(spec: ServiceSpec, oomScore = oomScoreOf(spec)): SpawnCommand {
-  const withScore = oomScore === undefined ? [] : withOomScore(oomScore)
+export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): SpawnCommand {
+  const { oomScore = oomScoreOf(spec), label = `${spec.name}-${randomBytes(3).toString('hex')}` } =
+    given
+  const withLimits = [
+    ...inScope(spec, label, given.cpuWeight),
+    ...(oomScore === undefined ? [] : withOomScore(oomScore)),
+  ]
+  const killScope = () => {
+    if (getsScope(spec)) killScopes(findScopes({ application: spec.application, label }))
+  }
   const { user, cwd, port, writableLayer } = spec
   if (cwd !== undefined && writableLayer === undefined && isMissing(cwd))
     throw new LaunchError(`the directory ${cwd} is missing. Make it, or change \`cwd\``)
   const argv = spec.ignore_sigpipe ? ([...WITHOUT_SIGPIPE, ...argvOf(spec)] as const) : argvOf(spec)
   const own = { ...(port !== undefined && { PORT: String(port) }), ...variablesOf(spec) }
   if (user === undefined) {
-    const [file = '', ...args] = [...withScore, ...argv]
+    const [file = '', ...args] = [...withLimits, ...argv]
     const env = { ...DEFAULT_VARIABLES, ...process.env, ...own }
-    return { file, args, options: { detached: true, env, ...(cwd !== undefined && { cwd }) } }
+    return {
+      file,
+      args,
+      killScope,
+      options: { detached: true, env, ...(cwd !== undefined && { cwd }) },
+    }
   }
   const account = findAccount(user)
   if (account === undefined) throw new LaunchError(`there is no user ${user}`)
   const { name, home } = account
-  const layer = writableLayer === undefined ? undefined : enterLayer(writableLayer)
+  const noNewPrivileges = spec.no_new_privileges ?? true
+  const layer =
+    writableLayer === undefined
+      ? undefined
+      : enterLayer(writableLayer, { uid: account.uid, noNewPrivileges })
   const variables = {
     ...DEFAULT_VARIABLES,
     ...process.env,
@@ -68,9 +97,9 @@ export function commandFor(spec: ServiceSpec, oomScore = oomScoreOf(spec)): Spaw
   const unpack = ['-i', '--', ...packed.map(([key]) => `\${${key}}`)].join(' ')
   const ids = { ...account, gid: layer?.gid ?? account.gid }
   const [file = '', ...args] = [
-    ...withScore,
+    ...withLimits,
     ...(layer?.command ?? []),
-    ...commandAs(ids, { noNewPrivileges: spec.no_new_privileges ?? true }),
+    ...commandAs(ids, { noNewPrivileges }),
     ...(cwd === undefined ? [] : [...IN_DIRECTORY, cwd]),
     systemProgram('env'),
     '-S',
@@ -78,7 +107,13 @@ export function commandFor(spec: ServiceSpec, oomScore = oomScoreOf(spec)): Spaw
     ...(argv[0].includes('=') ? AS_PROGRAM : []),
     ...argv,
   ]
-  return { file, args, uid: account.uid, options: { detached: true, env: Object.fromEntries(packed) } }
+  return {
+    file,
+    args,
+    killScope,
+    uid: account.uid,
+    options: { detached: true, env: Object.fromEntries(packed) },
+  }
 }
 
 /**

@@ -22,7 +22,7 @@ export async function runFinish(
   signal: AbortSignal,
 ): Promise<number | null> {
   const argv = [...command, ...statusOf(reason), spec.name]
-  const { file, args, options } = commandFor({ ...spec, command: argv })
+  const { file, args, options, killScope } = commandFor({ ...spec, command: argv })
   const log = openSync(logPath, 'a', 0o600)
   try {
     const child = spawn(file, args, { ...options, stdio: ['ignore', log, log] })
@@ -34,6 +34,7 @@ export async function runFinish(
     return status
   } finally {
     closeSync(log)
+    killScope()
   }
 }
 

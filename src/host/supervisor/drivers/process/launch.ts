@@ -30,8 +30,9 @@ import { needsStatus } from '../../ends.ts'
 import { LaunchError } from '../../errors.ts'
 import { argvOf, type ServiceSpec } from '../../spec.ts'
 import { commandFor } from './command.ts'
-import { withMark } from './leftovers.ts'
+import { scopeLabelFor, withMark } from './leftovers.ts'
 import { shimCommand, startUnderShim } from './shim.ts'
+import { getsScope } from './slices.ts'
 
 export interface ServicePaths {
   readonly record: string
@@ -84,7 +85,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     return fd
   }
   try {
-    const { file, args, options, uid } = commandFor(spec)
+    const { file, args, options, uid } = commandFor(spec, { label: scopeLabelFor(paths.lock) })
     const hasShim = needsStatus(spec.restart)
     // The wrappers before the program would only end with the status 127. Root does not read a user's file.
     if (spec.user === undefined) await assertCanRun(spec, options.env['PATH'])
@@ -111,7 +112,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
     const [program = file, ...words] = [
       ...(hasShim ? shimCommand(paths.status) : []),
-      ...(spec.keepWhenChanged === true ? [] : withMark(paths.lock)),
+      ...(spec.keepWhenChanged === true || getsScope(spec) ? [] : withMark(paths.lock)),
       file,
       ...args,
     ]

@@ -1,10 +1,12 @@
 /**
- * Finds all processes of an instance, also those that have left its session and lost their parent. They carry a mark:
+ * Finds all processes of an instance, also those that have left its session and lost their parent. They are in its scope.
+ * Without one, they carry a mark:
  * the soft value of RLIMIT_LOCKS, which Linux has ignored since 2.4.25. Unlike a variable or an open file, a limit
  * survives all that a daemon does. Unlike a cgroup, it needs no rights (docs/decisions/0063).
  */
 import { createHash } from 'node:crypto'
-import { closeSync, constants, openSync, readFileSync, readSync, statSync } from 'node:fs'
+import { closeSync, constants, existsSync, openSync, readFileSync, readSync, statSync } from 'node:fs'
+import { basename } from 'node:path'
 import {
   identify,
   isWorkingPrefix,
@@ -14,9 +16,16 @@ import {
   signalProcess,
   systemProgram,
 } from '../../../../base/tools/index.ts'
+import type { ServiceSpec } from '../../spec.ts'
+import { findScopes, hasSlices, killScopes } from './slices.ts'
 
 /** A process can fork during a search, so the search repeats until it finds nothing new. */
 const SEARCHES_MAX = 10
+
+/** Returns the label of the scopes of the service with this lock file. Two agents of one host have different ones. */
+export function scopeLabelFor(lockPath: string): string {
+  return `${basename(lockPath, '.lock')}-${createHash('sha256').update(lockPath).digest('hex').slice(0, 6)}`
+}
 
 /** Returns the mark of the service with this lock file. It is the same for each agent. Undefined if the file is missing. */
 export function markFor(lockPath: string): number | undefined {
@@ -37,9 +46,18 @@ export function markOf(pid: number): number | undefined {
   return digits === undefined ? undefined : Number(digits)
 }
 
-/** Kills the processes that an ended instance has left. It reads a file of each process on this host. */
-export function killLeftovers(paths: { readonly lock: string; readonly fifo: string }): void {
-  const mark = markFor(paths.lock)
+/** Kills the processes that an ended instance has left. */
+export function killLeftovers(
+  { application }: ServiceSpec,
+  paths: { readonly lock: string; readonly fifo: string },
+): void {
+  killScopes(findScopes({ application, label: scopeLabelFor(paths.lock) }))
+  if (application === undefined || !hasSlices()) killMarked(markFor(paths.lock))
+  if (existsSync(paths.lock)) killLockHolders(paths) // `su` and `sudo` can reset the limits
+}
+
+/** Reads a file of each process on this host. */
+function killMarked(mark: number | undefined): void {
   if (mark === undefined) return
   const killed = new Set<number>()
   for (let search = 0; search < SEARCHES_MAX; search++) {
@@ -48,7 +66,6 @@ export function killLeftovers(paths: { readonly lock: string; readonly fifo: str
     for (const pid of found) killed.add(pid)
     kill(found)
   }
-  killLockHolders(paths) // `su` and `sudo` can reset the limits
 }
 
 /** Kills the processes that hold the service's lock, which children inherit. @returns their pids */

@@ -299,7 +299,7 @@ export class ProcessRuntime implements Runtime {
 
   /**
    * Kills children that have left the process group, as php-fpm does. They would keep serving the old
-   * version. The search reads all of /proc, which is slow, so it runs only after the end has been
+   * version. The search can be slow, so it runs only after the end has been
    * reported.
    */
   #killLeftovers(): void {
@@ -307,7 +307,7 @@ export class ProcessRuntime implements Runtime {
     this.#mayHaveLeftovers = false
     this.#childrenTimer?.cancel()
     try {
-      killLeftovers(this.#paths)
+      killLeftovers(this.#spec, this.#paths)
     } catch (failure) {
       this.#deps.log.warn({ error: messageOf(failure) }, 'cannot kill the child processes of a service')
     }

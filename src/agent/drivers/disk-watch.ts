@@ -1,0 +1,129 @@
+/** Warns of a disk that is nearly full, and finds out who has its space. */
+import { execFile } from 'node:child_process'
+import { statfsSync, statSync } from 'node:fs'
+import * as z from 'zod'
+import type { DockerClient } from '../../base/docker/index.ts'
+import { type Clock, groupBy, sumOf, systemProgram } from '../../base/tools/index.ts'
+import { applicationOf } from '../../cluster/tags/index.ts'
+import type { DiskUser, ServiceAlert } from '../../host/supervisor/sentences.ts'
+import { applicationsIn } from '../../replicas/applications/index.ts'
+import { pathsOf } from '../../replicas/applications/schema.ts'
+
+/** The warning begins and ends at these shares of the disk. A large disk has room for long even then. */
+const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
+/** Counting is slow. It is repeated after this time, or if the used share has changed by this much. */
+const RECOUNT = { ms: 1_800_000, share: 0.02 }
+const COUNT_MS_MAX = 30_000
+const USERS_MAX = 3
+const OTHER_FOLDERS = ['/var/log', '/var/cache', '/var/tmp', '/tmp', '/home', '/root', '/srv', '/opt']
+const DOCKER_FOLDER = '/var/lib/docker'
+
+const EngineUsage = z.object({
+  LayersSize: z.number().default(0),
+  Containers: z
+    .array(z.object({ Names: z.array(z.string()), SizeRw: z.number().default(0) }))
+    .nullish(),
+  Volumes: z.array(z.object({ Name: z.string(), UsageData: z.object({ Size: z.number() }) })).nullish(),
+})
+
+type Unit = 'bytes' | 'inodes'
+
+export class DiskWatch {
+  readonly #stateDir: string
+  readonly #engine: DockerClient
+  readonly #clock: Clock
+  /** Undefined while the disk has room. */
+  #counted: { users: DiskUser[]; unit: Unit; share: number; atMs: number } | undefined
+
+  constructor(stateDir: string, engine: DockerClient, clock: Clock) {
+    this.#stateDir = stateDir
+    this.#engine = engine
+    this.#clock = clock
+  }
+
+  alerts(): ServiceAlert[] {
+    const { isFull, share } = usageOf(this.#stateDir)
+    const { users = [], unit = 'bytes' } = this.#counted ?? {}
+    const fields = { path: this.#stateDir, users, unit, percent: Math.floor(100 * share) }
+    if (isFull) return [{ code: 'disk-full', ...fields }]
+    return this.#counted && share >= LOW.ends ? [{ code: 'disk-low', ...fields }] : []
+  }
+
+  async look(signal: AbortSignal): Promise<void> {
+    const { share, unit, used } = usageOf(this.#stateDir)
+    const [last, atMs] = [this.#counted, this.#clock.nowMs()]
+    if (share < (last ? LOW.ends : LOW.begins)) this.#counted = undefined
+    else if (!last || atMs > last.atMs + RECOUNT.ms || Math.abs(share - last.share) > RECOUNT.share)
+      this.#counted = { users: largestOf(await this.#count(unit, signal), used), unit, share, atMs }
+  }
+
+  async #count(unit: Unit, signal: AbortSignal): Promise<DiskUser[]> {
+    const deviceOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.dev
+    const isHere = (path: string) => deviceOf(path) === deviceOf(this.#stateDir)
+    const applications = applicationsIn(this.#stateDir)
+    const others = [`${this.#stateDir}/services`, ...OTHER_FOLDERS]
+    const folders = [
+      ...applications.map(name => ({ name, path: pathsOf(this.#stateDir, name).folder })),
+      ...others
+        .filter(path => !this.#stateDir.startsWith(`${path}/`))
+        .map(path => ({ name: path, path })),
+    ]
+    const users =
+      unit === 'bytes' && isHere(DOCKER_FOLDER) ? await this.#askEngine(applications, signal) : []
+    for (const { name, path } of folders)
+      if (isHere(path)) users.push({ name, amount: await sizeOf(path, unit, signal) })
+    return users
+  }
+
+  /** If the engine does not answer, its files count among the others. */
+  async #askEngine(applications: readonly string[], signal: AbortSignal): Promise<DiskUser[]> {
+    const usage = await this.#engine
+      .ask('GET', '/system/df', EngineUsage, { signal })
+      .catch(() => undefined)
+    const userOf = (name: string, amount = 0) => ({
+      name: applications.find(each => each === applicationOf(name)) ?? DOCKER_FOLDER,
+      amount,
+    })
+    return [
+      userOf('', usage?.LayersSize),
+      ...(usage?.Containers ?? []).map(({ Names: [name = ''], SizeRw }) =>
+        userOf(name.slice(1), SizeRw),
+      ),
+      ...(usage?.Volumes ?? []).map(({ Name, UsageData }) => userOf(Name, UsageData.Size)),
+    ]
+  }
+}
+
+/** Reads the use of the scarcer unit, as `df` does: space that is reserved for root is not free. */
+function usageOf(path: string): { unit: Unit; used: number; share: number; isFull: boolean } {
+  try {
+    const { blocks, bfree, bavail, bsize, files, ffree } = statfsSync(path)
+    const [used, free] = [(blocks - bfree) * bsize, bavail * bsize]
+    const share = free < LOW.freeBytes && used > 0 ? used / (used + free) : 0
+    const isFull = free < 2 ** 20 && bavail < blocks / 100
+    return files > 0 && 1 - ffree / files > share
+      ? { unit: 'inodes', used: files - ffree, share: 1 - ffree / files, isFull: isFull || ffree === 0 }
+      : { unit: 'bytes', used, share, isFull }
+  } catch {
+    return { unit: 'bytes', used: 0, share: 0, isFull: false } // whoever writes there reports the error
+  }
+}
+
+/** Returns Infinity if the folder has too many files to count. `du` also prints a sum if files vanish meanwhile. */
+function sizeOf(path: string, unit: Unit, signal: AbortSignal): Promise<number> {
+  const du = [systemProgram('du'), '-sx', unit === 'bytes' ? '--block-size=1' : '--inodes', `${path}/`]
+  return new Promise(resolve => {
+    execFile(systemProgram('nice'), du, { timeout: COUNT_MS_MAX, signal }, (error, output) =>
+      resolve(Number.parseInt(output, 10) || (error?.killed ? Infinity : 0)),
+    )
+  })
+}
+
+function largestOf(parts: readonly DiskUser[], used: number): DiskUser[] {
+  return [...groupBy(parts, ({ name }) => name)]
+    .map(([name, own]) => ({ name, amount: sumOf(own, 'amount') }))
+    .concat({ name: 'other files', amount: used - sumOf(parts, 'amount') })
+    .filter(({ amount }) => amount > used / 100)
+    .sort((a, b) => b.amount - a.amount)
+    .slice(0, USERS_MAX)
+}

@@ -1,0 +1,68 @@
+import { type Clock, groupBy } from '../../../base/tools/index.ts'
+import type { ServiceAlert } from '../sentences.ts'
+import { hasLimits } from '../spec.ts'
+import type { ServiceStatus } from '../status.ts'
+import { hasSlices, readRefusals, scopeOf, tasksOf } from './process/slices.ts'
+import { sharedMemoryOf } from './process/writable-layer.ts'
+
+/** An alert stays this long after its limit was last met. */
+const ALERT_MS = 600_000
+
+/** Reads which limits the services of this host have met. The kernel enforces them. */
+export class LimitWatch {
+  readonly #clock: Clock
+  /** The refusals of each cgroup at the last look. Those before the first look may be months old. */
+  #refusals: ReadonlyMap<string, number> | undefined
+  readonly #met = new Map<string, { readonly alert: ServiceAlert; readonly untilMs: number }>()
+  #unlimited: ServiceAlert[] = []
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  alerts(): ServiceAlert[] {
+    return [...[...this.#met.values()].map(({ alert }) => alert), ...this.#unlimited]
+  }
+
+  look(services: readonly ServiceStatus[]): void {
+    const nowMs = this.#clock.nowMs()
+    for (const [key, { untilMs }] of this.#met) if (untilMs < nowMs) this.#met.delete(key)
+    for (const alert of [...this.#newRefusals(), ...fullFolders(services)])
+      this.#met.set(`${alert.code} ${alert.application}`, { alert, untilMs: nowMs + ALERT_MS })
+    this.#unlimited = withoutLimits(services)
+  }
+
+  #newRefusals() {
+    const [before, now] = [this.#refusals, hasSlices() ? readRefusals() : []]
+    this.#refusals = new Map(now.map(({ group, count }) => [group, count]))
+    return now
+      .filter(({ group, count }) => before !== undefined && count > (before.get(group) ?? 0))
+      .map(
+        ({ group, application }) =>
+          ({ code: 'tasks-limit', application, tasks: tasksOf(group) }) as const,
+      )
+  }
+}
+
+function fullFolders(services: readonly ServiceStatus[]) {
+  return services.flatMap(({ name: service, pid, spec: { application, writableLayer } }) => {
+    const { usedBytes = 0, isFull } = (pid && writableLayer && sharedMemoryOf(pid)) || {}
+    return isFull ? ({ code: 'shm-limit', application, service, bytes: usedBytes } as const) : []
+  })
+}
+
+function withoutLimits(services: readonly ServiceStatus[]): ServiceAlert[] {
+  const causeOf = ({ spec, pid, state, adopted }: ServiceStatus) => {
+    const isOfEngine = spec.image !== undefined && spec.application === undefined
+    if (pid === undefined || state !== 'ready' || !hasLimits(spec) || isOfEngine) return undefined
+    if (!hasSlices()) return 'no-systemd'
+    const scope = scopeOf(pid)
+    if (scope !== undefined) return tasksOf(scope) === undefined ? 'no-controller' : undefined
+    return spec.image !== undefined ? 'container' : adopted ? 'adopted' : undefined
+  }
+  return [...groupBy(services, causeOf)].flatMap(([cause, some]) =>
+    cause === undefined
+      ? []
+      : { code: 'no-limits', cause, services: [...new Set(some.map(({ name }) => name))] },
+  )
+}
