@@ -77,9 +77,7 @@ test('by default, a pool holds requests while it has no server, retries safe req
 })
 
 test('the pool of a TCP frontend also has mode tcp, a server timeout of one hour, and no waiting requests', () => {
-  const { pools } = load(
-    '{ frontends: { db: { bind: ":5432", pool: pg, mode: tcp, accept_proxy: true } } }',
-  )
+  const { pools } = load('{ frontends: { db: { bind: ":5432", pool: pg, mode: tcp } } }')
   expect(pools).toMatchObject({
     pg: { mode: 'tcp', timeouts: { server: 3_600_000 }, hold: { time: 0 } },
   })
@@ -170,6 +168,10 @@ test.each([
   ],
   ['{ pools: { w: { check: { expect: "20" } } } }', 'takes a status such as 200'],
   ['{ pools: { w: { check: { expect: 200 } } } }', 'is for a check with "http"'],
+  [
+    '{ frontends: { www: { bind: ":80", pool: web, accept_proxy: true } } }',
+    'balancer.trusted_proxies',
+  ],
   ['{ trusted_proxies: [cdn.example.org] }', 'takes an address or a network'],
   ['{ extra: { defaults: "http-request track-sc2 src" } }', 'write track-sc0'],
   ['{ pools: { w: { server_tls: { verify: none, ca: x } } } }', 'has no effect with "verify: none"'],

@@ -16,5 +16,5 @@ export function poolsOf(pools: NonNullable<Given['pools']>) {
 }
 
 export function frontendsOf(frontends: NonNullable<Given['frontends']>) {
-  return settingsOf({ frontends }).frontends
+  return settingsOf({ frontends, trusted_proxies: '127.0.0.1' }).frontends // `accept_proxy` needs a list
 }

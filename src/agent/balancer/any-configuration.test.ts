@@ -159,6 +159,7 @@ function balancerFrom(random: Random): object {
       ),
       pool: draw(...web),
     }))
+  const proxies = maybe('trusted_proxies', '10.0.0.1', ['10.0.0.0/8', '2001:db8::/32'])
   const httpFrontend = () => ({
     bind: binds(),
     ...draw(
@@ -167,17 +168,18 @@ function balancerFrom(random: Random): object {
       { pool: draw(...web), routes: routesFrom() },
     ),
     ...draw({}, { tls: tlsFrom() }, { tls: tlsFrom(), redirect_to_https: true }),
-    ...maybe('accept_proxy', true),
+    ...maybe('accept_proxy', 'trusted_proxies' in proxies),
   })
   const tcpFrontend = (pool: string) => ({
     bind: binds(),
     pool,
     ...maybe('tls', tlsFrom()),
-    ...maybe('accept_proxy', true),
+    ...maybe('accept_proxy', 'trusted_proxies' in proxies),
   })
   return {
     template: draw('slots', 'named'),
-    ...maybe('trusted_proxies', '10.0.0.1', ['10.0.0.0/8', '2001:db8::/32']),
+    ...proxies,
+    ...maybe('trusted_hops', 2, 5),
     ...maybe('stats', false, '127.0.0.1:1937'),
     ...maybe('old_workers', { max: 1 }, { max_age: '1s' }, { max: 100, max_age: '24h' }),
     frontends: {

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { request } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, SITE_IP, siteWith, STATUS } from '../../../test/support/drivers/site.ts'
@@ -61,12 +62,14 @@ test.each([[[]], [['127.0.9.0/24']]])(
   },
 )
 
-test('behind trusted proxies, the visitor is the last address that is not trusted, and only the scheme is kept', async () => {
+test('behind trusted proxies, the visitor is the last address that the proxy has added, and only the scheme is kept', async () => {
   const site = await siteWith(await echoServers(), { trusted_proxies: ['127.0.9.0/24', '10.1.1.1'] })
   const visitors = {
     '203.0.113.5': '203.0.113.5',
     '127.0.0.1, 203.0.113.5': '203.0.113.5',
-    '127.0.0.1, 2001:db8::5, 10.1.1.1': '2001:db8::5',
+    '127.0.0.1, 2001:db8::5': '2001:db8::5',
+    '127.0.0.1:", 203.0.113.5': '203.0.113.5',
+    '203.0.113.7, 10.1.1.1': '10.1.1.1',
     '203.0.113.5:4711': '203.0.113.5',
     '127.0.0.1, 10.1.1.1, unknown': '127.0.9.1',
   }
@@ -90,6 +93,32 @@ test('behind trusted proxies, the visitor is the last address that is not truste
   ]
   const seen = await curl(...from('203.0.113.1'), '--next', ...from('203.0.113.2'))
   expect(seen.match(/203[\d.]+/g)).toEqual(['203.0.113.1', '203.0.113.2'])
+})
+
+test('with two hops, only a listed second proxy names the visitor, and no third one does', async () => {
+  const given = { trusted_proxies: '127.0.9.0/24', trusted_hops: 2 }
+  const site = await siteWith(await echoServers(), given)
+  const seen = (chain: string) => headersSeen(site.http, '127.0.9.1', `X-Forwarded-For: ${chain}`)
+  expect(await seen('203.0.113.7, 127.0.9.3, 127.0.9.2')).toEqual(own('127.0.9.3', 'http'))
+  expect(await seen('203.0.113.7, 203.0.113.5')).toEqual(own('203.0.113.5', 'http'))
+})
+
+test.each([
+  [{}, own('127.0.9.2', 'http')],
+  [{ trusted_hops: 2 }, own('127.0.9.3', 'https')],
+])('only a listed proxy can send a PROXY line, which is one hop, with %j', async (hops, expected) => {
+  const given = { trusted_proxies: '127.0.9.0/24', frontends: { www: { accept_proxy: true } }, ...hops }
+  const { port } = await siteWith(await echoServers(), given)
+  const from = (localAddress: string) => {
+    const socket = connect({ host: SITE_IP, port, localAddress })
+    socket.write(
+      `PROXY TCP4 127.0.9.2 ${SITE_IP} 5555 80\r\nGET / HTTP/1.0\r\nHost: shop.test\r\n` +
+        'X-Forwarded-For: 203.0.113.7, 127.0.9.3\r\nX-Forwarded-Proto: https\r\n\r\n',
+    )
+    return text(socket).catch(() => '')
+  }
+  expect(await from('127.0.8.1')).toBe('')
+  expect((await from('127.0.9.1')).match(/x-forwarded[^"]+/g)).toEqual(expected)
 })
 
 test('a trusted proxy that has ended TLS is not redirected to HTTPS again, but a visitor is', async () => {

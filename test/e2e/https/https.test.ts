@@ -148,7 +148,11 @@ test("behind a provider's balancer with the PROXY protocol, two balancers get th
     tier.muster(`lb-${host}`, host, {
       cluster: { encrypt: KEY, balancer_key: BALANCER_KEY, join: [tier.gossip(5 - host)] },
       acme: authority.settings,
-      balancer: { ...others, frontends: { http: { ...frontends.http, accept_proxy: true } } },
+      balancer: {
+        ...others,
+        trusted_proxies: '127.0.0.0/8',
+        frontends: { http: { ...frontends.http, accept_proxy: true } },
+      },
     })
   }
   const ca = await authority.root()

@@ -315,7 +315,7 @@ const frontend = settings({
   accept_proxy: flag
     .default(false)
     .describe(
-      'Connections begin with the PROXY protocol, version 1 or 2. Any other connection is closed.',
+      'Connections begin with the PROXY protocol, version 1 or 2, and come from `trusted_proxies`. Any other connection is closed.',
     ),
 })
 
@@ -370,6 +370,12 @@ export const BALANCER_KEYS = {
     .prefault([])
     .describe(
       "The addresses or networks of proxies in front, such as a CDN. Only they can name the visitor's address, the scheme and the request id.",
+    ),
+  trusted_hops: count(5)
+    .min(1)
+    .default(1)
+    .describe(
+      'The number of proxies in a row that a request passes. Each must be in `trusted_proxies`. The sender of the PROXY protocol is one of them.',
     ),
   frontends: mapOf(frontend).optional(),
   // Without settings, as in `web:`, a pool is null.
@@ -473,6 +479,11 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   const frontendEntries = Object.entries(frontends).map(([name, settings]) => {
     if (needsPool && poolsOf(settings).length === 0)
       report(['frontends', name, 'pool'], 'is needed, or "routes"')
+    if (settings.accept_proxy && given.trusted_proxies.length === 0)
+      report(
+        ['frontends', name, 'accept_proxy'],
+        'needs the addresses of its senders in balancer.trusted_proxies, or each visitor could choose his address',
+      )
     return [name, completeFrontend(settings, modes, names, reportIn('frontends', name))] as const
   })
   const poolEntries = names.map(name => {

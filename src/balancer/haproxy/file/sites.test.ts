@@ -64,10 +64,12 @@ async function site(o: {
   readonly frontends: Record<string, FrontendSettings>
   readonly pools: Record<string, PoolSettings>
   readonly servers: readonly WantedServer[]
+  readonly proxies?: string[]
 }): Promise<{ balancer: Balancer; configPath: string }> {
   const { start, config } = await rig({
     frontends: o.frontends,
     pools: o.pools,
+    trusted_proxies: o.proxies ?? [],
     node: { name: 'lb', ip: SITE },
   })
   const balancer = await start()
@@ -262,6 +264,7 @@ test("a TCP pool forwards bytes and sends the client's address by the PROXY prot
     }),
     pools: poolsOf({ pg: { mode: 'tcp', send_proxy: 'v1', sticky: 'source' } }),
     servers: [pg],
+    proxies: ['127.0.0.1'],
   })
   const text = readFileSync(configPath, 'utf8')
   expect(text).not.toContain('pg.unsafe')

@@ -45,9 +45,11 @@ export function limitLines(
   })
   const isNearlyFull = `{ var(sess.muster_used) -m int gt ${Math.floor(maxconn * NEARLY_FULL)} }`
   const hasTooMany = `{ sc2_conn_cur,add(sess.muster_used) gt ${maxconn} }`
-  const isRefused = `${isNearlyFull} ${hasTooMany}${andUntrusted(config)}`
+  const isRefused = `${isNearlyFull} ${hasTooMany}${andUntrusted(frontend, config)}`
   return [
     ...config.trusted_proxies.map(network => `acl muster.trusted src ${network}`),
+    // This rule runs before HAProxy reads the PROXY line, so `src` is still its sender.
+    ...(frontend.accept_proxy ? ['tcp-request connection reject unless muster.trusted'] : []),
     `${rule} track-sc2 ${VISITOR} table ${VISITORS_TABLE}`,
     ...counts,
     `${rule} track-sc1 int(0) table ${REFUSED_TABLE} if ${isRefused}`,
@@ -107,8 +109,6 @@ const PROXY_HEADERS = [
  * set again by a later rule.
  */
 const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
-/** The maximum number of trusted proxies in a chain that Muster skips to find the visitor's address. */
-const PROXIES_MAX = 3
 
 /**
  * Returns the lines that replace proxy headers, because a visitor can forge them. The lines remove these
@@ -119,13 +119,14 @@ const PROXIES_MAX = 3
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
   const takesIpv4OverIpv6 = binds.some(bind => /^\[?::\]?:\d/.test(bind) && !bind.includes(' v6only'))
+  const hops = headerHops(frontend, config)
   return [
     ...(takesIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
-    `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${andUntrusted(config)}`,
+    `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${andUntrusted(frontend, config)}`,
     // A second proxy, such as nginx in front of PHP, would remove the headers that `Connection` names.
     'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded x-request-id host }',
     ...healthCheckLines(frontend, config),
-    ...(config.trusted_proxies.length === 0 ? DIRECT_LINES : proxiedLines()),
+    ...(hops === 0 ? DIRECT_LINES : proxiedLines(hops)),
     'http-request set-header X-Forwarded-Host %[req.fhdr(host)]',
     'http-request add-header X-Request-Id %[var(txn.muster_id)]',
     'http-after-response set-header X-Request-Id %[var(txn.muster_id)] if { var(txn.muster_id) -m found }',
@@ -149,11 +150,13 @@ const DIRECT_LINES = [NEW_ID, DELETE_HEADERS, `${SET_PROTO} %[ssl_fc,iif(https,h
 /**
  * Returns the header rules for a balancer behind trusted proxies. Many proxies pass on the headers that the
  * visitor has sent, so only the address, the scheme and the request id count. The visitor is the last address in
- * `X-Forwarded-For` that is not a trusted proxy. Earlier addresses are ignored, because the visitor may
- * have forged them.
+ * `X-Forwarded-For`. With more `hops`, the one before it counts if that address is a trusted proxy, too. A visitor
+ * can have an address in a trusted network, so the list alone does not tell where his forged entries end.
  */
-function proxiedLines(): string[] {
+function proxiedLines(hops: number): string[] {
   const lines = [
+    // After a visitor's quote, HAProxy would not see the comma before the address that the proxy has added.
+    String.raw`http-request replace-header x-forwarded-for '^.*"(.*)' 'unknown\1'`,
     // A test of the header itself would pass if only one of several is valid.
     'http-request set-var(txn.muster_id) req.fhdr(x-request-id) if muster.trusted',
     `${NEW_ID} unless { var(txn.muster_id) -m reg '${REQUEST_ID}' }`,
@@ -164,7 +167,7 @@ function proxiedLines(): string[] {
     ),
   ]
   let condition = 'muster.trusted' // tests the `src` that the line before has set
-  for (let hop = 1; hop <= PROXIES_MAX; hop++) {
+  for (let hop = 1; hop <= hops; hop++) {
     const address = `req.hdr_ip(x-forwarded-for,-${hop})`
     lines.push(`http-request set-src ${address} if ${condition}`)
     condition += ` { ${address} -m found }`
@@ -201,6 +204,11 @@ export function idleLines({ trusted_proxies }: BalancerConfig): string[] {
   return [`timeout client ${client}`, `timeout http-keep-alive ${idle}`]
 }
 
-function andUntrusted({ trusted_proxies }: BalancerConfig): string {
-  return trusted_proxies.length === 0 ? '' : ' !muster.trusted'
+/** Counts the proxies that may name the visitor by a header. The sender of a PROXY line has named him already. */
+function headerHops({ accept_proxy }: FrontendSettings, config: BalancerConfig): number {
+  return config.trusted_proxies.length === 0 ? 0 : config.trusted_hops - Number(accept_proxy)
+}
+
+function andUntrusted(frontend: FrontendSettings, config: BalancerConfig): string {
+  return headerHops(frontend, config) === 0 ? '' : ' !muster.trusted'
 }

@@ -84,7 +84,9 @@ export function answersVisitors({ ip, port }: Address, timeoutMs: number): Promi
     let isConnected = false
     const signal = AbortSignal.timeout(timeoutMs)
     const socket = connect({ host: ip, port, signal }, () => (isConnected = true))
-    socket.on('error', () => undefined).on('data', () => socket.destroy())
+    // With `accept_proxy`, HAProxy resets the connection, perhaps before this process has seen it open.
+    socket.on('error', ({ code }: NodeJS.ErrnoException) => (isConnected ||= code === 'ECONNRESET'))
+    socket.on('data', () => socket.destroy())
     socket.on('close', () => resolve(isConnected && (socket.bytesRead > 0 || !signal.aborted)))
     socket.write(HTTP2_PREFACE)
   })
