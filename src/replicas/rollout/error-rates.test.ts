@@ -22,9 +22,11 @@ function ratesOf(all: Partial<Record<'before' | 'old' | 'new', ReturnType<typeof
 const crowd = (count: number) => Array.from({ length: count }, (_, index) => `10.0.0.${index}`)
 const flood = (client: string, status: number) =>
   Array.from({ length: 500 }, (_, index) => visits([client], `POST /page-${index}`, status))
+const worked = (page: string) => visits(['10.1.1.1'], page, 200)
 
 test('errors for several addresses make a release bad, and the text names no secret', () => {
   const { state, errors } = ratesOf({
+    before: [worked('POST /pay/4712/__')],
     new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
   }).verdict()
   expect(state).toBe('bad')
@@ -32,13 +34,15 @@ test('errors for several addresses make a release bad, and the text names no sec
 })
 
 test('one address cannot make a release bad, also with a whole IPv6 network', () => {
-  const network = ['2001:db8::1', '2001:db8::2', '2001:db8::3:0:0:1']
+  const network = ['2001:db8::1', '2001:db8:0:1::2', '2001:db8:0:ffff::3']
   expect(ratesOf({ new: flood('10.9.9.9', 500) }).verdict().state).toBe('good')
-  expect(ratesOf({ new: [visits(network, 'POST /', 500)] }).verdict().state).toBe('good')
+  expect(
+    ratesOf({ before: [worked('POST /')], new: [visits(network, 'POST /', 500)] }).verdict().state,
+  ).toBe('good')
 })
 
 test('one address cannot hide a bad release, by errors on the old servers or by a flood', () => {
-  const old = [visits(['10.9.9.9'], 'POST /pay', 500), ...flood('10.9.9.9', 500)]
+  const old = [worked('POST /pay'), visits(['10.9.9.9'], 'POST /pay', 500), ...flood('10.9.9.9', 500)]
   const fresh = [visits(crowd(3), 'POST /pay', 500), ...flood('10.9.9.9', 200)]
   expect(ratesOf({ before: old, old, new: fresh }).verdict().state).toBe('bad')
 })
@@ -46,7 +50,9 @@ test('one address cannot hide a bad release, by errors on the old servers or by 
 test('a page that has failed in both versions does not count, and hides no other page', () => {
   const [broken, pay] = [visits(crowd(9), 'GET /icon', 500), visits(crowd(3), 'POST /pay', 500)]
   expect(ratesOf({ before: [broken], new: [broken] }).verdict().state).toBe('good')
-  expect(ratesOf({ before: [broken], new: [broken, pay] }).verdict()).toMatchObject({
+  expect(
+    ratesOf({ before: [broken, worked('POST /pay')], new: [broken, pay] }).verdict(),
+  ).toMatchObject({
     state: 'bad',
     errors: { length: 3 },
   })
@@ -70,5 +76,18 @@ test('an outage that hits both versions on different pages does not count', () =
 
 test('the errors of a few among many visitors do not count', () => {
   const fresh = [visits(crowd(100), 'GET /', 200), visits(crowd(3), 'GET /odd', 500)]
-  expect(ratesOf({ new: fresh }).verdict().state).toBe('good')
+  expect(ratesOf({ before: [worked('GET /odd')], new: fresh }).verdict().state).toBe('good')
 })
+
+test.each([
+  [3, 500, 'POST /pay', 'bad'],
+  [3, 500, 'GET /', 'doubtful'],
+  [5, 500, 'GET /', 'bad'],
+  [5, 501, 'POST /pay', 'good'],
+])(
+  'if %i addresses get %i for POST /pay, and %s has worked, the release is %s',
+  (count, status, page, state) => {
+    const rates = ratesOf({ before: [worked(page)], new: [visits(crowd(count), 'POST /pay', status)] })
+    expect(rates.verdict().state).toBe(state)
+  },
+)

@@ -10,6 +10,8 @@ const VISITORS_MAX = 1_000
 const BAD = { errors: 5, visitors: 3, share: 0.05 }
 /** Errors are the release's fault only if they hit this many times the share of visitors that the old errors hit. */
 const TIMES_OLD = 3
+/** Errors of so many visitors count on any page. On a quiet site, the old servers have seen few pages. */
+const CROWD = 5
 const NAMED_PAGES_MAX = 3
 
 /**
@@ -44,11 +46,23 @@ export class ErrorRates {
   /** `doubtful`: most visitors get errors, but they are too few to tell. */
   verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
     const errors = this.errors().length === 0 ? [] : this.#ownErrors()
-    const visitors = visitorsIn(errors)
-    const share = visitors === 0 ? 0 : visitors / visitorsIn(this.#visits.new.all())
-    if (visitors >= BAD.visitors && share >= BAD.share && sumOf(errors, 'count') >= BAD.errors)
-      return { state: 'bad', errors }
-    return { state: visitors > 1 && share > 0.5 ? 'doubtful' : 'good', errors }
+    if (errors.length === 0) return { state: 'good', errors }
+    const shareOf = (some: readonly Visit[]) => visitorsIn(some) / visitorsIn(this.#visits.new.all())
+    const proven = visitorsIn(errors) >= CROWD ? errors : this.#onPagesThatWorked(errors)
+    if (
+      visitorsIn(proven) >= BAD.visitors &&
+      shareOf(proven) >= BAD.share &&
+      sumOf(proven, 'count') >= BAD.errors
+    )
+      return { state: 'bad', errors: proven }
+    return { state: visitorsIn(errors) > 1 && shareOf(errors) > 0.5 ? 'doubtful' : 'good', errors }
+  }
+
+  /** A page that no old server has answered may fail in both versions. */
+  #onPagesThatWorked(errors: readonly Visit[]): Visit[] {
+    const old = [...this.#visits.before.all(), ...this.#visits.old.all()]
+    const pages = new Set(old.filter(({ status }) => status < 500).map(({ page }) => page))
+    return errors.filter(({ page }) => pages.has(page))
   }
 
   /** Returns the errors of the new servers that the old ones do not explain. */

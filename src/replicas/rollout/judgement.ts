@@ -4,6 +4,7 @@ import type { Domain, LeaseReport } from '../applications/responses.ts'
 import { ErrorRates, errorsText, urlOf } from './error-rates.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
 import type { Judged, PoolTraffic, Visit } from './responses.ts'
+import { isError } from './visits.ts'
 
 /** A host of the deploy, as the job knows it at the moment. */
 export interface JudgedHost {
@@ -134,7 +135,7 @@ export class Judgement {
       const { status, oldStatus = 500 } = await this.#compare(pageOf(domain), domain)
       if (status === undefined) return
       this.#statuses.set(domain.name, status)
-      if (status >= 500 && oldStatus < 500)
+      if (isError({ status }) && oldStatus < 500)
         this.#fail(
           domain.pool,
           differenceText(`GET ${pageOf(domain).path} of "${splitDomain(domain.name).host}"`, {
@@ -251,7 +252,7 @@ export class Judgement {
     const repeating = this.#compare({ host, path, isHttps }, { pool, oldPool }).then(comparison => {
       const { status = 0, oldStatus } = comparison
       this.#repeating.delete(repeating)
-      if (status < 500 || oldStatus === undefined) return
+      if (!isError({ status }) || oldStatus === undefined) return
       if (oldStatus >= 500) rates.excuse(visit)
       // After a 404, the page is new. One visitor's bad request for it must not fail the release.
       else if (oldStatus < 400) {
@@ -269,7 +270,7 @@ export class Judgement {
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {
       const status = await this.#send(this.#serverOf(pool, version), page)
-      if (status === undefined || status < 500) return { status }
+      if (status === undefined || !isError({ status })) return { status }
       const old = version === 'old' && oldPool === pool ? undefined : this.#serverOf(oldPool, 'old')
       const oldStatus = (await this.#send(old, page)) ?? (await this.#oldStatuses.get(urlOf(page)))
       if (oldStatus === undefined || oldStatus >= 500 || round === ROUNDS) return { status, oldStatus }

@@ -38,8 +38,9 @@ export class Visits {
   }
 }
 
+/** 501 says that the server does not know the visitor's method. */
 export function isError({ status }: Pick<Visit, 'status'>): boolean {
-  return status >= 500
+  return status >= 500 && status !== 501
 }
 
 /** Sums up the responses of servers in a balancer's access log. */
