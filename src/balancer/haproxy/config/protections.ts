@@ -85,9 +85,9 @@ export function protectionsOf(pool: Protections): (keyof Protections)[] {
   return keys.filter(key => pool[key] !== null && pool[key] !== false)
 }
 
-/** True if only some visitors may come. */
+/** True if the pool refuses some visitors or requests. */
 export function isClosed(pool: Protections | undefined): boolean {
-  return Boolean(pool?.basic_auth ?? pool?.ip_allow_list)
+  return Boolean(pool?.basic_auth ?? pool?.ip_allow_list ?? pool?.rate_limit ?? pool?.max_request_body)
 }
 
 /**

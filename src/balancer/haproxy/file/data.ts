@@ -27,7 +27,7 @@ import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
 import { luaLines, markVariable, watchLines } from './lua.ts'
 import { challengeTests, mapRoute, redirectTests, splitRoutes } from './name-maps.ts'
 import { peersLines } from './peers.ts'
-import { protectionLines, rateTableLines } from './protections.ts'
+import { protectionLines, rateTableLines, spellingTests } from './protections.ts'
 import { roomLines, TURN_TABLE_LINES, turnLines } from './turns.ts'
 import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './visitors.ts'
 
@@ -272,7 +272,7 @@ function routeData(
     ),
     /** The lines of the ACL `ID.path`. */
     pathTests: path
-      ? [...pathTests(path), ...(isClosed(config.pools[pool]) ? [spellingTest(path)] : [])]
+      ? [...pathTests(path), ...(isClosed(config.pools[pool]) ? spellingTests(path) : [])]
       : [],
     /** A request must match all these ACLs. */
     condition: acls.join(' '),
@@ -289,19 +289,6 @@ function pathTests(path: string): string[] {
   if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
   const test = `-m ${path.endsWith('*') ? 'beg' : 'str'} ${path.slice(0, -1)}`
   return [`path ${test}`, `path,url_dec,regsub(/+,/,g) ${test}`]
-}
-
-/**
- * Returns the ACL test for other spellings of a path, such as `//admin`, `/%61dmin`, `/ADMIN` and `/admin;x`.
- * The pool for the other paths may have the same pages, and no password.
- */
-function spellingTest(path: string): string {
-  const segments = path
-    .replace(/[*$]$/, '')
-    .replace(/[.+]/g, '[$&]')
-    .replaceAll('/', String.raw`[/\\]+`)
-  const end = path.endsWith('*') ? '' : path.endsWith('$') ? '/*$' : String.raw`([/\\;]|$)`
-  return `path,url_dec -i -m reg '^${segments}${end}'`
 }
 
 /**

@@ -15,7 +15,7 @@ import {
   RATE_TABLE,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
-import { protectionsOf } from '../config/protections.ts'
+import { isClosed, protectionsOf } from '../config/protections.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import { nameIn, type Structure } from './config-structure.ts'
 import { BODY_LENGTH } from './visitors.ts'
@@ -32,6 +32,7 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
     ...(protectionsOf(pool).length > 0 ? [READ_FORM] : []),
     ...hstsLines(pool),
     ...redirectLines(pool, config),
+    ...(isClosed(pool) ? twoMeaningsLines(name, config) : []),
     ...allowListLines(pool),
     ...rateLines(name, pool),
     ...passwordLines(name, pool, config),
@@ -39,6 +40,14 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
     ...bodyLines(pool),
     ...(pool.compress ? COMPRESSION : []),
   ]
+}
+
+/**
+ * Returns the ACL tests for other spellings of a path, such as `//admin`, `/%61dmin`, `/ADMIN`, `/admin;x`, `/admin.json`,
+ * `/index.php/admin` and `//x/admin`. The pool for the other paths may have the same pages, and no protection.
+ */
+export function spellingTests(path: string): string[] {
+  return [FRONT_SCRIPT, AUTHORITY].map(start => spellingTest(start, path))
 }
 
 /** Returns the sections with the stick tables of `rate_limit`. */
@@ -81,6 +90,28 @@ const COMPRESSION = [
   'compression algo gzip',
   'compression type text/html text/css text/plain text/xml text/csv text/javascript application/javascript application/json application/xml application/rss+xml application/atom+xml application/wasm image/svg+xml',
 ]
+
+const FRONT_SCRIPT = String.raw`([/\\]+index[.]php)?`
+/** A parser of URLs reads this beginning of a path as a host. */
+const AUTHORITY = String.raw`[/\\]{2,}[^/\\]+`
+/** The formats of a page. `/admin.css` and `/admin.js` are files of the other pool. */
+const FORMAT = '([.](html?|php|json|xml|csv))?'
+
+function spellingTest(start: string, path: string): string {
+  const segments = path
+    .replace(/[*$]$/, '')
+    .replace(/[.+]/g, '[$&]')
+    .replaceAll('/', String.raw`[/\\]+`)
+  const end = path.endsWith('*') ? '' : FORMAT + (path.endsWith('$') ? '/*$' : String.raw`([/\\;]|$)`)
+  return `path,url_dec -i -m reg '^${start}${segments}${end}'`
+}
+
+/** `//admin/login` comes to the pool of `/login`. Its server may read `/admin/login`, which has other protections. */
+function twoMeaningsLines(name: string, { frontends }: BalancerConfig): string[] {
+  const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
+  const paths = new Set(routes.flatMap(({ pool, path }) => (pool === name && path ? path : [])))
+  return [...paths].map(path => `${deny(400, 'Bad Request')} if { ${spellingTest(AUTHORITY, path)} }`)
+}
 
 function deny(status: number, text: string, headers = ''): string {
   return `http-request deny status ${status} content-type text/plain string "${text}\\n" hdr Cache-Control no-store${headers}`

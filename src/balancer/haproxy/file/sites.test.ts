@@ -128,18 +128,28 @@ test('the first route that fits host and path chooses the pool; without one the 
 test('no other spelling of a protected path reaches the pool for the other paths', async () => {
   const servers = await Promise.all([
     serverIn('admin', '127.0.182.11'),
+    serverIn('login', '127.0.182.12'),
     serverIn('rest', '127.0.182.13'),
   ])
   const port = freshPort()
-  const routes = [{ path: '/a/admin', pool: 'admin' }]
+  const routes = [
+    { path: '/a/admin', pool: 'admin' },
+    { path: '/login', pool: 'login' },
+  ]
   await site({
     frontends: frontendsOf({ www: { bind: `${SITE}:${port}`, routes, pool: 'rest' } }),
-    pools: poolsOf({ admin: { ip_allow_list: ['192.0.2.1'] }, rest: {} }),
+    pools: poolsOf({
+      admin: { ip_allow_list: ['192.0.2.1'] },
+      login: { rate_limit: { average: 1, period: '1h' } },
+      rest: {},
+    }),
     servers,
   })
-  const spellings = String.raw`/a/admin //a//admin/x /a/%61dmin /A/ADMIN /a/admin;x /a\admin /a%2fadmin`
+  expect((await ask(port, { path: '/login' })).status).toBe(200)
+  expect((await ask(port, { path: '/LOGIN' })).status).toBe(429)
+  const spellings = String.raw`/a/admin //a//admin/x /a/%61dmin /A/ADMIN /a/admin;x /a\admin /a%2fadmin /a/admin.json /a/admin.html /index.php/a/admin`
   for (const path of spellings.split(' ')) expect((await ask(port, { path })).status, path).toBe(403)
-  for (const path of ['/x/../a/admin', '/a/%61dmin/%zz'])
+  for (const path of ['/x/../a/admin', '/a/%61dmin/%zz', '//x/a/admin', '//x/login'])
     expect((await ask(port, { path })).status, path).toBe(400)
   for (const path of ['/', '/a', '/a/admins', '/a/admin.css', '/x/a/admin', '/a%20b?c=/../%'])
     expect((await ask(port, { path })).status, path).toBe(200)
