@@ -1,12 +1,19 @@
-#!/bin/bash
-# bash static.sh SETTINGS FOLDER PREFIXES IMMUTABLE
+# shellcheck shell=bash disable=SC2154 # paths.sh sets root
+# bash -c "$(cat paths.sh static.sh)" static SETTINGS PREFIXES IMMUTABLE FOLDER TOP KIND:PATH…
 #
-# Serves a static site. SETTINGS is the text of nginx.conf. The last two are regular expressions: for the paths in the
-# service's domains, and for the files that browsers may keep.
-set -eu
-root=$(cd -- "$2" 2>/dev/null && pwd -P) || { echo "static: the release has no folder $2" >&2 && exit 1; }
+# Serves a static site. SETTINGS is the text of nginx.conf. The next two are regular expressions: for the paths in the
+# service's domains, and for the files that browsers may keep. `read_paths` explains the others.
+refused_in() {
+  case $1 in
+  closed) echo '^' ;;
+  project) echo "$SOURCES|^(?!.*($WEB_FILES|[.](json|xml|csv|md)\$))" ;;
+  *) echo "$SOURCES" ;;
+  esac
+}
+
+read_paths "${@:4}"
 run=$TMPDIR/static-$PORT # two instances run during a deploy
-rm -rf "$run" && mkdir -p "$run" && cd "$run"
+rm -rf "$run" && mkdir -p "$run" && cd "$run" || exit
 
 # A site without 404.html is a single-page application, as at Cloudflare Pages: index.html answers for each page that
 # has no file. So does a 200.html, if there is one.
@@ -15,8 +22,14 @@ page=/index.html
 [ ! -e "$root/200.html" ] || page=/200.html
 
 printf %s "$1" >nginx.conf
-printf '"~^(?:%s)(/.*)?$" $1;\n' "$3" >prefixes.conf
-printf '"~%s" "public, max-age=31536000, immutable";\n' "$4" >immutable.conf
+printf '"~^(?:%s)(/.*)?$" $1;\n' "$2" >prefixes.conf
+printf '"~%s" "public, max-age=31536000, immutable";\n' "$3" >immutable.conf
+while IFS= read -rd '' entry; do
+  printf '"~^(?<resolved>%s)(/|\\z)" $refused_in_%s;\n' "$(pattern_of "${entry#*:}")" "${entry%%:*}"
+done < <(list_paths) >paths.conf
+for kind in code project public closed; do
+  printf 'map $found $refused_in_%s { default 0; "~*%s" 1; }\n' $kind "$(refused_in $kind)"
+done >kinds.conf
 printf 'listen %s; root "%s"; set $folder "%s"; set $page %s;\n' "$PORT" "$root" "${root##*/}" $page >instance.conf
 [ ! -e /proc/net/if_inet6 ] || echo "listen [::]:$PORT;" >>instance.conf
 exec /usr/sbin/nginx -e stderr -p "$run" -c nginx.conf

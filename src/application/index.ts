@@ -11,6 +11,7 @@ export {
   APPLICATION_FILE,
   APPLICATION_KEYS,
   type ApplicationSpec,
+  dataPathsOf,
   fileOptionOf,
   findHost,
   type HostSpec,
@@ -32,7 +33,6 @@ export {
   type AssetsPlan,
   type BuildCommand,
   buildCommandsOf,
-  dataPathsOf,
   dockerBuildOf,
   imageNameOf,
   isApartFromCode,
@@ -43,4 +43,4 @@ export {
   secretsPartOf,
 } from './release/release.ts'
 export { type UnsetVariable, withSecrets } from './release/secrets.ts'
-export { HASHED } from './release/servers.ts'
+export { closedFoldersOf, HASHED } from './release/servers.ts'

@@ -22,6 +22,9 @@ export interface Plan {
   readonly database?: 'sqlite' | 'postgres' | 'mysql' | undefined
   /** The files and folders that must outlast a deploy. If it is given, nobody searches the code for SQLite's file. */
   readonly data?: readonly string[] | undefined
+  /** The data that Apache serves. Default: the folders in the served one whose names say that they have uploads. */
+  readonly publicData?: readonly string[]
+  readonly executableData?: readonly string[] | undefined
   /** The commands of its workers, by their names. */
   readonly workers?: Readonly<Record<string, string | false | undefined>>
   /** `static` and `assets` of a folder that the application cannot serve itself, and its path in the domain. */
@@ -141,6 +144,7 @@ export const FRAMEWORKS: readonly Framework[] = [
         },
         database,
         data: ['storage/app', 'storage/framework/sessions'],
+        publicData: ['storage/app/public'],
         workers: {
           queue: project.search(/implements .*ShouldQueue/).length > 0 && 'php artisan queue:work',
         },
@@ -364,7 +368,9 @@ export const FRAMEWORKS: readonly Framework[] = [
     language: php,
     plan(project) {
       const index = project.first('public/index.php', 'web/index.php', 'index.php')
-      return index === undefined ? undefined : { web: { php: posix.dirname(index) } }
+      if (index === undefined) return undefined
+      const web = { php: posix.dirname(index) }
+      return { web, ...wordPressDataOf(project, web.php) }
     },
   },
   { name: 'Node', language: node, isBackend: true, plan: nodeServerPlan },
@@ -377,6 +383,19 @@ export const FRAMEWORKS: readonly Framework[] = [
         : { web: { static: project.has('index.html') ? '.' : 'public' } },
   },
 ]
+
+/** Plugins and themes that the repository has are code, which each deploy must renew. WordPress installs the others. */
+function wordPressDataOf(project: Project, root: string): Partial<Plan> {
+  if (!project.has(posix.join(root, 'wp-load.php'))) return {}
+  const pathOf = (name: string) => posix.join(root, 'wp-content', name)
+  const installed = ['plugins', 'themes']
+    .map(pathOf)
+    .filter(path => project.list(path).every(name => /^(\.|index\.php$)/.test(name)))
+  return {
+    data: [pathOf('uploads'), ...installed],
+    executableData: installed.length > 0 ? installed : undefined,
+  }
+}
 
 function configOf(project: Project, tool: string): string {
   return project.text(

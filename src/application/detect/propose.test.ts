@@ -138,6 +138,26 @@ test.each([
   })
   expect(Object.keys(services)).toEqual(names)
   expect(web).toMatchObject({ php: 'public', data: expect.arrayContaining(['storage/app']) })
+  expect(web?.['public_data']).toEqual(['storage/app/public'])
+})
+
+test('the uploads of plain PHP are public, and its other data is not', () => {
+  const { web } = draftFor({
+    'index.php': "$dir = 'uploads/';\n$path = 'data';\nmove_uploaded_file($a, $dir);",
+  })
+  expect(web).toMatchObject({ data: ['uploads', 'data'], public_data: ['uploads'] })
+})
+
+test('WordPress serves its uploads, and runs the plugins that it installs', () => {
+  const { web } = draftFor({
+    'index.php': '',
+    'wp-load.php': '',
+    'wp-content/themes/own/style.css': '',
+  })
+  expect(web).toMatchObject({
+    public_data: ['wp-content/uploads'],
+    executable_data: ['wp-content/plugins'],
+  })
 })
 
 test('a Compose file for development, or with only a database, does not hide the framework', () => {

@@ -1,6 +1,7 @@
 /** Proposes an application's first file from what its folder has. */
 import { posix } from 'node:path'
 import { joinNames, parseEnvFile, shell } from '../../base/tools/index.ts'
+import { isWithin } from '../file/paths.ts'
 import { textsIn } from '../file/file.ts'
 import type { Project } from './project.ts'
 import { addCompose, COMPOSE_FILES, composeServicesOf, isApplication } from './compose.ts'
@@ -225,6 +226,9 @@ function addProcesses(
   if (needs.data !== undefined) {
     web['data'] = needs.data.paths.length > 0 ? needs.data.paths : true
     draft.comment(name, 'data', needs.data.reason)
+    web['public_data'] = plan.publicData ?? uploadsIn(plan.web['php'], needs.data.paths)
+    draft.comment(name, 'public_data', 'Each visitor can download these files.')
+    web['executable_data'] = plan.executableData
   } else limitReplicas(name, needs, draft)
   web['env'] = env
   const hasWeb = (web['command'] ?? web['php']) !== undefined
@@ -241,6 +245,14 @@ function addProcesses(
   if (plan.files === undefined) return
   const { path, ...files } = plan.files
   draft.services['files'] = { ...shared, ...files, domains: [draft.site.domain + path] }
+}
+
+function uploadsIn(root: unknown, data: readonly string[]): string[] | undefined {
+  const isUploads = /(^|[/_-])(uploads?|media|images?|img|photos|pictures|avatars)$/
+  const paths = data.filter(
+    path => typeof root === 'string' && isWithin(root, path) && isUploads.test(path),
+  )
+  return paths.length > 0 ? paths : undefined
 }
 
 /** The variables of a static site count only in its build. */

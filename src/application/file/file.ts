@@ -1,4 +1,5 @@
 /** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus its name and its hosts. Pure. */
+import { posix } from 'node:path'
 import * as z from 'zod'
 import { PROTECTION_KEYS } from '../../balancer/haproxy/config/schema.ts'
 import { hintFor, shell } from '../../base/tools/index.ts'
@@ -122,6 +123,16 @@ export const APPLICATION_KEYS = {
     .describe(
       'The service has data: it runs once, stays on its host, and stops before its next instance starts. The listed paths lead into `DATA_DIR`, so they outlast a deploy.',
     ),
+  public_data: listOf('takes a path', ownPath)
+    .optional()
+    .describe(
+      'With `static` or `php`: the paths in `data` whose files visitors may download. No script runs there.',
+    ),
+  executable_data: listOf('takes a path', ownPath)
+    .optional()
+    .describe(
+      'With `php`: the paths in `data` whose scripts run, and whose other files are served, as for plugins.',
+    ),
   assets: line
     .min(1)
     .optional()
@@ -166,7 +177,7 @@ export interface ApplicationService extends DeclaredService {
   readonly hosts: readonly string[]
 }
 
-/** The texts of the files in `packaging/servers`, by their names. */
+/** The texts of the files in `packaging/servers`, by their names. Both scripts begin with `paths.sh`. */
 export type ServerFiles = Readonly<
   Record<'static.sh' | 'nginx.conf' | 'php.sh' | 'apache.conf', string>
 >
@@ -245,7 +256,18 @@ export function readApplication(
     const keys = (writtenServices as Record<string, unknown>)[name]
     const others: WrittenService = keysOf(keys, key => Object.hasOwn(service.in.shape, key))
     poolSettings[name] = keysOf(keys, key => Object.hasOwn(POOL_KEYS, key))
-    const read = { name, build, domains, assets, static: given.static, php, data, settings: others }
+    const read = {
+      name,
+      build,
+      domains,
+      assets,
+      static: given.static,
+      php,
+      data,
+      publicData: given.public_data,
+      executableData: given.executable_data,
+      settings: others,
+    }
     if (own !== undefined) return { ...read, hosts: find(own, ['services', name, 'hosts']) }
     if (hasData(read)) floating.push(name)
     return { ...read, hosts: hasData(read) ? all.slice(0, 1) : all }
@@ -287,6 +309,10 @@ export function isContainer({ build, settings }: DeclaredService): boolean {
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined
   return data !== undefined || (isSingle && writableVolumesOf(settings).length > 0)
+}
+
+export function dataPathsOf({ data, settings }: DeclaredService): string[] {
+  return typeof data === 'object' ? data.map(path => posix.join(settings.cwd ?? '.', path)) : []
 }
 
 /** Returns the names of the volumes, and the paths on the host, that a service writes to. */

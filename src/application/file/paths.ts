@@ -63,7 +63,7 @@ function pathsOfService({ name, settings, build, assets }: ApplicationService): 
 }
 
 /** True if the relative `path` is `folder`, or lies in it. */
-function isWithin(folder: string, path: string): boolean {
+export function isWithin(folder: string, path: string): boolean {
   const start = posix.normalize(`${folder}/`)
   return start === './' || posix.normalize(`${path}/`).startsWith(start)
 }

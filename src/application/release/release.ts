@@ -18,6 +18,7 @@ import {
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
 import {
+  dataPathsOf,
   isContainer,
   labelOf,
   poolOf,
@@ -155,10 +156,6 @@ export function releaseFor(
   ) as Release
 }
 
-export function dataPathsOf({ data, settings }: ApplicationService): string[] {
-  return typeof data === 'object' ? data.map(path => posix.join(settings.cwd ?? '.', path)) : []
-}
-
 /** The processes of a host share one writable layer. So if one of them changes, all start in a new one. */
 function layerIdOf(
   files: string,
@@ -281,7 +278,7 @@ function settingsOf(
       ...Object.fromEntries(own),
     }
     const defaults: WrittenService = {
-      command: serverCommandOf(service, application.serverFiles),
+      command: serverCommandOf(service, application.serverFiles, application.services),
       cwd: '.',
       user: userOf(application.name),
       ...(pool !== undefined && { port: 'auto' }),

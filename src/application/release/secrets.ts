@@ -20,14 +20,15 @@ import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationService,
   type ApplicationSpec,
+  dataPathsOf,
   isContainer,
   POOL_KEYS,
   poolOf,
   textsIn,
   writableVolumesOf,
 } from '../file/file.ts'
-import { checkPaths } from '../file/paths.ts'
-import { dataPathsOf, isDatabase, releaseFor } from './release.ts'
+import { checkPaths, isWithin } from '../file/paths.ts'
+import { isDatabase, releaseFor } from './release.ts'
 
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
@@ -188,7 +189,7 @@ function checkService(
   service: ApplicationService,
   report: (key: string, message: string) => void,
 ): void {
-  const { build, assets, hosts, data, settings } = service
+  const { build, assets, hosts, data, publicData, executableData, settings } = service
   const { image, command, user, port, scale } = settings
   const server = (['static', 'php'] as const).find(key => service[key] !== undefined)
   if (
@@ -210,6 +211,15 @@ function checkService(
     report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
   if (dataPathsOf(service).some(path => /^(\.\/?$|\/)/.test(path)))
     report('data', 'takes files and folders in the code, and not all of it')
+  if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
+  if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
+  for (const [key, paths = []] of Object.entries({
+    public_data: publicData,
+    executable_data: executableData,
+  }))
+    for (const path of paths)
+      if (typeof data !== 'object' || !data.some(folder => isWithin(folder, path)))
+        report(key, `${path} is not at or below a path in "data" of this service`)
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" exclude each other')
   if (!isContainer(service) && (command ?? server) === undefined)

@@ -1,5 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
+import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePort } from '../../../lab/harness/ports.ts'
 import { programPath } from '../../../lab/harness/programs.ts'
@@ -7,7 +9,8 @@ import { TestProcess } from '../../../lab/harness/test-process.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
 import { folderWith } from '../../../test/support/folder-with.ts'
 import { readServerFiles } from '../../deploy/index.ts'
-import { ownFolder } from '../../deploy/protocol/drivers/own-files.ts'
+import { ownFolder, scriptCommand } from '../../deploy/protocol/drivers/own-files.ts'
+import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import { serverCommandOf } from './servers.ts'
 
 const SITE = {
@@ -17,19 +20,39 @@ const SITE = {
   '.env': 'secret',
 }
 
+const SCRIPT = '<?php echo 6 * 7;'
+const LEAK = 'Header always set X-Leak yes'
+
+/** @param files a text that begins with `-> ` makes a link. `DATA_DIR` is `../data` */
 async function serve(
   files: Record<string, string>,
-  domains = ['*'],
-  root = '.',
-  php?: { data: string[] },
+  keys: Partial<DeclaredService> = {},
+  othersData: string[] = [],
 ) {
-  programPath(php ? 'apache2' : 'nginx')
-  const [folder, port] = [
-    folderWith(files),
-    await freePort('nginx', 20_000 + randomInt(10_000), ['127.0.0.1'], [], () => undefined),
-  ]
-  const service = php ? { php: root, ...php } : { static: root, domains, build: 'vite build' }
-  const command = ['env', '-C', folder, ...(serverCommandOf(service, readServerFiles()) ?? [])]
+  programPath(keys.php ? 'apache2' : 'nginx')
+  const folder = folderWith({})
+  const port = await freePort('nginx', 20_000 + randomInt(10_000), ['127.0.0.1'], [], () => undefined)
+  const app = `${folder}/app`
+  const add = (more: typeof files) => {
+    for (const [path, text] of Object.entries(more)) {
+      mkdirSync(dirname(join(app, path)), { recursive: true })
+      if (text.startsWith('-> ')) symlinkSync(text.slice(3), join(app, path))
+      else writeFileSync(join(app, path), text)
+    }
+  }
+  add(files)
+  const service = {
+    name: 'web',
+    static: '.',
+    domains: ['*'],
+    build: 'vite build',
+    assets: undefined,
+    settings: {},
+    ...keys,
+  }
+  const services = [service, { ...service, data: othersData }]
+  linkData(folder, typeof keys.data === 'object' ? keys.data : [])
+  const command = ['env', '-C', app, ...(serverCommandOf(service, readServerFiles(), services) ?? [])]
   const asOwner =
     process.getuid?.() === 0
       ? ['sh', '-c', 'chown -R nobody "$0" && exec setpriv --reuid nobody "$@"', folder]
@@ -46,7 +69,30 @@ async function serve(
     const response = await get(path, accept)
     return `${response.status} ${response.headers.get('location') ?? (await response.text()).trim().replace(/<html>[^]*/, '')}`.trim()
   }
-  return { get, ask }
+  /** Returns the bodies of those paths that are not refused. */
+  const served = async (paths: string) => {
+    const bodies: Record<string, string> = {}
+    for (const path of paths.split(/\s+/)) {
+      const response = await get(path)
+      expect.soft(response.headers.has('x-leak'), path).toBe(false)
+      if (![403, 404].includes(response.status)) bodies[path] = await response.text()
+    }
+    return bodies
+  }
+  return { get, ask, add, served }
+}
+
+function linkData(folder: string, paths: readonly string[]): void {
+  execFileSync('env', [
+    '-C',
+    `${folder}/app`,
+    ...scriptCommand('link-data.sh', `${folder}/data`, ...paths),
+  ])
+}
+
+/** Returns files that each have their own path as their text. */
+function filesAt(paths: string): Record<string, string> {
+  return Object.fromEntries(paths.split(/\s+/).map(path => [path, path]))
 }
 
 test('a single-page application answers each page, but no missing script', {
@@ -72,7 +118,7 @@ test('a site with 404.html shows that for a missing page', { tags: 'system' }, a
 test('a site below a path of its domain finds its files, and redirects within that path', {
   tags: 'system',
 }, async () => {
-  const { ask } = await serve(SITE, ['shop.example.org/help'])
+  const { ask } = await serve(SITE, { domains: ['shop.example.org/help'] })
   expect(await ask('/help/about')).toBe('200 about')
   expect(await ask('/help%0a')).toBe('400')
   expect(await ask('/help')).toBe('302 /help/')
@@ -107,7 +153,10 @@ test('browsers keep only the files with a hash in their names', { tags: 'system'
 test("browsers also keep the files of a site that is only the bundler's folder", {
   tags: 'system',
 }, async () => {
-  const { get } = await serve({ '_nuxt/BscPB0Ol.js': 'x' }, ['shop.example.org/_nuxt'], '_nuxt')
+  const { get } = await serve(
+    { '_nuxt/BscPB0Ol.js': 'x' },
+    { domains: ['shop.example.org/_nuxt'], static: '_nuxt' },
+  )
   expect((await get('/_nuxt/BscPB0Ol.js')).headers.get('cache-control')).toContain('immutable')
 })
 
@@ -118,23 +167,136 @@ test('nginx itself accepts the file with its settings', { tags: 'system' }, () =
   ).not.toThrow()
 })
 
-test.for([[], ['users.json', 'uploads']])(
-  'Apache runs PHP, and protects the data %j',
-  { tags: 'system' },
-  async data => {
-    const script = '<?php echo 6 * 7;'
-    const files = {
-      'index.php': script,
-      'uploads/a.php': script,
-      'uploads/a.txt': 'a',
-      'users.json': '[]',
-      'shop.sqlite': 'x',
-      '.env': 'x',
-    }
-    const { ask, get } = await serve(files, ['*'], '.', { data })
-    expect([await ask('/orders/7'), await ask('/uploads/a.txt')]).toEqual(['200 42', '200 a'])
-    for (const path of ['/.env', '/shop.sqlite']) expect((await get(path)).status).toBe(403)
-    for (const path of ['/users.json', '/uploads/a.php'])
-      expect((await get(path)).status).toBe(data.length > 0 ? 403 : 200)
+const SERVERS = ['static', 'php']
+const SYSTEM = { tags: 'system' }
+
+test.for(SERVERS)('%s: . sends only the files of a site', SYSTEM, async server => {
+  const open = '/a.css /vendor/a.js /prism.php.js /robots.txt /.well-known/a /uploads/a.docx'
+  const closed = `/.env /staging.yaml /staging.env /shop.sqlite /config.php.bak /config.php.txt /config.ini /composer.lock
+    /Dockerfile /a.phps /vendor/a.php /counter /data/users.json /data/a.txt /others/a.txt /uploads/a.php`
+  const keys = { [server]: '.', data: ['counter', 'data', 'uploads'], publicData: ['uploads'] }
+  const { served } = await serve(filesAt(`${open} ${closed}`), keys, ['others'])
+  expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
+})
+
+test.for(SERVERS)(
+  'under %s, a link leads only to the served folder and to public data',
+  SYSTEM,
+  async server => {
+    const { served, add } = await serve(
+      {
+        ...filesAt(
+          'public/v2/a.bin public/v2/a.html public/.env public/a.php secret.txt store/a.txt store/open/a.png',
+        ),
+        'public/latest': '-> v2',
+        'public/en': '-> .',
+        'public/é "$a;#\\': '-> v2',
+        'public/docs/index.html': '-> ../v2/a.html',
+        'public/storage': '-> ../store/open',
+        'public/all': '-> ../../data',
+        'public/.a/b': '-> ../../store',
+        'public/up': '-> ..',
+        'public/loop': '-> loop',
+        'public/v2/out.txt': '-> /etc/passwd',
+        'public/v2/index.html': '-> /etc/passwd',
+        'public/env.txt': '-> .env',
+        'public/source.txt': '-> a.php',
+        'store/.htaccess': LEAK,
+      },
+      { [server]: 'public', data: ['store'], publicData: ['store/open'] },
+    )
+    add({
+      'store/open/late.txt': '-> ../a.txt',
+      'store/open/b/up': '-> ../..',
+      'public/late': '-> /etc',
+    })
+    const odd = `/${encodeURIComponent('é "$a;#\\')}/a.bin`
+    expect(await served(`/latest/a.bin ${odd} /docs/ /storage/a.png /en/storage/a.png`)).toEqual({
+      '/latest/a.bin': 'public/v2/a.bin',
+      [odd]: 'public/v2/a.bin',
+      '/docs/': 'public/v2/a.html',
+      '/storage/a.png': 'store/open/a.png',
+      '/en/storage/a.png': 'store/open/a.png',
+    })
+    const closed = `/all/store/a.txt /en/en/en/all/store/a.txt /up/secret.txt /v2/out.txt //latest//out.txt /v2/ /env.txt
+    /source.txt /storage/late.txt /storage/b/up/a.txt /late/passwd /.send /.a/b/a.txt`
+    expect(await served(closed)).toEqual({})
   },
 )
+
+test.for(SERVERS)(
+  'under %s, the served folder can be a link only to public data',
+  SYSTEM,
+  async server => {
+    const out = await serve({ public: '-> /etc' }, { [server]: 'public' })
+    expect(await out.served('/passwd')).toEqual({})
+    const media = await serve(
+      { 'media/a.png': 'a' },
+      { [server]: 'media', data: ['media'], publicData: ['media'] },
+    )
+    expect(await media.ask('/a.png')).toBe('200 a')
+  },
+)
+
+test('the page for missing paths is no way out of a static site', SYSTEM, async () => {
+  const { ask } = await serve({ '404.html': '-> /etc/passwd' })
+  expect(await ask('/orders/7')).toBe('404')
+})
+
+test('Apache runs each type of PHP, but in data only where the file allows it', SYSTEM, async () => {
+  const scripts = `public/view.phtml public/a.phar public/a.php.bak public/plugins/a.php storage/public/a.php
+    storage/public/a.PHP storage/public/a.phtml storage/public/b/index.php storage/public/page.html`
+  const { ask, served } = await serve(
+    {
+      ...Object.fromEntries(scripts.split(/\s+/).map(path => [path, SCRIPT])),
+      'public/index.php': 'home',
+      'public/storage': '-> ../storage/public',
+      'public/.htaccess': `Options +FollowSymLinks +MultiViews +Indexes
+        AddType application/x-httpd-php .php
+        RewriteEngine On
+        RewriteRule ^files/(.*) storage/$1 [L]
+        <FilesMatch "php|html">
+          SetHandler application/x-httpd-php
+          Require all granted
+        </FilesMatch>`,
+    },
+    {
+      php: 'public',
+      data: ['storage', 'public/plugins'],
+      publicData: ['storage/public'],
+      executableData: ['public/plugins'],
+    },
+  )
+  for (const path of ['/', '/orders/7.log', '/index.php/a', '/storage/missing.png', '/storage/a'])
+    expect.soft(await ask(path), path).toBe('200 home')
+  for (const path of ['/view.phtml', '/a.phar', '/plugins/a.php'])
+    expect.soft(await ask(path), path).toBe('200 42')
+  const paths =
+    '/a.php.bak /storage/a.php /storage/a.php/x.png /storage/a.PHP /storage/a.phtml /storage/b/ /files/a.php /files/page.html'
+  expect(await served(paths)).toEqual({ '/files/page.html': SCRIPT })
+})
+
+test('no .htaccess in data is obeyed, but one that denies closes its folder', SYSTEM, async () => {
+  const open = '/uploads/a.png /plugins/a.css'
+  const closed = '/uploads/old/a.pdf /uploads/b/new/c/a.pdf /uploads/some/a.pdf /staff/uploads/a.pdf'
+  const publicData = ['uploads', 'staff/uploads']
+  const { served, add } = await serve(
+    { ...filesAt(`${open} ${closed}`), 'staff/.htaccess': 'Require ip 192.0.2.1' },
+    { php: '.', data: [...publicData, 'plugins'], publicData, executableData: ['plugins'] },
+  )
+  add({
+    'uploads/.htaccess': `${LEAK}\n<Files *.php>\nDeny from all\n</Files>`,
+    'plugins/.htaccess': LEAK,
+    'uploads/old/.htaccess': 'deny from all',
+    'uploads/b/new/.htaccess': '<IfModule mod_authz_core.c>\n  Require all denied\n</IfModule>',
+    'uploads/some/.htaccess': '<FilesMatch "\\.(php|pdf)$">\nRequire all denied\n</FilesMatch>',
+    'staff/uploads/.htaccess': 'Require all granted',
+  })
+  expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
+})
+
+test('the first copy into DATA_DIR deletes no file that is there', () => {
+  const folder = folderWith(filesAt('app/uploads/a.png data/uploads.new'))
+  linkData(folder, ['uploads'])
+  expect(readdirSync(`${folder}/data`).sort()).toEqual(['uploads', 'uploads.new'])
+})

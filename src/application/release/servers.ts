@@ -2,9 +2,8 @@
 import { posix } from 'node:path'
 import { splitDomain } from '../../base/tools/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
-import type { ServerFiles } from '../file/file.ts'
-
-type Served = Partial<DeclaredService>
+import { dataPathsOf, type ServerFiles } from '../file/file.ts'
+import { isWithin } from '../file/paths.ts'
 
 /**
  * Matches the files with a hash in their names, in the folders of Next.js, Nuxt, Astro, SvelteKit, Vite and Create React App.
@@ -19,36 +18,72 @@ const IMMUTABLE = `${HASHED}(m?js|css|wasm|woff2)$`
  * settings, so an upgrade of Muster changes no release that runs.
  */
 export function serverCommandOf(
-  service: Served,
-  files: Partial<ServerFiles> = {},
+  service: DeclaredService,
+  files: ServerFiles | undefined,
+  services: readonly DeclaredService[],
 ): string[] | undefined {
   const bash = (name: 'php' | 'static', settings: keyof ServerFiles, ...args: string[]) => [
     'bash',
     '-c',
-    files[`${name}.sh`] ?? '',
+    files?.[`${name}.sh`] ?? '',
     name,
-    files[settings] ?? '',
+    files?.[settings] ?? '',
     ...args,
   ]
   if (service.php !== undefined)
-    return bash('php', 'apache.conf', service.php, ...dataPatternsOf(service.php, service.data))
+    return bash('php', 'apache.conf', service.php, ...pathArgumentsOf(service, services))
   if (service.static === undefined) return undefined
   const prefixes = (service.domains ?? [])
     .flatMap(domain => splitDomain(domain).path || [])
     .sort((a, b) => b.length - a.length)
     .map(path => path.replaceAll('.', '[.]'))
   const immutable = (service.build ?? service.assets) === undefined ? [] : [IMMUTABLE]
-  return bash('static', 'nginx.conf', service.static, anyOf(prefixes), anyOf(immutable))
+  return bash(
+    'static',
+    'nginx.conf',
+    anyOf(prefixes),
+    anyOf(immutable),
+    service.static,
+    ...pathArgumentsOf(service, services),
+  )
 }
 
-/** Returns a pattern for the URLs of the files in `data`, and one for those of its folders. */
-function dataPatternsOf(root: string, data: Served['data']): string[] {
-  const paths = (typeof data === 'object' ? data : [])
-    .map(path => posix.relative(root, path))
-    .filter(path => !path.startsWith('..'))
-  const files = paths.filter(path => posix.extname(path) !== '')
-  const folders = paths.filter(path => !files.includes(path))
-  return [files, folders].map(some => anyOf(some.map(path => path.replace(/[^\w/-]/g, '.'))))
+/** Returns the folders of data in a service's served folder of which visitors get nothing. As in `link-data.sh`, a folder has no extension. */
+export function closedFoldersOf(
+  service: DeclaredService,
+  services: readonly DeclaredService[],
+): string[] {
+  const root = service.php ?? service.static
+  if (root === undefined) return []
+  return closedDataOf(service, services)
+    .filter(path => posix.extname(path) === '' && !isWithin('..', path))
+    .filter(path => isWithin(root, path) || isWithin(path, root))
+    .filter(path => !openDataOf(service).some(open => isWithin(path, open)))
+}
+
+/** Returns TOP and each KIND:PATH for `paths.sh`. */
+function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
+  return [
+    seenFrom(service, '.'),
+    ...closedDataOf(service, services).map(path => `closed:${path}`),
+    ...(service.publicData ?? []).map(path => `public:${path}`),
+    ...(service.executableData ?? []).map(path => `executable:${path}`),
+  ]
+}
+
+/** The data of other services counts, too. On a host without them, it is no link, and has what the repository has. */
+function closedDataOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
+  const paths = new Set(services.flatMap(dataPathsOf).map(path => seenFrom(service, path)))
+  return [...paths].filter(path => !openDataOf(service).some(open => isWithin(open, path)))
+}
+
+function openDataOf({ publicData = [], executableData = [] }: DeclaredService): string[] {
+  return [...publicData, ...executableData]
+}
+
+/** Returns the way from a service's `cwd` to a path of the application. */
+function seenFrom({ settings }: DeclaredService, path: string): string {
+  return posix.relative(`/${settings.cwd ?? ''}`, `/${path}`) || '.'
 }
 
 /** Joins regular expressions. Without any, the result matches nothing. */

@@ -54,6 +54,8 @@ export interface DeclaredService {
   readonly static?: string | undefined
   readonly php?: string | undefined
   readonly data?: true | readonly string[] | undefined
+  readonly publicData?: readonly string[] | undefined
+  readonly executableData?: readonly string[] | undefined
   /** The settings that a host's own file also takes. */
   readonly settings: WrittenService
 }

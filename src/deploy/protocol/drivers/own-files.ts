@@ -35,9 +35,9 @@ export function scriptCommand(name: string, ...args: readonly string[]): string[
 export function readServerFiles(): ServerFiles {
   const read = (name: string) => readFileSync(`${ownFolder()}/packaging/servers/${name}`, 'utf8')
   return {
-    'static.sh': read('static.sh'),
+    'static.sh': read('paths.sh') + read('static.sh'),
     'nginx.conf': read('nginx.conf'),
-    'php.sh': read('php.sh'),
+    'php.sh': read('paths.sh') + read('php.sh'),
     'apache.conf': read('apache.conf'),
   }
 }
