@@ -1,7 +1,7 @@
 /** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus its name and its hosts. Pure. */
 import { posix } from 'node:path'
 import * as z from 'zod'
-import { PROTECTION_KEYS } from '../../balancer/haproxy/config/schema.ts'
+import { PROTECTION_KEYS, visitorLimits } from '../../balancer/haproxy/config/schema.ts'
 import { hintFor, shell } from '../../base/tools/index.ts'
 import { line, listOf, mapOf, settings, text } from '../../base/tools/schema.ts'
 import {
@@ -144,6 +144,7 @@ export const APPLICATION_KEYS = {
 /** The keys of a service that are settings of its pool. A name can still have variables here. */
 export const POOL_KEYS = {
   ...PROTECTION_KEYS,
+  visitor_limits: visitorLimits,
   redirect_from: listOf('takes a name', line)
     .optional()
     .describe(PROTECTION_KEYS.redirect_from.description ?? ''),

@@ -196,6 +196,49 @@ test('a request that gets no turn ends with 429', async () => {
   expect(new Set(statuses)).toEqual(new Set([429, 504]))
 })
 
+test('without visitor_limits, all uploads of a visitor reach the server', async () => {
+  const site = await siteThatHolds({ pools: { web: { ...PATIENT, visitor_limits: false } } })
+  for (let count = 0; count < 60; count++)
+    send(site.port, '/up', { 'content-length': 40_000 }, 'POST').write(Buffer.alloc(20_000))
+  await until(() => site.held.length === 60)
+})
+
+/** Gives the balancer a sample, as the agent does each second. It then probes the server. */
+function sample({ balancer }: Awaited<ReturnType<typeof siteThatHolds>>): true {
+  balancer.addSample({ spanMs: 1_000, servers: [], pools: new Map([['web', { queued: 0, open: 1 }]]) })
+  return true
+}
+
+test('a server that answers probes gets all requests of one address, except uploads that trickle', async () => {
+  const site = await siteThatHolds()
+  const upload = (path: string, localAddress: string, length: number, sent: number) =>
+    request(site.http + path, {
+      localAddress,
+      method: 'POST',
+      agent: false,
+      headers: { 'content-length': length },
+    })
+      .on('error', () => undefined)
+      .write(Buffer.alloc(sent))
+  for (let count = 0; count < 30; count++) {
+    upload('/trickle', '127.0.8.3', 900_000, 20_000)
+    upload('/chat', '127.0.8.4', 20_000, 20_000)
+    upload('/photo', '127.0.8.5', 9_000_000, 3_000_000)
+  }
+  for (let count = 0; count < 300; count++) send(site.port, '/poll').end()
+  await until(
+    () => sample(site) && site.held.filter(({ req }) => req.url !== '/trickle').length === 360,
+  )
+  expect(site.held.length - 360).toBeLessThan(12)
+})
+
+test('a visitor who has flooded a pool gets all its room when the probes are quick again', async () => {
+  const site = await siteThatHolds()
+  await site.command(`set table ${LIMITED_TABLE} key 127.0.0.1@web data.gpt0 2`)
+  for (let count = 0; count < 150; count++) send(site.port, '/poll').end()
+  await until(() => sample(site) && site.held.length === 150)
+})
+
 test('an office has 300 WebSockets and 300 long polls, and still gets its pages', async () => {
   const site = await siteThatHolds()
   const upgrade = {

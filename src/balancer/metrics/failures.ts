@@ -102,6 +102,11 @@ export function isAbandoned({ ending, status, durationMs }: AccessRecord): boole
   return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }
 
+/** True if a default limit has refused the request, or has let it wait until its client gave up. */
+export function isOverLimit({ isLimited, ending, durationMs }: AccessRecord): boolean {
+  return isLimited === true && (ending === 'PR' || durationMs >= GAVE_UP_MS_MIN)
+}
+
 /** True if the client has left before any response came. HAProxy counts a 400 for it, which nobody got. */
 export function isUnsent400({ ending, status }: AccessRecord): boolean {
   return /^C[RQCH]$/.test(ending) && status === 400
@@ -183,6 +188,7 @@ function addAlike(failures: readonly RequestFailure[]): RequestFailure[] {
 
 function codeOf(request: AccessRecord): FailureCode | undefined {
   const { status, ending, server } = request
+  if (isOverLimit(request)) return 'limited'
   if (isFailedCall(request)) return 'call-failed'
   if (isAbandoned(request)) return 'given-up'
   const isCutShort = ending === 'SD' ? status !== 101 : status < 0 && /^[SsPRI][QCH]$/.test(ending)

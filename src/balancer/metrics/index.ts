@@ -9,6 +9,7 @@ export {
   type RequestFailure,
   isAbandoned,
   isFailedCall,
+  isOverLimit,
   mergeFailures,
   shownRequest,
   visitorOf,

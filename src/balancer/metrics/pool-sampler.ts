@@ -9,6 +9,7 @@ import {
   isBrokenOff,
   isDenied,
   isFailedCall,
+  isOverLimit,
   isUnsent400,
   type RequestFailure,
   mergeFailures,
@@ -114,8 +115,9 @@ export class PoolSampler {
       doubtful: sumOf(rows, 'clientAborts'),
       wrong: count(isUnsent400),
     })
-    const failed = failedAtOnce + abandoned + count(isBrokenOff) + count(isFailedCall)
-    return { failed, abandoned, clientErrors }
+    const limited = count(isOverLimit)
+    const failed = failedAtOnce + limited + abandoned + count(isBrokenOff) + count(isFailedCall)
+    return { failed, abandoned, limited, clientErrors }
   }
 
   /**
@@ -173,7 +175,8 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
     // HAProxy does not count denials by their status.
     deniedErrors: Math.min(errors, Math.max(0, since('denied') - since('clientErrors'))),
     clientAborts,
-    hasEarlyEnds: failed + clientAborts + since('responseErrors') + since('serverAborts') > 0,
+    hasEarlyEnds:
+      failed + clientAborts + since('denied') + since('responseErrors') + since('serverAborts') > 0,
   }
 }
 
@@ -201,7 +204,7 @@ function outcomesWithoutLog(rows: readonly Change[]) {
   const abandoned = sumOf(rows, 'responses') > 0 ? 0 : clientAborts
   const clientErrors = Math.max(0, sumOf(rows, 'clientErrors') - clientAborts)
   const failed = sumOf(rows, 'failed') - sumOf(rows, 'deniedErrors')
-  return { failed: failed + abandoned, abandoned, clientErrors }
+  return { failed: failed + abandoned, abandoned, limited: 0, clientErrors }
 }
 
 function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: number): PoolSample {
@@ -252,7 +255,7 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
 function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
-    if (failureOf(request) === undefined) return
+    if (request.isLimited || failureOf(request) === undefined) return
     const [pool, visitor] = [poolOf(request.pool), visitorOf(request.client)]
     const counts = pools.get(pool) ?? new Map<string, number>()
     pools.set(pool, counts.set(visitor, (counts.get(visitor) ?? 0) + weight))

@@ -55,7 +55,9 @@ export interface PoolSample {
   readonly failed: number
   /** The part of `failed` whose clients have given up. */
   readonly abandoned: number
-  /** The failed requests of each visitor, from the access log. Empty without that log. */
+  /** The part of `failed` that a default limit has kept from the servers. 0 without the access log. */
+  readonly limited: number
+  /** The other failed requests of each visitor, from the access log. Empty without that log. */
   readonly failedByVisitor: ReadonlyMap<string, number>
   /** Status, path and server of failed requests, the most frequent first. They can come a sample late. */
   readonly failures: readonly RequestFailure[]
@@ -88,6 +90,7 @@ export const NO_REQUESTS: PoolSample = {
   clientAborts: 0,
   failed: 0,
   abandoned: 0,
+  limited: 0,
   failedByVisitor: new Map(),
   failures: [],
   open: 0,

@@ -3,6 +3,7 @@
 const FAILURES = {
   'server-error': 'the server answered with an error',
   refused: 'HAProxy was nearly full, and refused the connection',
+  limited: 'there was no room, and its address or its pool had its share',
   'no-route': 'no route fits the request',
   'no-server': 'no server was in traffic',
   'no-connection': 'the server took no connection',

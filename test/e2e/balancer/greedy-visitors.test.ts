@@ -1,5 +1,5 @@
 /** A visitor who blocks all workers of an application loses his requests, and `muster status` names him. */
-import { setMaxListeners } from 'node:events'
+import { once, setMaxListeners } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { get } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
@@ -110,4 +110,31 @@ test('a bot that floods a slow page gets a small share of the server, and is nam
   await until(async () => (await tier.ask(lb, 'status')).includes(`${VISITOR} had most of the open`))
   await until(async () => Number(await curl(tier.site)) < 20)
   for (let round = 0; round < 3; round++) expect(Number(await curl(tier.site))).toBeLessThan(25)
+})
+
+const STREAMING_APPLICATION = `
+import { createServer } from 'node:http'
+createServer(({ url }, response) => url === '/events' ? response.flushHeaders() : response.end())
+  .listen(process.env.PORT, process.env.HOST)`
+
+test('the status counts the requests above a default limit as failed, but not those above a rate_limit', async () => {
+  await using tier = await Tier.open()
+  tier.webapp = join(tier.directory, 'app.mjs')
+  writeFileSync(tier.webapp, STREAMING_APPLICATION)
+  const web = { check: LONG_TIMEOUT_CHECK, rate_limit: { average: 60, period: '1h' } }
+  const lb = tier.balancer({}, {}, {}, { max_connections: 100, pools: { web } })
+  tier.backend('web-1', 2)
+  await untilReady(lb, ['web-1'])
+  await curl('--interface', '127.0.8.2', `${tier.site}?[1-65]`)
+  const createConnection = () =>
+    connect({ host: tier.ip(1), port: tier.ports.site, localAddress: VISITOR })
+  const session = connectHttp2(tier.site, { createConnection })
+  using _close = { [Symbol.dispose]: () => session.destroy() }
+
+  for (let count = 0; count < 57; count++)
+    await once(session.request({ ':path': '/events' }), 'response')
+
+  await until(async () => /\b7 of \d+ requests failed/.test(await tier.ask(lb, 'status')))
+  await until(async () => (await tier.ask(lb, 'status')).includes('visitor_limits'))
+  expect(await tier.ask(lb, 'status')).toMatch(/status: ok.*127\.0\.8\.1 had many/s)
 })

@@ -34,8 +34,8 @@ export interface ServerTraffic extends Traffic {
 export interface ConnectionSample {
   readonly spanMs: number
   readonly servers: readonly ServerTraffic[]
-  /** Maps each pool to the number of requests that now wait for a free server. */
-  readonly pools: ReadonlyMap<string, { readonly queued: number }>
+  /** Maps each pool to the number of requests that now wait for a free server, and of all open ones. */
+  readonly pools: ReadonlyMap<string, { readonly queued: number; readonly open?: number }>
 }
 
 /** Counts a server's sessions that probably need no worker of the application, such as WebSockets. */

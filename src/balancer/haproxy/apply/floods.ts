@@ -53,6 +53,6 @@ export class FloodWatch {
 }
 
 /** Counts the requests that wait for a server's response. */
-function openIn({ backends }: ServerTraffic): number {
+export function openIn({ backends }: ServerTraffic): number {
   return sumOf(backends, ({ open, long }) => open - long)
 }

@@ -39,6 +39,7 @@ import { ConnectionLimits, lateCheckCommands, type ConnectionSample } from './co
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { FloodWatch } from './floods.ts'
+import { RoomWatch } from './room.ts'
 import { OrderedCertificates } from './ordered-certificates.ts'
 import { type Author, type PassCause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
 
@@ -128,6 +129,7 @@ export class Reconciler {
   readonly #receipts: ReceiptLog
   readonly #certificates: OrderedCertificates
   readonly #floods: FloodWatch
+  readonly #room: RoomWatch
   #lastObserved: Observation | undefined
   /** The servers that Muster itself may have changed since `#lastObserved`. */
   #commanded = new Set<string>()
@@ -152,6 +154,7 @@ export class Reconciler {
     this.files = new AttachedFiles(deps.control, deps.clock)
     this.#certificates = new OrderedCertificates(deps.control)
     this.#floods = new FloodWatch(deps)
+    this.#room = new RoomWatch(deps)
     this.receiptListeners = new Listeners('receipts', deps.log)
     this.#receipts = new ReceiptLog(deps.clock, receipt => this.receiptListeners.notify(receipt))
     this.decisions = new Decisions(layout, deps, () => this.wake())
@@ -179,6 +182,7 @@ export class Reconciler {
     const hasNews = this.decisions.sample(sample, this.#lastObserved?.servers)
     this.#freeSilentServers(sample).catch(() => undefined)
     this.#floods.sample(sample, this.layout.config).catch(() => undefined)
+    this.#room.sample(sample, this.decisions.table.all(), this.layout.config).catch(() => undefined)
     return hasNews || hasNewLimits
   }
 

@@ -77,6 +77,13 @@ export const PROTECTION_KEYS = {
   ),
 }
 
+/** The switch for the lines of `file/turns.ts`. In an application's file, it is a key of the service, too. */
+export const visitorLimits = flag
+  .default(true)
+  .describe(
+    'While the servers have no room, an address with many requests waits, or gets 429. With `false`, one visitor can take all workers.',
+  )
+
 type Protections = z.output<z.ZodObject<typeof PROTECTION_KEYS>>
 
 /** Returns the names of the protections that a pool has. */

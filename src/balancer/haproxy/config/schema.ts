@@ -29,10 +29,10 @@ import {
 } from '../../../base/tools/schema.ts'
 import { orchestratorsIn, from, poolScale } from '../../pool/schema.ts'
 import { withDomains } from './domains.ts'
-import { checkProtections, PROTECTION_KEYS } from './protections.ts'
+import { checkProtections, PROTECTION_KEYS, visitorLimits } from './protections.ts'
 import { SECTIONS } from './sections.ts'
 
-export { PROTECTION_KEYS }
+export { PROTECTION_KEYS, visitorLimits }
 
 const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
 
@@ -129,6 +129,7 @@ const pool = settings({
       '`http://NAME` gets only the route. `"*"` makes it the pool for all other names. `NAME/api` takes only that path and those below it. The servers get the whole path.',
   ),
   ...PROTECTION_KEYS,
+  visitor_limits: visitorLimits,
   from: orNull(from).describe(
     'Where the servers come from ([providers.md](../by-hand/providers.md)). Default: the cluster.',
   ),

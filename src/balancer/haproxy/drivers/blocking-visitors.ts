@@ -145,11 +145,12 @@ function keysOf(own: readonly Visitor[], slow: readonly Session[]): string[] {
 
 const isSlow = ({ waitsForClient }: Session) => waitsForClient
 const isUpload = ({ kind }: Session) => kind === 'uploads'
-const hasUploadKey = ({ address: key }: Visitor) => key.split('@')[2] === 'upload'
+export const isUploadKey = (key: string) => key.split('@')[2] === 'upload'
+const hasUploadKey = ({ address: key }: Visitor) => isUploadKey(key)
 const openIn = (entries: readonly Visitor[]) => sumOf(entries, 'connections')
 
 /** Returns the bytes of an IPv4 address, or of an IPv6 /64 network. */
-function networkOf(address: string): string | undefined {
+export function networkOf(address: string): string | undefined {
   return ipToBytes(canonicalIp(address) ?? '')
     ?.subarray(0, 8)
     .join()

@@ -45,6 +45,7 @@ import {
 } from './blocking-visitors.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
+import { renewShares, type Share, usedShares } from './shares.ts'
 import { assertBindable } from './test-bind.ts'
 
 const TIMEOUT_MS = 2_000
@@ -193,6 +194,16 @@ export class HaproxyControl {
   async renewAffinity(lines: readonly string[]): Promise<void> {
     if (lines.length === 0) return
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
+  }
+
+  /** Can be called at any time. @throws RuntimeSocketError */
+  usedShares(): Promise<Share[]> {
+    return this.#withSession(usedShares)
+  }
+
+  /** Can be called at any time. @throws RuntimeSocketError */
+  renewShares(pool: string, shares: readonly Share[], proxies: readonly string[]): Promise<boolean> {
+    return this.#withSession(session => renewShares(session, pool, shares, proxies))
   }
 
   /** Can be called at any time. @throws RuntimeSocketError */

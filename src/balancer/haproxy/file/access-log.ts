@@ -7,7 +7,7 @@
 
 /** The minimal `log-format`, with only the fields that Muster needs. A user's template can use it. */
 export const BASIC_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp %{+Q}HPO'
-export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)] body=%Td upload=%[var(txn.muster_upload)] grpc=%[var(txn.muster_grpc)]`
+export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)] body=%Td upload=%[var(txn.muster_upload)] limited=%[var(txn.muster_limited)] grpc=%[var(txn.muster_grpc)]`
 
 export interface AccessLine {
   /** The time at which the response was complete, in milliseconds since 1970. */
@@ -22,6 +22,8 @@ export interface AccessLine {
   readonly bodyMs?: number | undefined
   /** True if the request had a body that was too large for HAProxy's buffer, or of unknown length. */
   readonly isUpload?: boolean | undefined
+  /** True if a default limit has refused the request, or if its client has left while it waited for its turn. */
+  readonly isLimited?: boolean | undefined
   /**
    * The `grpc-status` (0 to 16) of a gRPC call. It is known only if the response had no message. Other
    * responses have the status in their trailers, which HAProxy cannot read.
@@ -42,14 +44,25 @@ export interface AccessLine {
 }
 
 const LINE =
-  /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"(?: host=(\S*) id=(\S*)(?: body=(-?\d+))?(?: upload=(\S*))?(?: grpc=(\S*))?)?$/
+  /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"(?: host=(\S*) id=(\S*)(?: body=(-?\d+))?(?: upload=(\S*))?(?: limited=(\S*))?(?: grpc=(\S*))?)?$/
 
 /** @returns undefined if the line does not have the format above */
 export function parseAccessLine(line: string): AccessLine | undefined {
   const [found, atMs, client = '', method = '', status, durationMs, ending = '', ...rest] =
     LINE.exec(line) ?? []
   if (found === undefined) return undefined
-  const [backend = '', server = '', address = '', path = '', host, id, body, upload, grpc = ''] = rest
+  const [
+    backend = '',
+    server = '',
+    address = '',
+    path = '',
+    host,
+    id,
+    body,
+    upload,
+    limited,
+    grpc = '',
+  ] = rest
   const bodyMs = Number(body) >= 0 ? Number(body) : undefined
   const numbers = { atMs: Number(atMs), status: Number(status), durationMs: Number(durationMs), bodyMs }
   const grpcStatus = /^\d{1,2}$/.test(grpc) ? Number(grpc) : undefined
@@ -59,6 +72,7 @@ export function parseAccessLine(line: string): AccessLine | undefined {
   return {
     grpcStatus,
     isUpload,
+    isLimited: limited === '1' || undefined,
     client,
     method,
     path,

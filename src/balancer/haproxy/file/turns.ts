@@ -3,7 +3,8 @@
  * application from taking all connections of HAProxy (docs/decisions/0064).
  *
  * Muster seldom knows how many workers an application has. But a quick response shows that one was free. So
- * a visitor may have only a few requests without a response, counted from his last quick response.
+ * a visitor may have only a few requests without a response, counted from the last quick response to him or to a probe
+ * (`apply/room.ts`).
  */
 import {
   type BalancerConfig,
@@ -19,22 +20,18 @@ import { NEARLY_FULL, VISITOR } from './visitors.ts'
  * The unanswered requests of one visitor, for each server, from which further ones wait. 8 uploads leave half of
  * a worker with 16 threads free. A browser sends at most 100 requests at once over HTTP/2.
  */
-const UNANSWERED = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
+export const UNANSWERED = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
 /** A visitor with fewer open requests is no flood. */
 export const FLOOD_REQUESTS_MIN = 16
 /** The values of `gpt0` in `LIMITED_TABLE`: what the visitor has done. */
 export const OFFENCES = { blocked: 1, flooded: 2 } as const
 /** Requests that have waited may exceed `UNANSWERED` by this factor. So new requests cannot overtake them for ever. */
 const WAITED_FACTOR = 1.25
-/** The limit grows by the visitor's responses in a second, up to this number. So a load test does not wait. */
-const CREDIT_MAX = 200
 /** A response within this time has not waited long for a worker. */
-const QUICK_MS = 1_000
+export const QUICK_MS = 1_000
 /** A request that steps back counts as if it had come this much later. With a lower class, it would starve in a full queue. */
 const STEP_BACK_MS = 2_000
-/** A request whose visitor has left counts for about this long, because the server may still work on it. */
-const CANCELLED_S = 30
-/** In this time, one new request and one that waits pass anyway. A response may show that the others are long polls. */
+/** In this time, one new request and one that waits pass anyway. So a share also grows while no agent runs. */
 const PROBE_S = 2
 /**
  * The share of `maxconn` above which the requests of each pool are limited. One address can fill HAProxy only up to
@@ -46,16 +43,21 @@ export const LIMITED_MINUTES = 10
 
 /**
  * The sections with the stick tables. Their keys are `ADDRESS@POOL` and `ADDRESS@POOL@upload`. `gpc0` counts
- * requests, `gpc1` their responses, and `gpt0` the responses that are WebSockets or event streams.
+ * requests, `gpc1` their responses, and `gpt0` the responses that are WebSockets or event streams. A cancelled request
+ * has no response, so it goes on counting: the server may still work on it.
  */
 export const TURN_TABLE_LINES = [
   `backend ${TURNS_TABLE}`,
-  `    stick-table type string len 128 size 100k expire ${CANCELLED_S}s store conn_cur,gpt0,gpc0,gpc1,gpc0_rate(${CANCELLED_S}s),gpc1_rate(${CANCELLED_S}s)`,
+  '    stick-table type string len 128 size 100k expire 30s store conn_cur,gpt0,gpc0,gpc1',
   `backend ${LIMITED_TABLE}`,
   `    stick-table type string len 128 size 1k expire ${LIMITED_MINUTES}m store gpt0`,
   `backend ${STREAMS_TABLE}`,
   '    stick-table type ipv6 size 100k expire 1s store conn_cur',
 ]
+
+/** The access log shows this variable. So these refusals are told from those of `rate_limit` and of the user's lines. */
+const LIMITED = 'txn.muster_limited'
+const IF_LIMITED = `if { var(${LIMITED}) -m found }`
 
 /**
  * Returns the lines that leave room in HAProxy for others. They belong before all rules that wait.
@@ -71,24 +73,30 @@ export function roomLines(pool: string, config: BalancerConfig, maxconn: number)
   const hasTooMany = `{ ${VISITOR},table_conn_cur(${STREAMS_TABLE}) gt ${Math.floor(maxconn / 2)} }`
   const ofVisitor = [
     `http-request track-sc0 ${VISITOR} table ${STREAMS_TABLE} if ${sharesConnection}`,
-    `http-request deny deny_status 429 if ${sharesConnection} ${hasTooMany}`,
+    `http-request set-var(${LIMITED}) int(1) if ${sharesConnection} ${hasTooMany}`,
+    `http-request deny deny_status 429 ${IF_LIMITED}`,
   ]
   const isFull = `{ var(sess.muster_used) -m int gt ${Math.floor(maxconn * POOLS_FULL)} }`
   const full =
     'deny_status 503 content-type text/plain string "Too many requests.\\n" hdr Connection close'
-  const ofPool = `http-request deny ${full} if ${isFull} { be_conn,add(sess.muster_used) gt ${maxconn} }`
-  return [
-    ...(ownLines.some(line => line.includes('track-sc0')) ? [] : ofVisitor),
-    ...(Object.keys(config.pools).length > 1 ? [ofPool] : []),
+  const ofPool = [
+    `http-request set-var(${LIMITED}) int(1) if ${isFull} { be_conn,add(sess.muster_used) gt ${maxconn} }`,
+    `http-request deny ${full} ${IF_LIMITED}`,
   ]
+  const countsVisitors =
+    config.pools[pool]?.visitor_limits && !ownLines.some(line => line.includes('track-sc0'))
+  return [...(countsVisitors ? ofVisitor : []), ...(Object.keys(config.pools).length > 1 ? ofPool : [])]
 }
 
 /**
  * Returns the lines that make a visitor's request wait for its turn. They belong after `wait-for-body`. A server
  * that speaks HTTP/2 needs no worker for a stream, so its pool gets none.
  */
-export function turnLines(pool: string, { protocol, timeouts }: PoolSettings): string[] {
-  if (protocol === 'h2') return []
+export function turnLines(
+  pool: string,
+  { protocol, timeouts, visitor_limits }: PoolSettings,
+): string[] {
+  if (protocol === 'h2' || !visitor_limits) return []
   const key = 'var(txn.muster_key)'
   // The size of the buffer would not tell, because rules may have deleted large headers.
   const isUpload = '!{ internal.htx.has_eom }'
@@ -103,7 +111,7 @@ export function turnLines(pool: string, { protocol, timeouts }: PoolSettings): s
     `http-request set-var(txn.muster_key) ${VISITOR},concat(@${pool})`,
     `http-request set-var(txn.muster_key) ${key},concat(@upload) if ${isUpload}`,
     `http-request lua.muster_turn if ${mayWait.join(' || ')}`,
-    'http-request deny deny_status 429 if { var(txn.muster_waits) -m found }',
+    `http-request deny deny_status 429 ${IF_LIMITED}`,
     `http-request track-sc1 ${key} table ${TURNS_TABLE}`,
     // If the servers have a `maxconn`, a visitor with many requests steps back in HAProxy's queue.
     `http-request set-priority-offset int(${Math.min(STEP_BACK_MS, Math.floor(timeouts.queue / 4))}) if { sc1_inc_gpc0 gt ${UNANSWERED.uploads} } { sc1_conn_cur gt ${UNANSWERED.uploads} }`,
@@ -127,34 +135,33 @@ local function has_turn(txn, key, limit, factor)
   if servers == 0 or servers == 1 and txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} then return true end -- no server is up
   local offence = txn.c:table_gpt0(key, '${LIMITED_TABLE}')
   if offence == ${OFFENCES.blocked} and count('conn_cur') > count('gpt0') then return false end
-  local answered = count('gpc1_rate')
-  -- A request that ends without a response stays in \`gpc0\`. The second number forgets it.
-  local unanswered = math.min(count('gpc0') - count('gpc1'), count('conn_cur') + math.max(0, count('gpc0_rate') - answered))
-  local credit = math.min(answered // ${CANCELLED_S}, ${CREDIT_MAX})
+  local unanswered = count('gpc0') - count('gpc1')
   -- After a slow response, all requests of a flood count, also those from before its last quick response.
   if offence == ${OFFENCES.flooded} and count('gpc1') > 0 then unanswered = count('conn_cur') - count('gpt0') end
   local each = offence == ${OFFENCES.flooded} and ${UNANSWERED.afterFlood} or limit
-  if unanswered < (each * servers + credit) * factor then return true end
+  if unanswered < each * servers * factor then return true end
   if limit ~= ${UNANSWERED.requests} or probed[key .. factor] then return false end
   probed[key .. factor] = true
   return true
 end
 
--- Waits until the visitor has few unanswered requests. Leaves \`txn.muster_waits\` set if that does not happen.
+-- Waits until the visitor has few unanswered requests. Leaves \`${LIMITED}\` set if that does not happen.
 local function turn(txn)
   local key = txn:get_var('txn.muster_key')
   local limit, wait_ms = ${UNANSWERED.requests}, txn.f:be_server_timeout()
   if key:find('@upload$') then limit = ${UNANSWERED.uploads} end
-  -- An upload that waits stops its whole HTTP/2 connection, and so the uploads that it waits for.
-  if limit == ${UNANSWERED.uploads} and txn.f:fc_http_major() >= 2 then limit, wait_ms = ${UNANSWERED.http2Uploads}, 0 end
+  -- An upload that waits stops its whole HTTP/2 connection, and so the uploads that it waits for. It waits only for a probe.
+  if limit == ${UNANSWERED.uploads} and txn.f:fc_http_major() >= 2 then
+    limit, wait_ms = ${UNANSWERED.http2Uploads}, (txn.c:table_gpt0(key, '${LIMITED_TABLE}') or 0) > 0 and 0 or ${2 * QUICK_MS}
+  end
   if has_turn(txn, key, limit, 1) then return end
-  txn:set_var('txn.muster_waits', 1)
+  txn:set_var('${LIMITED}', 1)
   local until_ms = now_ms() + wait_ms
   while now_ms() < until_ms do
     pauses[key] = (pauses[key] or 0) + 1
     core.msleep(math.random(20 + pauses[key] // 10)) -- many requests pause longer, so they cost little CPU
     if has_turn(txn, key, limit, ${WAITED_FACTOR}) then
-      txn:unset_var('txn.muster_waits')
+      txn:unset_var('${LIMITED}')
       return
     end
   end

@@ -422,8 +422,14 @@ const SITUATIONS: readonly Situation[] = [
   ],
   [
     'visitor-limited warning',
-    raised({ code: 'visitor-limited', address: '203.0.113.7', pool: 'web', offence: 'blocked' }),
-    ['203.0.113.7', 'pool web', 'trusted_proxies'],
+    raised({
+      code: 'visitor-limited',
+      address: '203.0.113.7',
+      pool: 'web',
+      offence: 'blocked',
+      others: ['203.0.113.8'],
+    }),
+    ['203.0.113.7', '203.0.113.8', 'pool web', 'trusted_proxies', 'visitor_limits'],
   ],
   // node
   [

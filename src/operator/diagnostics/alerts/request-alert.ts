@@ -50,12 +50,14 @@ export type RequestAlert =
       readonly full: NotableVisitors['full']
       readonly refused: number
     }
-  /** The requests of an address have blocked or flooded a server, or many of its requests got 408 or 429. */
+  /** The requests of an address have blocked or flooded a server, or have failed by `visitor_limits`. */
   | {
       readonly code: 'visitor-limited'
       readonly address: string
       readonly pool: string
       readonly offence: 'blocked' | 'flooded' | 'refused'
+      /** More addresses that are limited. */
+      readonly others: readonly string[]
     }
   /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }

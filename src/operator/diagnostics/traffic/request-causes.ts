@@ -1,12 +1,10 @@
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
-import { isAbandoned, isFailedCall } from '../../../balancer/metrics/index.ts'
+import { isAbandoned, isFailedCall, isOverLimit } from '../../../balancer/metrics/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { RequestCause } from '../alerts/request-alert.ts'
 
 const KEPT_MAX = 200
-/** An address is named if so many of its requests were refused. */
-const REFUSED_MIN = 10
 /**
  * The length limit for a request's method and path in a sentence. Paths are untrusted, so `nameOf` cuts
  * them, and replaces characters that are special to a shell.
@@ -24,14 +22,14 @@ export class RequestCauses {
   /** The numbers of requests that HAProxy could not read. They have no pool and no path. */
   #unread: readonly { readonly atMs: number; readonly count: number }[] = []
 
-  /** The requests that HAProxy has ended, because their body was too slow or their visitor had too many. */
+  /** The requests that have failed by `visitor_limits`. */
   #refused: readonly AccessRecord[] = []
 
-  /** The visitor with the most refused requests in one pool, if these are many. */
-  get mostRefused(): { readonly address: string; readonly pool: string } | undefined {
-    const [most = []] = byFrequency(this.#refused, ({ client, pool }) => `${client} ${pool}`)
-    const request = most[REFUSED_MIN - 1]
-    return request && { address: request.client, pool: request.pool }
+  /** The visitors of these requests. The one with the most is first. */
+  get refused(): { readonly address: string; readonly pool: string }[] {
+    return byFrequency(this.#refused, ({ client, pool }) => `${client} ${pool}`).flatMap(([first]) =>
+      first ? { address: first.client, pool: first.pool } : [],
+    )
   }
 
   /** The number of requests that were too large, or not HTTP. */
@@ -46,9 +44,8 @@ export class RequestCauses {
     this.#unread = [...this.#unread, { atMs, count }].filter(
       second => second.count > 0 && Math.abs(atMs - second.atMs) < RECENT_MS,
     )
-    const refused = earlyEnds.filter(
-      ({ status, method }) => (status === 408 || status === 429) && method !== '<BADREQ>',
-    )
+    // A 503 is the limit of a whole pool, which `connections-full` explains.
+    const refused = earlyEnds.filter(request => isOverLimit(request) && request.status !== 503)
     this.#refused = [...this.#refused, ...refused]
       .filter(request => atMs - request.atMs < RECENT_MS)
       .slice(-KEPT_MAX)

@@ -66,23 +66,33 @@ test('many requests that HAProxy cannot read raise an alert, and a few do not', 
   expect(codesAfter(700_000, 0)).toEqual([])
 })
 
-test('an address with many refused requests is named, and one with a few is not', () => {
+test('the addresses that a default limit has refused are named, and raise no other alert', () => {
   const watch = new TrafficWatch()
-  const alertsWith = (atMs: number, client: string, count: number) => {
+  const alertsWith = (atMs: number, client: string, count: number, isLimited = true) => {
     const request = {
       atMs,
       client,
       pool: 'web',
       method: 'POST',
-      ending: 'cD',
-      status: 408,
+      ending: 'PR',
+      status: 429,
+      isLimited,
     } as AccessRecord
-    watch.add(atMs, sampleOf({}, { earlyEnds: Array(count).fill(request), wallMs: atMs }))
+    const limited = isLimited ? count : 0
+    const web = { requests: count, failed: limited, limited }
+    watch.add(atMs, sampleOf({ web }, { earlyEnds: Array(count).fill(request), wallMs: atMs }))
     return watch.alerts
   }
-  expect(alertsWith(1_000, '203.0.113.1', 9)).toEqual([])
+  expect(alertsWith(1_000, '203.0.113.1', 90, false)).toEqual([])
+  expect(alertsWith(1_500, '203.0.113.3', 1)).toHaveLength(1)
   expect(alertsWith(2_000, '203.0.113.2', 60)).toEqual([
-    { code: 'visitor-limited', address: '203.0.113.2', pool: 'web', offence: 'refused' },
+    {
+      code: 'visitor-limited',
+      address: '203.0.113.2',
+      pool: 'web',
+      offence: 'refused',
+      others: ['203.0.113.3'],
+    },
   ])
   expect(alertsWith(700_000, '', 0)).toEqual([])
 })

@@ -29,6 +29,8 @@ const WIDESPREAD = { visitorsMin: 3, countMin: 3, shareMin: 0.05 }
 const PROXY = { shareMin: 0.5, requestsMin: 3 }
 /** An alert needs this many unreadable requests in ten minutes. Scanners always send a few that are not HTTP. */
 const UNREAD_MIN = 10
+/** `visitor-limited` names so many further addresses. */
+const OTHERS_MAX = 4
 
 /** Has the conditions of the alerts that come from the counts of this balancer. Pure. */
 export class TrafficWatch {
@@ -69,7 +71,7 @@ export class TrafficWatch {
     const { samples, begun, fromMs } = long.goesOn
       ? long
       : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
-    const failed = sumOf(samples, 'failed')
+    const failed = sumOf(samples, failedIn)
     const requests = Math.max(begun, failed) // a request can begin before the window, and fail in it
     if (failed < Math.max(FAILED.countMin, FAILED.shareMin * requests)) return []
     const cause =
@@ -91,7 +93,7 @@ export class TrafficWatch {
       if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
       const sample = pools.get(pool)
       if (sample !== undefined) samples.push(sample)
-      if (sample?.failed) failing.push({ atMs, requestsSince: begun })
+      if (sample && failedIn(sample) > 0) failing.push({ atMs, requestsSince: begun })
       begun += sample?.requests ?? 0
       fromMs = wallMs - spanMs
     }
@@ -100,7 +102,7 @@ export class TrafficWatch {
       last !== undefined &&
       first !== undefined &&
       last.atMs - first.atMs > WINDOW_MS.min &&
-      last.requestsSince * sumOf(samples, 'failed') <=
+      last.requestsSince * sumOf(samples, failedIn) <=
         MISSED_FAILURES_MAX * (first.requestsSince - last.requestsSince)
     return { samples, begun, fromMs, goesOn }
   }
@@ -113,15 +115,17 @@ export class TrafficWatch {
     )
     const alerts: RequestAlert[] =
       full || refused > 0 ? [{ code: 'connections-full', full, refused }] : []
-    const worst = limited.find(({ offence }) => offence === 'blocked') ?? limited[0]
-    const visitor = worst ?? this.#causes.mostRefused
-    if (visitor !== undefined)
-      alerts.push({
-        code: 'visitor-limited',
-        offence: worst?.offence ?? 'refused',
-        address: visitor.address,
-        pool: visitor.pool,
-      })
+    const named = [
+      ...limited,
+      ...this.#causes.refused.map(visitor => ({ ...visitor, offence: 'refused' as const })),
+    ]
+    const worst = named.find(({ offence }) => offence === 'blocked') ?? named[0]
+    if (worst !== undefined) {
+      const others = new Set(
+        named.map(({ address }) => address).filter(address => address !== worst.address),
+      )
+      alerts.push({ code: 'visitor-limited', ...worst, others: [...others].slice(0, OTHERS_MAX) })
+    }
     const requests = this.#samples.reduce((sum, sample) => sum + rateOf(sample), 0)
     if (sumOf(proxies, 'forwarded') >= Math.max(PROXY.requestsMin, PROXY.shareMin * requests)) {
       const addresses = proxies
@@ -131,6 +135,11 @@ export class TrafficWatch {
     }
     return alerts
   }
+}
+
+/** The limits have their own alerts. So a flooder cannot wake anybody by getting himself refused. */
+function failedIn({ failed, limited }: PoolSample): number {
+  return failed - limited
 }
 
 function isWidespread(samples: readonly PoolSample[]): boolean {

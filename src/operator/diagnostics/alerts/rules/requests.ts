@@ -142,13 +142,13 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     // The application had stopped. Mere refusals harm nobody else, so a scanner cannot wake anybody.
     severity: ({ offence }) => (offence === 'blocked' ? 'warning' : 'info'),
     summary: ({ node, address }) => say`HAProxy on ${node} limits the visitor ${address}`,
-    description: ({ facts, pool, address, offence }) =>
+    description: ({ facts, pool, address, offence, others }) =>
       ({
         blocked: say`slow uploads or downloads of ${address} have blocked a server of ${poolText(facts, pool)}. Muster has ended them, and that address gets one at a time for ${LIMITED_MINUTES} minutes`,
         flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, its requests wait in HAProxy whenever the servers are slow`,
-        refused: say`${address} has sent too many requests to ${poolText(facts, pool)}, or has sent them too slowly. They got 408 or 429`,
-      })[offence],
-    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. If these are your users, give the application more threads',
+        refused: say`${address} had many open requests, and ${poolText(facts, pool)} showed no room for more. Further ones waited in vain, or got 429`,
+      })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
+    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address take all workers, set visitor_limits: false for the service or its pool',
   },
   'unlisted-proxy': {
     topic: 'server',

@@ -1,0 +1,91 @@
+/** Lets a visitor's share grow while the servers answer probes quickly (docs/decisions/0064). */
+import {
+  type Address,
+  type Clock,
+  formatAddress,
+  probe,
+  type ProbeTarget,
+  sleep,
+} from '../../../base/tools/index.ts'
+import { isServing, type Server } from '../../pool/index.ts'
+import { type BalancerConfig, livenessProbeOf } from '../config/config.ts'
+import type { HaproxyControl } from '../drivers/haproxy-control.ts'
+import { QUICK_MS } from '../file/turns.ts'
+import type { ConnectionSample } from './connection-limits.ts'
+import { openIn } from './floods.ts'
+
+/** A pool is watched until the next sample, with this pause between two looks. */
+const WATCH_MS = 1_000
+const PAUSE_MS = 50
+
+interface RoomDeps {
+  readonly clock: Clock
+  readonly control: Pick<HaproxyControl, 'usedShares' | 'renewShares'>
+}
+
+export class RoomWatch {
+  readonly #deps: RoomDeps
+  /** The pools in which shares are growing. */
+  readonly #watched = new Map<string, { readonly target: ProbeTarget; readonly untilMs: number }>()
+
+  constructor(deps: RoomDeps) {
+    this.#deps = deps
+  }
+
+  /** Asks HAProxy only while requests are open. @throws RuntimeSocketError */
+  async sample(
+    sample: ConnectionSample,
+    servers: readonly Server[],
+    config: BalancerConfig,
+  ): Promise<void> {
+    const isOpen = (pool: string) => Boolean(sample.pools.get(pool)?.open)
+    if (![...sample.pools.keys()].some(isOpen)) return
+    const pools = new Set((await this.#deps.control.usedShares()).map(({ pool }) => pool))
+    await Promise.all(
+      [...pools]
+        .filter(isOpen)
+        .map(pool => this.#watch(pool, busiestOf(pool, sample, servers), config)),
+    )
+  }
+
+  async #watch(pool: string, server: Address | undefined, config: BalancerConfig): Promise<void> {
+    const { clock, control } = this.#deps
+    const settings = config.pools[pool]
+    if (settings === undefined || server === undefined) return
+    const isWatched = this.#watched.has(pool)
+    this.#watched.set(pool, {
+      target: livenessProbeOf(settings, server),
+      untilMs: clock.nowMs() + WATCH_MS,
+    })
+    if (isWatched) return
+    try {
+      for (;;) {
+        const watched = this.#watched.get(pool)
+        if (watched === undefined || clock.nowMs() > watched.untilMs) return
+        const shares = (await control.usedShares()).filter(share => share.pool === pool)
+        if (shares.length > 0) {
+          const { failure } = await probe(watched.target, { timeoutMs: QUICK_MS, clock })
+          if (failure === 'late' || !(await control.renewShares(pool, shares, config.trusted_proxies)))
+            return
+        }
+        await sleep(clock, PAUSE_MS)
+      }
+    } finally {
+      this.#watched.delete(pool)
+    }
+  }
+}
+
+/** Finds the server with the most open requests. A sample lacks the servers whose visitors have all left. */
+function busiestOf(
+  pool: string,
+  sample: ConnectionSample,
+  servers: readonly Server[],
+): Address | undefined {
+  const sampled = sample.servers.filter(server => server.pool === pool)
+  const open = new Map(sampled.map(server => [server.address, openIn(server)]))
+  const openAt = ({ wanted }: Server) => open.get(formatAddress(wanted)) ?? 0
+  return servers
+    .filter(server => server.wanted.pool === pool && isServing(server))
+    .sort((a, b) => openAt(b) - openAt(a))[0]?.wanted
+}
