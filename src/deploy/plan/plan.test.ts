@@ -41,6 +41,13 @@ const password = (TOKEN: string) => ({
   ...web({ basic_auth: { ada: '${TOKEN}' } }),
   variables: { TOKEN },
 })
+const admin = (settings: object) =>
+  file({
+    services: {
+      web: WEB,
+      admin: { ...WEB, domains: 'shop.example.org/admin', rate_limit: { average: 3 }, ...settings },
+    },
+  })
 const ONE_BALANCER = file({ balancers: ['a'] })
 const rename = (old: string, label: string) => (site: ModelSite) =>
   Object.assign(site.host(old), { label })
@@ -432,6 +439,30 @@ const ROWS: Record<string, Row> = {
   'a new file does not replace an application': {
     command: { isFirst: true },
     refusals: ['name-in-use'],
+  },
+  'a served folder of . gets a note about what is public': {
+    command: web({ command: undefined, static: './' }),
+    notes: ['whole-folder-served'],
+  },
+  'a folder of data that is not served is named, with the setting': {
+    command: web({
+      command: undefined,
+      hosts: 'a',
+      php: 'web',
+      data: ['web/uploads', 'web/photos', 'web/shop.db', 'sessions'],
+      public_data: ['web/photos'],
+    }),
+    notes: ['data-not-served'],
+    says: 'public_data: [web/uploads]',
+  },
+  'an open service with the code of a protected one gets a warning': {
+    command: admin({}),
+    notes: ['protected-code-open'],
+    says: 'admin has rate_limit, but the same code runs without that as web',
+  },
+  'a protected service with its own code gets no warning': {
+    command: admin({ command: 'node admin.js' }),
+    notes: [],
   },
   'a changed secret is named': {
     before: [secret('first-token')],

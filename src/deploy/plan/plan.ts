@@ -2,6 +2,7 @@
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
 import { placeData } from './data.ts'
+import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, checkLanguages, planProtocolUpgrades } from './hosts.ts'
 import { planNeighbours } from './neighbours.ts'
@@ -49,6 +50,8 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   if (intent.unset.length > 0) return undefined
   const site = { ...found, application: yield* placeData(found) }
   yield* checkSecrets(site)
+  yield* checkServedFiles(site.application)
+  yield* checkProtectedCode(site.application)
   yield* checkRoles(site)
   // From here on, the members are those that the set-up will leave.
   const ready = { ...site, members: yield* planSetup(site) }

@@ -204,6 +204,12 @@ const NOTES = {
     `Node ${version} (${ranges.length === 0 ? 'the current LTS; .nvmrc can name another' : `for ${rangesText(ranges)}`})`,
   'language-older': (old: On<Minimum & { found: string }>) =>
     `note: ${olderText(old)}. If the application needs the newer one, use a Dockerfile`,
+  'whole-folder-served': ({ service, isPhp }: { service: string; isPhp: boolean }) =>
+    `note: ${service} serves its whole folder. Visitors can ${isPhp ? 'run each PHP file outside of vendor/, and ' : ''}download all HTML, CSS, JavaScript, pictures, fonts and media, and each ${isPhp ? '' : '.json, .xml, .csv, .md, '}.txt, .pdf and .zip. To choose the files yourself, move them into a folder, and name it in "${isPhp ? 'php' : 'static'}"`,
+  'data-not-served': ({ service, paths }: { service: string; paths: Names }) =>
+    `note: ${service} does not serve the data in ${joinNames(paths)}. If visitors may download these files, give it: public_data: [${paths.join(', ')}]`,
+  'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
+    `warning: ${service} has ${joinNames(keys)}, but the same code runs without that as ${joinNames(others)}. Another name, or another spelling of a path, can reach its pages there. Let the application protect them, too`,
   'secrets-change': ({ settings }: { settings: Names }) =>
     `note: this deploy changes ${someOf(settings)}`,
   'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>

@@ -1,0 +1,41 @@
+/** The notes about files and pages that visitors get, or do not get, against the operator's expectation. */
+import { posix } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { type ApplicationSpec, closedFoldersOf, poolOf } from '../../application/index.ts'
+import type { DeclaredService } from '../../replicas/applications/schema.ts'
+import type { Findings } from './steps.ts'
+
+const PROTECTIONS = ['basic_auth', 'ip_allow_list', 'rate_limit']
+
+export function* checkServedFiles({ services }: ApplicationSpec): Findings {
+  for (const served of services) {
+    const { name: service, php } = served
+    const root = php ?? served.static
+    if (root !== undefined && posix.normalize(`${root}/`) === './')
+      yield { code: 'whole-folder-served', service, isPhp: php !== undefined }
+    const paths = closedFoldersOf(served, services)
+    if (paths.length > 0) yield { code: 'data-not-served', service, paths }
+  }
+}
+
+/** Only the application knows all URLs that lead to one of its pages. */
+export function* checkProtectedCode({ services, sections }: ApplicationSpec): Findings {
+  const servers = services.flatMap(service => {
+    const pool = poolOf(service)
+    if (pool === undefined) return []
+    const keys = PROTECTIONS.filter(key => sections.balancer?.pools?.[pool]?.[key])
+    return { name: service.name, program: programOf(service), keys }
+  })
+  for (const { name, program, keys } of servers) {
+    const open = servers.filter(
+      other => isDeepStrictEqual(other.program, program) && keys.some(key => !other.keys.includes(key)),
+    )
+    if (open.length > 0)
+      yield { code: 'protected-code-open', service: name, keys, others: open.map(other => other.name) }
+  }
+}
+
+function programOf({ php, static: site, build, settings }: DeclaredService): unknown[] {
+  const folder = posix.join(settings.cwd ?? '.', php ?? site ?? '.', '/')
+  return [folder, settings.command, settings.image, typeof build === 'object' && build]
+}
