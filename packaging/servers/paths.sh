@@ -22,14 +22,19 @@ declare -A kinds # by real path
 # read_paths FOLDER TOP KIND:PATH…
 # Sets `root` and `kinds`. TOP is the application's folder. Of two equal paths, the later one counts.
 read_paths() {
-  local top rule
+  local top rule real
   root=$(cd -- "$1" 2>/dev/null && pwd -P) || { echo "$0: the release has no folder $1" >&2 && exit 1; }
   top=$(realpath -- "$2")
   if [[ $root/ == "$top"/* ]]; then
     kinds[$root]=code
     [[ $(pwd -P)/ != "$root"/* ]] || kinds[$root]=project
   fi
-  for rule in "${@:3}"; do kinds[$(realpath -m -- "${rule#*:}")]=${rule%%:*}; done
+  for rule in "${@:3}"; do
+    real=$(realpath -m -- "${rule#*:}")
+    # An intruder can leave a link in the place of a public folder.
+    [[ $rule == closed:* || $real == */"$(realpath -ms --relative-to="$2" -- "${rule#*:}")" ]] || continue
+    kinds[$real]=${rule%%:*}
+  done
 }
 
 # Prints KIND:PATH and a zero byte for the root, and for each link and each path of data in it. A folder comes after all
@@ -51,6 +56,7 @@ visit() {
   case $kind in
   closed) echo "$0: ${path#"$root"/} is not served, because it leads to $real. A link out of the served folder works only with \"public_data\"" >&2 ;;
   code | project)
+    [ -d "$path" ] || return 0
     while IFS= read -rd '' other; do visit "$other" "${@:2}" "$real"; done \
       < <(find -H "$path" -mindepth 1 -path '*/node_modules/.*' -prune -o -type l -print0)
     ;;

@@ -278,7 +278,8 @@ test('Apache runs each type of PHP, but in data only where the file allows it', 
 
 test('no .htaccess in data is obeyed, but one that denies closes its folder', SYSTEM, async () => {
   const open = '/uploads/a.png /plugins/a.css'
-  const closed = '/uploads/old/a.pdf /uploads/b/new/c/a.pdf /uploads/some/a.pdf /staff/uploads/a.pdf'
+  const closed =
+    '/uploads/old/a.pdf /uploads/b/new/c/a.pdf /uploads/some/a.pdf /staff/uploads/a.pdf /uploads/few/a.pdf /uploads/gate/a.pdf'
   const publicData = ['uploads', 'staff/uploads']
   const { served, add } = await serve(
     { ...filesAt(`${open} ${closed}`), 'staff/.htaccess': 'Require ip 192.0.2.1' },
@@ -287,6 +288,8 @@ test('no .htaccess in data is obeyed, but one that denies closes its folder', SY
   add({
     'uploads/.htaccess': `${LEAK}\n<Files *.php>\nDeny from all\n</Files>`,
     'plugins/.htaccess': LEAK,
+    'uploads/few/.htaccess': 'Order allow,deny\nAllow from 192.0.2.1',
+    'uploads/gate/.htaccess': 'RewriteRule ^ /index.php [L]',
     'uploads/old/.htaccess': 'deny from all',
     'uploads/b/new/.htaccess': '<IfModule mod_authz_core.c>\n  Require all denied\n</IfModule>',
     'uploads/some/.htaccess': '<FilesMatch "\\.(php|pdf)$">\nRequire all denied\n</FilesMatch>',
@@ -294,6 +297,29 @@ test('no .htaccess in data is obeyed, but one that denies closes its folder', SY
   })
   expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
 })
+
+test.for(SERVERS)(
+  "under %s, neither a folder's index nor a rewrite leads out of public data",
+  SYSTEM,
+  async server => {
+    const { served, add } = await serve(
+      {
+        ...filesAt('secret.txt public/up/a.png public/own/index.html'),
+        '../data/public/swapped': '-> /etc',
+        'public/.htaccess': 'RewriteEngine On\nRewriteRule ^up/x$ up/b/index.html',
+      },
+      {
+        [server]: 'public',
+        data: ['public/up', 'public/own', 'public/swapped'],
+        publicData: ['public/up', 'public/swapped'],
+      },
+    )
+    add({ 'public/up/b/index.html': '-> /etc/passwd' })
+    expect(await served('/up/a.png /up/b/ /up/x /own/ /swapped/passwd')).toEqual({
+      '/up/a.png': 'public/up/a.png',
+    })
+  },
+)
 
 test('the first copy into DATA_DIR deletes no file that is there', () => {
   const folder = folderWith(filesAt('app/uploads/a.png data/uploads.new'))
