@@ -58,11 +58,11 @@ export class ErrorRates {
     return { state: visitorsIn(errors) > 1 && shareOf(errors) > 0.5 ? 'doubtful' : 'good', errors }
   }
 
-  /** A page that no old server has answered may fail in both versions. */
+  /** A page that no old server has answered may fail in both versions. If none has answered at all, each error counts. */
   #onPagesThatWorked(errors: readonly Visit[]): Visit[] {
     const old = [...this.#visits.before.all(), ...this.#visits.old.all()]
     const pages = new Set(old.filter(({ status }) => status < 500).map(({ page }) => page))
-    return errors.filter(({ page }) => pages.has(page))
+    return errors.filter(({ page }) => old.length === 0 || pages.has(page))
   }
 
   /** Returns the errors of the new servers that the old ones do not explain. */
