@@ -10,7 +10,7 @@ exec 2>/dev/null
 # An installation first deletes the ballast and the folders that a power loss has left, so they count as free. See unpack.sh.
 free_kib() {
   df -Pk /var/lib | awk 'END { print $4 }'
-  du -k /var/lib/muster/apps/.ballast
+  du -k /var/lib/muster/apps/.ballast/large
   for old in /var/tmp/muster.??????; do
     if [ -d "$old" ] && [ ! -L "$old" ] && [ "$(stat -c %u "$old")" = 0 ]; then flock -n "$old/." du -sk "$old"; fi
   done

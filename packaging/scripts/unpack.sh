@@ -15,8 +15,8 @@ for old in /var/tmp/muster.??????; do
   if [ -d "$old" ] && [ ! -L "$old" ] && [ "$(stat -c %u "$old")" = 0 ]; then flock -n "$old/." rm -rf "$old" || :; fi
 done 2>/dev/null
 
-# This file holds space for a deploy on a full disk. The deploy makes it again.
-[ "$(df -Pk /var/lib | awk 'END { print $4 }')" -gt 1048576 ] || rm -f /var/lib/muster/apps/.ballast
+# This folder holds space for a deploy on a full disk. The deploy makes it again.
+[ "$(df -Pk /var/lib | awk 'END { print $4 }')" -gt 1048576 ] || rm -rf /var/lib/muster/apps/.ballast
 
 folder=$(mktemp -d /var/tmp/muster.XXXXXX)
 trap 'rm -rf "$folder"' EXIT

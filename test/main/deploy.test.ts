@@ -3,6 +3,7 @@
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { loadOn, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { deploy, openShop, pidsOn, SECRET, untilAllRun } from '../support/deployed-shop.ts'
 
 test('a deploy, a deploy that does not start, and a rollback lose no request and show no secret', {
@@ -44,4 +45,9 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   ])
   expect(ran.status).toBe(7)
   expect(ran.output).toContain('muster-shop\nv1 alone')
+  // These hosts have no systemd.
+  await eventually(
+    () => fleet.muster('shop', ['doctor']),
+    ({ output }) => output.includes("without Muster's limits"),
+  )
 })

@@ -79,7 +79,21 @@ async function greedy(): Promise<void> {
       await until(async () => (await host.run('pgrep -x perl')).status === 1)
     })
   })
+  await check('--clean works while three instances have all tasks of the slice', async () => {
+    const services = Object.fromEntries(
+      ['a', 'b', 'c'].map(name => [name, { ...worker('forks'), build: 'ls | cat' }]),
+    )
+    rmSync(`${FILES}/greedy`)
+    await deploy('shop-forks', services)
+    writeFileSync(`${FILES}/greedy`, '')
+    await until(async () => Number(await host.sh('pgrep -cx perl')) > 520)
+    rmSync(`${FILES}/greedy`)
+    await type('shop-forks', 'deploy', '--clean', '--watch-for=0')
+    assert.equal((await host.run('pgrep -cx perl')).output, '0')
+  })
   await check('cpus and pids_limit limit a process', async () => {
+    await deploy('shop-forks', { worker: worker('idle') })
+    writeFileSync(`${FILES}/greedy`, '')
     await deploy('shop-spin', { worker: { ...worker('spin'), cpus: 0.1, pids_limit: 20 } })
     const [startMs, before] = [performance.now(), await cpuSecondsOf('app.py spin$')]
     await eventually(
@@ -89,7 +103,6 @@ async function greedy(): Promise<void> {
     assert(performance.now() - startMs > 4_000)
     assert.match(await host.sh("systemctl show -p TasksMax 'muster-shop-spin_worker*'"), /=20$/)
   })
-  rmSync(`${FILES}/greedy`)
 }
 
 async function hacked(): Promise<void> {
@@ -244,6 +257,16 @@ async function disk(): Promise<void> {
       await hack('shop', 'head -c 100M /dev/zero >$DATA_DIR/orders && echo written'),
       'written',
     )
+  })
+  await check('--clean works without a free inode', async () => {
+    await sh(
+      `mount -o remount,nr_inodes=$(($(df --output=iused ${host.disk} | tail -n 1) + 1000)) ${host.disk}`,
+    )
+    assert.match(
+      await hack('blog', 'cd $DATA_DIR; seq 2000 | xargs touch 2>&1 | tail -n 1'),
+      /No space/,
+    )
+    await type('blog', 'deploy', '--clean', '--watch-for=0')
   })
 }
 

@@ -74,13 +74,20 @@ async function runHere(
 }
 
 function asProcess(
-  { application, user, cwd, writableLayer, env }: ServiceContext,
+  { application, user, cwd, writableLayer, env, noNewPrivileges }: ServiceContext,
   program: readonly string[],
   hasTerminal: boolean,
 ) {
   const inFolder = user === undefined && cwd !== undefined ? [systemProgram('env'), '-C', cwd] : []
   const { file, args, options, killScope } = commandFor(
-    makeServiceSpec('run', program, { application, user, cwd, writableLayer, env }),
+    makeServiceSpec('run', program, {
+      application,
+      user,
+      cwd,
+      writableLayer,
+      env,
+      no_new_privileges: noNewPrivileges,
+    }),
     { oomScore: OOM_SCORES.build },
   )
   const argv = [...inFolder, file, ...args]

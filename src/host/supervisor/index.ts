@@ -43,6 +43,7 @@ export { cgroupParentOf } from './drivers/container/cgroup-parent.ts'
 export { securityOptionsOf } from './drivers/container/create-options.ts'
 export {
   findScopes,
+  isSliceFull,
   killScopes,
   memoryOf,
   pidsOf,

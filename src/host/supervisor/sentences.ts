@@ -12,14 +12,8 @@ import {
   UNWRITABLE_DISK,
   USUAL_START_MS,
 } from '../../base/tools/index.ts'
-import type {
-  CheckLimit,
-  MemoryUse,
-  ReadyAdvice,
-  RunEnd,
-  ReplaceCause,
-  ServiceReason,
-} from './index.ts'
+import type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'
+import type { MemoryUse, ReplaceCause } from './replacement.ts'
 
 /** Says why a service is in its state, or gives advice. */
 export type ServiceMessage =
@@ -278,16 +272,20 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     forMs: USUAL_START_MS,
     summary: ({ node }) => say`Services on ${node} have no limits for CPU and tasks`,
     description: ({ services, node, cause }) =>
-      say`${node} runs ${services} without Muster's limits for CPU and tasks, because ${WITHOUT_LIMITS[cause]?.[0]}. So one application can stop another`,
-    next: ({ cause }) => say`${WITHOUT_LIMITS[cause]?.[1]}`,
+      say`${node} runs ${services} without Muster's limits for CPU and tasks, because ${withoutLimits(cause)?.[0]}. So one application can stop another`,
+    next: ({ cause }) => say`${withoutLimits(cause)?.[1]}`,
   },
+}
+
+function withoutLimits(cause: string) {
+  return Object.entries(WITHOUT_LIMITS).find(([code]) => code === cause)?.[1]
 }
 
 function usersText({ users, unit }: DiskUsage): string {
   const amountText = (amount: number) => (unit === 'bytes' ? size(amount) : count(amount, 'file'))
-  const all = users.map(
-    ({ name, amount }) => `${name} (${amountText(amount) ?? 'too many files to count'})`,
-  )
+  const all = [users]
+    .flat()
+    .map(user => say`${user?.name} (${amountText(user?.amount) ?? 'too many files to count'})`)
   return ifKnown`. The largest users: ${all}`
 }
 

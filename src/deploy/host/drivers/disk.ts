@@ -6,8 +6,12 @@ import { run, succeeds } from '../../protocol/drivers/programs.ts'
 
 /** A deploy leaves this much free. On a disk that is nearly full, it leaves half, so a small repair still fits. */
 const RESERVE = { bytes: 512 * 2 ** 20, bytesMin: 16 * 2 ** 20 }
-/** The ballast is a file that holds space for a deploy on a full disk, as in CockroachDB. `unpack.sh` knows its name, too. */
-const BALLAST = { name: '.ballast', bytesMax: 2 ** 30, share: 0.05 }
+/**
+ * The ballast holds room for a deploy on a full disk, as in CockroachDB. It is a folder with one large file, and with
+ * empty files for their inodes. `unpack.sh` knows its name, too.
+ */
+const BALLAST = { name: '.ballast', share: 0.05, bytesMax: 2 ** 30, inodesMax: 5_000 }
+const FREE_INODES_MIN = 100
 const WATCH_MS = 100
 const RECENT_MS = 3_600_000
 
@@ -16,7 +20,7 @@ export class Disk {
   readonly #folder: string
   readonly #ballast: string
   readonly #reserve: number
-  #freedBytes = 0
+  #freed = { bytes: 0, inodes: 0 }
 
   /** @param folder has all applications. It may not exist yet */
   constructor(folder: string) {
@@ -28,30 +32,33 @@ export class Disk {
   /** True if next to no space or no inodes are left. */
   get isFull(): boolean {
     const { files, ffree } = statfsSync(this.#folder)
-    return this.#free() < RESERVE.bytesMin || ffree < files / 1_000
+    return this.#free() < RESERVE.bytesMin || (files > 0 && ffree < FREE_INODES_MIN)
   }
 
-  /** Gives the ballast's space to this deploy, if less than that is free. */
+  /** Gives the ballast's room to this deploy, if less than that is free. */
   freeBallast(): void {
-    const bytes = this.#ballastBytes()
-    if (this.#free() >= bytes) return
-    rmSync(this.#ballast, { force: true })
-    this.#freedBytes = bytes
+    const held = this.#held()
+    if (this.#free() >= held.bytes && statfsSync(this.#folder).ffree >= held.inodes) return
+    rmSync(this.#ballast, { recursive: true, force: true })
+    this.#freed = held
   }
 
-  /** Takes back what this deploy has freed. Beyond that, the ballast grows only on a disk with room. */
+  /** Takes back what this deploy has freed. Beyond that, the ballast takes at most a quarter of the free room. */
   async fillBallast(): Promise<void> {
-    const { blocks, bsize } = statfsSync(this.#folder)
-    const wanted = Math.min(BALLAST.bytesMax, blocks * bsize * BALLAST.share)
-    const [held, free] = [this.#ballastBytes(), this.#free()]
-    const bytes = Math.min(
-      wanted,
-      Math.max(this.#freedBytes, (held + free) / 4),
-      held + free - RESERVE.bytesMin,
-    )
+    const { blocks, bsize, files, ffree } = statfsSync(this.#folder)
+    const held = this.#held()
+    const wanted = (unit: 'bytes' | 'inodes', total: number, spare: number) => {
+      const room = held[unit] + spare
+      const most = Math.min(BALLAST[`${unit}Max`], total * BALLAST.share)
+      return Math.floor(Math.min(most, room, Math.max(this.#freed[unit], room / 4)))
+    }
+    const bytes = wanted('bytes', blocks * bsize, this.#free() - RESERVE.bytesMin)
+    const inodes = wanted('inodes', files, ffree - FREE_INODES_MIN)
+    if (bytes <= held.bytes && inodes <= held.inodes) return
+    const script =
+      'mkdir -p "$0" && cd "$0" && seq 1 "$1" | xargs -r touch && fallocate --length "$2" large'
     // Some file systems cannot hold space. The deploy has succeeded anyway.
-    if (bytes > held)
-      await succeeds(['fallocate', '--length', String(Math.floor(bytes)), this.#ballast])
+    await succeeds(['sh', '-c', script, this.#ballast, String(inodes), String(bytes)])
   }
 
   /** @throws if so many bytes do not fit */
@@ -77,8 +84,10 @@ export class Disk {
     }
   }
 
-  #ballastBytes(): number {
-    return (lstatSync(this.#ballast, { throwIfNoEntry: false })?.blocks ?? 0) * 512
+  #held(): { bytes: number; inodes: number } {
+    const bytes = (lstatSync(`${this.#ballast}/large`, { throwIfNoEntry: false })?.blocks ?? 0) * 512
+    const names = existsSync(this.#ballast) ? readdirSync(this.#ballast) : []
+    return { bytes, inodes: names.filter(name => name !== 'large').length }
   }
 
   #free(): number {

@@ -18,7 +18,14 @@ import {
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import type { ApplicationReport } from '../../../cluster/api/index.ts'
-import { findScopes, LAYER_GIDS, sessionsFolderOf, setFrozen } from '../../../host/supervisor/index.ts'
+import {
+  findScopes,
+  isSliceFull,
+  killScopes,
+  LAYER_GIDS,
+  sessionsFolderOf,
+  setFrozen,
+} from '../../../host/supervisor/index.ts'
 import { readRelease, readSaved } from '../../../replicas/applications/index.ts'
 import { buildUserOf, pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
@@ -70,7 +77,7 @@ export class HostFiles {
     const { folder, data, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
     this.#isPrepared = true
-    if (isClean && this.#disk.isFull) await this.#freeze()
+    if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freeze()
     this.#disk.freeBallast()
     this.#account ??= await this.#addUser(userOf(this.#application))
     if (!existsSync(layers)) {
@@ -223,16 +230,15 @@ export class HostFiles {
     await pruneRuntimes(dirname(this.paths.folder))
   }
 
-  /** Pauses the application until `clean`. Otherwise an intruder would fill the ballast's space at once. */
+  /** Pauses the application until `clean`. Otherwise an intruder would at once take the space and the tasks that the build needs. */
   async #freeze(): Promise<void> {
     const application = this.#application
     const freeze = () => {
       const all = findScopes({ application })
       const own = [BUILD_LABEL, DEPLOY_LABEL].flatMap(label => findScopes({ application, label }))
-      setFrozen(
-        all.filter(scope => !own.includes(scope)),
-        true,
-      )
+      const services = all.filter(scope => !own.includes(scope))
+      setFrozen(services, true)
+      if (isSliceFull(application)) killScopes(services)
     }
     freeze()
     this.#freezing ??= setInterval(freeze, FREEZE_MS)

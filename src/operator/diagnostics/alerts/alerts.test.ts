@@ -305,36 +305,32 @@ const SITUATIONS: readonly Situation[] = [
   ['no alert', { ...member({ status: 'left' }), servers: [] }, ['left', '9 s ago']],
   [
     'limit-reached warning',
-    { raised: [{ code: 'tasks-limit', application: 'blog', tasks: 224 }] },
+    raised({ code: 'tasks-limit', application: 'blog', tasks: 224 }),
     ['blog', '224'],
   ],
   [
     'limit-reached warning',
-    { raised: [{ code: 'shm-limit', application: 'blog', service: 'blog_web', bytes: 2 ** 28 }] },
+    raised({ code: 'shm-limit', application: 'blog', service: 'blog_web', bytes: 2 ** 28 }),
     ['blog_web', '256 MiB'],
   ],
   [
     'no-limits info',
-    { raised: [{ code: 'no-limits', cause: 'no-systemd', services: ['blog_web'] }] },
+    raised({ code: 'no-limits', cause: 'no-systemd', services: ['blog_web'] }),
     ['blog_web', 'systemd'],
   ],
-  ['metadata-refused info', { raised: [{ code: 'metadata-refused', application: 'blog' }] }, ['blog']],
+  ['metadata-refused info', raised({ code: 'metadata-refused', application: 'blog' }), ['blog']],
   [
     'disk-low warning',
-    {
-      raised: [
-        {
-          code: 'disk-low',
-          path: '/s',
-          percent: 91,
-          unit: 'bytes',
-          users: [
-            { name: 'blog', amount: Infinity },
-            { name: '/var/log', amount: 2 ** 28 },
-          ],
-        },
+    raised({
+      code: 'disk-low',
+      path: '/s',
+      percent: 91,
+      unit: 'bytes',
+      users: [
+        { name: 'blog', amount: Infinity },
+        { name: '/var/log', amount: 2 ** 28 },
       ],
-    },
+    }),
     ['91 %', 'blog (too many files to count) and /var/log (256 MiB)'],
   ],
   ['key-mismatch warning', { raised: [KEY] }, ['web-2', '10.0.0.7']],

@@ -13,7 +13,7 @@ export interface SpawnCommand {
   /** Undefined if the command runs as the agent's user. */
   readonly uid?: number
   readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
-  /** Kills all processes of the command's scope, if it has one. @throws the errors of `killScopes` */
+  /** Kills all processes of the command's scope, if it has one. */
   readonly killScope: () => void
 }
 

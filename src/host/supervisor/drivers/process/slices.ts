@@ -2,7 +2,7 @@
  * Each application has a slice of systemd, and each of its commands has a scope in it (docs/decisions/0072). A process
  * cannot leave its scope. The limits are in `packaging/systemd`. This file reads cgroups of version 1 and 2.
  */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
@@ -69,19 +69,15 @@ export function findScopes(wanted: { application?: string | undefined; label?: s
 /**
  * Kills all processes of these scopes, also those that fork meanwhile.
  * @returns false if none was left
- * @throws if systemd fails or does not answer
  */
 export function killScopes(scopes: readonly string[]): boolean {
-  const populated = () => scopes.filter(scope => pidsOf(scope).length > 0)
-  // With a pattern, it is no error if the scope has just ended.
-  const units = populated().map(scope => `${basename(scope)}*`)
+  const units = scopes.filter(scope => pidsOf(scope).length > 0).map(scope => basename(scope))
   if (units.length === 0) return false
-  try {
-    const options = { stdio: 'pipe', timeout: SYSTEMD_MS, env: {} } as const
-    execFileSync(systemProgram('systemctl'), ['kill', '--signal=KILL', ...units], options)
-  } catch (failure) {
-    if (populated().length > 0) throw failure
-  }
+  const options = { timeout: SYSTEMD_MS, env: {} }
+  const { status } = spawnSync(systemProgram('systemctl'), ['kill', '--signal=KILL', ...units], options)
+  // It fails if a scope has just ended, and while systemd restarts.
+  if (status !== 0)
+    for (const pid of scopes.flatMap(pidsOf)) readProc(false, () => process.kill(pid, 'SIGKILL'))
   return true
 }
 
@@ -117,6 +113,12 @@ export function memoryOf(scope: string): number | undefined {
 export function tasksOf(group: string): number | undefined {
   const text = readText(`${treeOf('pids')}/${group}/pids.current`)
   return text === '' ? undefined : Number(text)
+}
+
+/** True if an application has nearly all tasks that its slice allows. Then no build can run there. */
+export function isSliceFull(application: string): boolean {
+  const slice = `${ALL}/${sliceOf(application)}`
+  return (tasksOf(slice) ?? 0) > 0.9 * Number(readText(`${treeOf('pids')}/${slice}/pids.max`))
 }
 
 /**
