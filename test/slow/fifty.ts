@@ -34,7 +34,7 @@ const QUIET = Array.from({ length: 45 }, (_, index) => `shop${index}`)
 const deploys = new JobQueue(3)
 await deploy('changing') // sets the hosts up
 const others = [...QUIET, ...TROUBLED.filter(name => name !== 'changing')]
-await Promise.all(others.map(name => deploys.run(() => deploy(name))))
+await Promise.all(others.map(name => deploys.run(() => deploy(name, '--watch-for 0'))))
 const agentsBefore = await agentPids()
 
 console.log('the faults begin')
@@ -109,7 +109,7 @@ function untilServes(name: string): Promise<void> {
   return until(async () => (await ask()).startsWith(`200 ${name} `), `${name} does NOT serve`)
 }
 
-async function deploy(name: string): Promise<void> {
+async function deploy(name: string, options = ''): Promise<void> {
   const cwd = join(FILES, 'laptop', name)
   const role = TROUBLED.slice(0, 3).includes(name) ? name : 'worker'
   const env = { NAME: name, FAULTS: '/mnt/faults', WORKERS: name === 'attacked' ? '16' : '1' }
@@ -137,7 +137,7 @@ async function deploy(name: string): Promise<void> {
   const commit =
     'git init -q && git add . && git -c user.name=a -c user.email=a@example.org commit -qm next'
   const startMs = Date.now()
-  await promisify(execFile)('sh', ['-c', `${commit} && muster deploy 1>&2`], { cwd })
+  await promisify(execFile)('sh', ['-c', `${commit} && muster deploy ${options} 1>&2`], { cwd })
   console.log(`${name} is deployed after ${Math.round((Date.now() - startMs) / 1_000)} s`)
 }
 
