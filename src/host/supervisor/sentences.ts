@@ -60,7 +60,6 @@ export type ServiceAlert =
   | {
       readonly code: 'tasks-limit'
       readonly application: string | undefined
-      readonly tasks: number | undefined
     }
   | {
       readonly code: 'shm-limit'
@@ -249,8 +248,8 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     ...LIMIT_REACHED,
     summary: ({ application = 'A service', node }) =>
       say`${application} has reached its limit of tasks on ${node}`,
-    description: ({ application = 'a service of muster.yaml', node, tasks }) =>
-      say`in the last 10 minutes, the kernel of ${node} has refused ${application} a new process or thread${ifKnown`. It then had ${tasks}`}`,
+    description: ({ application = 'a service of muster.yaml', node }) =>
+      say`in the last 10 minutes, the kernel of ${node} has refused ${application} a new process or thread`,
     next: ({ node }) => [
       say`If it leaks them, restart it. If it needs more, raise the service's pids_limit. To see who has them, on ${node}`,
       'systemd-cgtop --order=tasks muster.slice',

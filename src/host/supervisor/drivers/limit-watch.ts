@@ -37,10 +37,7 @@ export class LimitWatch {
     this.#refusals = new Map(now.map(({ group, count }) => [group, count]))
     return now
       .filter(({ group, count }) => before !== undefined && count > (before.get(group) ?? 0))
-      .map(
-        ({ group, application }) =>
-          ({ code: 'tasks-limit', application, tasks: tasksOf(group) }) as const,
-      )
+      .map(({ application }) => ({ code: 'tasks-limit', application }) as const)
   }
 }
 

@@ -305,8 +305,8 @@ const SITUATIONS: readonly Situation[] = [
   ['no alert', { ...member({ status: 'left' }), servers: [] }, ['left', '9 s ago']],
   [
     'limit-reached warning',
-    raised({ code: 'tasks-limit', application: 'blog', tasks: 224 }),
-    ['blog', '224'],
+    raised({ code: 'tasks-limit', application: 'blog' }),
+    ['blog', 'pids_limit'],
   ],
   [
     'limit-reached warning',
