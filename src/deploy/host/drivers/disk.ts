@@ -1,7 +1,7 @@
 /** The disk of a host, as a deploy uses it. */
 import { existsSync, lstatSync, readdirSync, rmSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { formatBytes } from '../../../base/tools/index.ts'
+import { formatBytes, temporaryStorageOf } from '../../../base/tools/index.ts'
 import { run, succeeds } from '../../protocol/drivers/programs.ts'
 
 /** A deploy leaves this much free. On a disk that is nearly full, it leaves half, so a small repair still fits. */
@@ -45,6 +45,7 @@ export class Disk {
 
   /** Takes back what this deploy has freed. Beyond that, the ballast takes at most a quarter of the free room. */
   async fillBallast(): Promise<void> {
+    if (temporaryStorageOf(this.#folder) === 'memory') return // the services need that
     const { blocks, bsize, files, ffree } = statfsSync(this.#folder)
     const held = this.#held()
     const wanted = (unit: 'bytes' | 'inodes', total: number, spare: number) => {
