@@ -7,11 +7,17 @@ import { responseOf } from './response.ts'
 
 /** Time limit for a response. The parameter `wait` of a request must be shorter. */
 const RESPONSE_MS_MAX = 10_000
-/** These wait until HAProxy has checked or loaded its file, or they are steps of a deploy, which waits for a busy host. */
+/**
+ * These wait until HAProxy has checked or loaded its file, or they ask the balancers several times in a row. The others
+ * are steps of a deploy, which waits for a busy host.
+ */
 const SLOW_ENDPOINTS: readonly string[] = [
   'POST /internal/notify-test',
   'POST /v1/apply',
+  'POST /v1/drain',
+  'DELETE /v1/drain',
   'GET /internal/application',
+  'POST /internal/firewall',
   'POST /internal/offer',
   'POST /internal/application-deploy',
   'POST /internal/deploy-interrupt',
