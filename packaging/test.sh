@@ -27,8 +27,9 @@ upgrade() {
   fallocate -l "$(($(df --output=avail -B1 / | tail -n 1) - 30000000))" /full
   ! apt_get install /mnt/next.deb || fail 'it did not fail'
   [ "$(agent)" = "$old" ] || fail 'another agent runs'
-  muster doctor >/dev/null || fail "$(muster doctor 2>&1)"
   rm /full
+  until_well
+  [ "$(agent)" = "$old" ] || fail 'the agent has ended'
 
   say 'the next upgrade succeeds'
   apt_get install /mnt/next.deb || fail 'apt install'
