@@ -4,6 +4,7 @@
  * respect a pool's `min_servers`. An operator can also put a whole pool into maintenance.
  */
 export { askForAddresses } from './address-moves.ts'
+export { AwaitedPools } from './awaited-pools.ts'
 export { BalancerDrains } from './balancer-drains.ts'
 export type { BalancerForDrains } from './pool-responses.ts'
 export { addressCommands, drainCommands } from './commands.ts'

@@ -52,6 +52,8 @@ export const LocalReplicasSchema: z.ZodType<LocalReplicas> = z
 const SECTIONS = {
   /** By pool: the host's endpoints, in the form of a `pool.*` tag (`endpoints.ts`). */
   pools: z.string().max(4_096),
+  /** By pool: a server with data is out of traffic for a planned switch, or starts for the first time. */
+  coming: z.literal(true),
   /** By service with `scale`. */
   replicas: LocalReplicasSchema,
   /** By application: the number of the last complete deploy, and of one whose servers run under a lease. */

@@ -28,7 +28,8 @@ export function withoutServices(
   const record = recordOf(member)
   const pools = new Map([...record.pools].filter(([pool]) => !isRefused(pool)))
   const replicas = new Map([...record.replicas].filter(([name, { pool }]) => !isRefused(pool, name)))
-  return { ...member, record: { ...record, pools, replicas } }
+  const coming = new Map([...record.coming].filter(([pool]) => !isRefused(pool)))
+  return { ...member, record: { ...record, pools, coming, replicas } }
 }
 
 /**

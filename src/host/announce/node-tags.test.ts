@@ -23,6 +23,28 @@ test('the tag of a pool is empty until an endpoint is ready', () => {
   expect(tagsWith('ready').all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
 })
 
+test.each([
+  [{ state: 'ready', difference: 'changed' }, false],
+  [{ state: 'stopping', difference: 'changed', failure: {} }, true],
+  [{ state: 'stopping', difference: 'gone' }, false],
+  [{ state: 'stopped', reason: { code: 'volume-taken' } }, true],
+  [{ state: 'stopped', reason: { code: 'exited' } }, false],
+  [{ state: 'starting' }, true],
+  [{ state: 'starting', failure: {} }, false],
+  [{ state: 'starting', wasReady: true }, false],
+])('a server with data and the status %j is announced as coming: %s', (status, isComing) => {
+  const spec = { ...web, ownsData: true }
+  const supervisor = { services: () => [{ ...status, spec } as never] }
+  const tags = new NodeTags({}, [spec], {
+    clock: systemClock,
+    log: silentLog,
+    supervisor,
+    file: undefined,
+  })
+  tags.announce()
+  expect(tags.record.record.coming.has('web')).toBe(isComing)
+})
+
 test('a node leaves the pool of a removed service as soon as that has ended', () => {
   const status = { name: 'web', state: 'stopped', difference: 'gone', endpoint } as ServiceStatus
   const supervisor = { services: () => [status] }

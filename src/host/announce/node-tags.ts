@@ -101,7 +101,9 @@ export class NodeTags {
 
   /** Returns all current tags. They include services that still run with an old configuration. */
   all(): Tags {
-    this.#setSection('pools', this.#pools())
+    const services = this.#deps.supervisor.services()
+    this.#setSection('pools', this.#pools(services))
+    this.#setSection('coming', this.#coming(services))
     const { copy } = this.#record
     const { isMainOfContainer = false, feedsTraefik } = this.#deps
     const base = {
@@ -145,7 +147,7 @@ export class NodeTags {
    * Replaces a section of the record. A change is also sent directly to the hosts that share replicas,
    * because gossip is slow when many members change their tags at once.
    */
-  setEntries<S extends Exclude<Section, 'pools' | 'attachments'>>(
+  setEntries<S extends Exclude<Section, 'pools' | 'coming' | 'attachments'>>(
     section: S,
     entries: ReadonlyMap<string, EntryOf<S>>,
   ): void {
@@ -249,11 +251,11 @@ export class NodeTags {
   }
 
   /** Maps each pool to its ready and draining endpoints, as text. The default weight 1 is left out. */
-  #pools(): Map<string, string> {
+  #pools(services = this.#deps.supervisor.services()): Map<string, string> {
     const weights = new Map(
       this.#specs.flatMap(spec => endpointOf(spec) ?? []).map(own => [`${own.pool} ${own.port}`, own]),
     )
-    const running = this.#deps.supervisor.services().flatMap((status): OwnEndpoint[] => {
+    const running = services.flatMap((status): OwnEndpoint[] => {
       const { endpoint, difference, instance } = status
       // The empty entry of a removed service would make the pool's last server wait for it.
       if (endpoint === undefined || (difference === 'gone' && instance === undefined)) return []
@@ -276,6 +278,15 @@ export class NodeTags {
       pools.set(pool, formatPoolTag(up))
     }
     return pools
+  }
+
+  /** Returns the pools whose requests should wait for a server with data. It cannot start beside the old one. */
+  #coming(services: readonly ServiceStatus[]): Map<string, true> {
+    const coming = services.filter(status => isComing(status) && this.#stateOf(status) !== 'ready')
+    const pools = this.#specs.flatMap(({ pool, ownsData }) =>
+      pool !== undefined && ownsData && coming.some(({ spec }) => spec.pool === pool) ? pool : [],
+    )
+    return new Map(pools.map(pool => [pool, true]))
   }
 
   #setSection<S extends Section>(section: S, entries: ReadonlyMap<string, EntryOf<S>>): void {
@@ -327,6 +338,15 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
   )
   if (announces && bytes > TAGS_BYTES_MAX - RESERVED_BYTES)
     throw new TagsTooLargeError(bytes, `The services need ${RESERVED_BYTES} of them. Remove node.tags`)
+}
+
+/** True from the stop of a replaced instance, until its successor is ready or has failed once. */
+function isComing({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
+  if (difference !== undefined)
+    return difference === 'changed' && (state === 'stopping' || state === 'stopped')
+  if (failure !== undefined || wasReady) return false
+  if (state !== 'stopped') return state === 'starting'
+  return reason === undefined || reason.code === 'volume-taken' || reason.code === 'port-taken'
 }
 
 function freeBytesIn(tags: Tags): number {

@@ -1,7 +1,15 @@
-import { groupBy, Listeners, type Log, messageOf, type Scope } from '../../base/tools/index.ts'
+import {
+  type Clock,
+  groupBy,
+  Listeners,
+  type Log,
+  messageOf,
+  type Scope,
+} from '../../base/tools/index.ts'
 import { balancerViewIn, hostsOf, otherBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
+import { AwaitedPools } from '../../balancer/drain/index.ts'
 import type { Balancer, ServerStatus } from '../../balancer/haproxy/index.ts'
 import {
   addTally,
@@ -25,6 +33,7 @@ import type { ScalingAlert } from './sentences.ts'
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
   readonly counts: Pick<CountsExchange, 'loads' | 'ask' | 'ofOthers'>
+  readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
@@ -45,12 +54,13 @@ const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
  * Runs the scaling rule on a balancer, and announces the wanted replica counts in the balancer's tags.
- * Does nothing while no pool is scaled. The counts do not change while HAProxy does not answer.
+ * Also tells the balancer which pools wait for a start. The counts do not change while HAProxy does not answer.
  */
 export class Scaling {
   readonly #deps: ScalingDeps
   readonly #changes: Listeners
   readonly #scalers = new Map<string, PoolScaler>()
+  readonly #awaited = new AwaitedPools()
   /** The latest counters of the servers. Not every sample includes them. */
   #servers: readonly ServerSample[] = []
   #announcedJson = '[]'
@@ -159,7 +169,7 @@ export class Scaling {
       own.set(name, ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], options))
     }
     counts.loads = own
-    if (own.size === 0) return
+    if (own.size === 0) return this.#markStartingPools()
     await counts.ask(false, 'scale')
     if (this.#scalers.size === 0) return // the agent has stopped meanwhile
     const allowed = otherBalancers(serf)
@@ -190,9 +200,15 @@ export class Scaling {
     })
   }
 
+  #markStartingPools(): void {
+    const { balancer, clock, pools, serf } = this.#deps
+    const waking = [...this.#scalers].flatMap(([pool, scaler]) => (scaler.isStarting() ? pool : []))
+    const awaited = this.#awaited.update(Object.keys(pools()), serf.members(), clock.nowMs())
+    balancer.setStartingPools([...waking, ...awaited])
+  }
+
   #announce(): void {
-    const starting = [...this.#scalers].filter(([, scaler]) => scaler.isStarting())
-    this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
+    this.#markStartingPools()
     const demands = this.demands()
     const json = JSON.stringify(
       demands.map(({ pool, service, min, max, wanted, reason, alerts }) => [

@@ -1,8 +1,10 @@
 /** Requests wait while no server of their pool answers. */
+import { rmSync, writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { loadOn, Tier, untilReady, verdictOn } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const FROZEN_MS = 8_000
 /** Requests may wait longer than by default, because a busy machine needs time to start a server. */
@@ -43,6 +45,45 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
     failures: failures.filter(failure => failure.countedAs === 'lost'),
   }).toEqual(NOTHING)
   expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
+})
+
+test('requests wait beyond hold.time while a service with data is replaced, also over a handover', async () => {
+  await using tier = await Tier.open()
+  const pools = { web: { check: { http: '/' }, hold: { time: '2s' } } }
+  const balancer = tier.balancer({}, {}, {}, { pools })
+  const gate = `${tier.directory}/gate`
+  const { web } = tier.services('web-2', 2) as { web: { command: string[] } }
+  const command = ['sh', '-c', 'while [ -e "$0" ]; do sleep 0.1; done; exec "$@"', gate, ...web.command]
+  const host = tier.muster('web-2', 2, {
+    cluster: { join: [tier.gossip(1)] },
+    services: { web: { ...web, command, stop: { first: true } } },
+  })
+  const untilStarting = () =>
+    eventually(
+      () => host.status(),
+      ({ services }) => services.some(({ state, pid }) => state === 'starting' && pid),
+    )
+  await untilReady(balancer, ['web-2'])
+
+  writeFileSync(gate, '')
+  await using load = loadOn(tier, { inFlightMax: 10_000, timeoutMs: 60_000 })
+  const restart = tier.ask(host, 'restart', 'web').catch(() => undefined) // the handover can end it
+  await untilStarting()
+  const upload = fetch(tier.site, { method: 'POST', body: 'x'.repeat(100_000) })
+  await apiRequest(host.socket, 'POST /v1/handover')
+  await host.process.exited
+  tier.startAgain('web-2', 2)
+  await untilStarting()
+  const { sent } = load.stats()
+  // The load needs 4 s for so many requests.
+  await eventually(
+    () => load.stats(),
+    now => now.sent > sent + 200,
+  )
+  rmSync(gate)
+  expect((await verdictOn(tier, load)).lost).toBe(0)
+  expect((await upload).status).toBe(200)
+  await restart
 })
 
 test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', {

@@ -185,7 +185,7 @@ const pool = settings({
     time: duration
       .optional()
       .describe(
-        'The longest wait, unless a pool with `min: 0` is starting. `0s`: none. Default 10s, or less if `timeouts.server` is short.',
+        'The longest wait, unless a service with data or `min: 0` is starting. `0s`: none. Default 10s, or less if `timeouts.server` is short.',
       ),
     requests: count(10_000)
       .min(1)

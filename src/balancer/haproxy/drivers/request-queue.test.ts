@@ -461,6 +461,18 @@ test("the request queue's socket is private, and a stopping agent does not delet
   expect(readdirSync(directory)).toEqual([])
 })
 
+test('a request that waits in a renamed pool reaches a server of the new pool', async () => {
+  await using server = createServer((_, response) => response.end()).listen(0, '127.0.0.1')
+  await until(() => server.listening)
+  const pools = new Map([['app', [`127.0.0.1:${(server.address() as { port: number }).port}`]]])
+  const { queue, pool } = await queueFor(async () => ({ ...NOTHING, pools }))
+  await queue.setPools([{ ...pool, routesKey: 'shop' }])
+  const waiting = ask({ socketPath: pool.path })
+  await until(() => queue.countWaiting() === 1)
+  await queue.setPools([pool, { ...pool, name: 'app', path: `${pool.path}2`, routesKey: 'shop' }])
+  expect(await waiting).toMatchObject({ status: 200 })
+})
+
 test('HAProxy is polled only while requests wait, and they go on waiting if it does not answer', async () => {
   let asked = 0
   let isServed = false

@@ -19,11 +19,14 @@ import {
   speaksPlainHttp,
   type WorkerUser,
 } from '../config/config.ts'
+import { protectionsOf } from '../config/protections.ts'
 import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from './forward.ts'
 
 /** A pool whose requests wait here while it has no server. */
 export interface QueuedPool {
   readonly name: string
+  /** The pool's routes and protections, as a text that a renaming keeps. Undefined if no route leads to the pool. */
+  readonly routesKey?: string | undefined
   /** The unix socket of the pool's `backup` server in HAProxy. */
   readonly path: string
   /** The socket of HAProxy's tarpit, where requests wait between two agents. */
@@ -58,8 +61,21 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
     const responseMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
     const limits = { waitMsMax: hold.time, responseMsMax, requestsMax: hold.requests, forwardLimits }
     const paths = { path: queuePath(config, name), tarpitPath: socketPaths(config).tarpit }
-    return [{ name, ...paths, owner: config.workerUser, ...limits }]
+    return [
+      { name, routesKey: routesKeyOf(name, config), ...paths, owner: config.workerUser, ...limits },
+    ]
   })
+}
+
+function routesKeyOf(name: string, { frontends, pools, extra }: BalancerConfig): string | undefined {
+  const routes = Object.entries(frontends).flatMap(([frontend, { routes, pool }]) =>
+    [...routes, { pool }]
+      .filter(route => route.pool === name)
+      .map(route => ({ ...route, pool: '', frontend })),
+  )
+  const pool = pools[name]
+  if (routes.length === 0 || pool === undefined) return undefined
+  return JSON.stringify([routes, protectionsOf(pool).map(key => [key, pool[key]]), extra.pools[name]])
 }
 
 /** The pools with servers in traffic, as HAProxy's current worker reports them. */
@@ -222,6 +238,7 @@ export class RequestQueue {
   async #open(pool: QueuedPool): Promise<void> {
     const existing = this.#listeners.get(pool.path)
     if (existing !== undefined) {
+      existing.formerRoutesKey = existing.pool.routesKey ?? existing.formerRoutesKey
       existing.pool = pool
       return
     }
@@ -253,7 +270,7 @@ export class RequestQueue {
   async #poll(): Promise<void> {
     const { clock, log, queryServingPools } = this.#deps
     const busy = [...this.#listeners.values()].filter(({ waiting }) => waiting.size > 0)
-    const serving = await queryServingPools(busy.map(({ pool }) => pool.name)).catch(
+    const serving = await queryServingPools([...new Set(busy.map(({ target }) => target.name))]).catch(
       (failure: unknown) => {
         log.debug({ error: messageOf(failure) }, 'HAProxy did not report which pools have servers')
         return undefined
@@ -269,6 +286,7 @@ export class RequestQueue {
 /** One pool's socket, and the requests that wait there. */
 class Listener {
   pool: QueuedPool
+  formerRoutesKey: string | undefined
   readonly waiting = new Set<HeldRequest>()
   waitedCount = 0
   readonly #server: Server
@@ -321,14 +339,23 @@ class Listener {
     return listener
   }
 
+  /** The pool whose servers get the waiting requests. After a renaming, that is the pool with the new name. */
+  get target(): QueuedPool {
+    if (this.pool.routesKey !== undefined || this.formerRoutesKey === undefined) return this.pool
+    const all = [...this.#shared.listeners.values()]
+    return (all.find(({ pool }) => pool.routesKey === this.formerRoutesKey) ?? this).pool
+  }
+
   release({ worker, pools }: ServingPools): void {
-    const addresses = pools.get(this.pool.name)
+    const { target } = this
+    const addresses = pools.get(target.name)
     if (addresses === undefined) return
     const nowMs = this.#clock.nowMs()
     const due = [...this.waiting].filter(({ notBeforeMs }) => notBeforeMs <= nowMs)
     for (const held of due.slice(0, BATCH)) {
-      // Old workers do not know new servers, so the request queue itself forwards their requests.
-      if (this.#isFromOldWorker(held, worker)) this.#forwardOrAnswer(held, addresses)
+      // Old workers do not know new servers, and a retry stays in its pool. So the queue itself forwards these requests.
+      if (target !== this.pool || this.#isFromOldWorker(held, worker))
+        this.#forwardOrAnswer(held, addresses)
       else this.#answer(held, 425) // the current worker sends it again
     }
   }
@@ -346,7 +373,7 @@ class Listener {
    * impossible.
    */
   #forwardOrAnswer(held: HeldRequest, addresses: readonly string[]): void {
-    const { forwardLimits } = this.pool
+    const { forwardLimits } = this.target
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
@@ -380,7 +407,7 @@ class Listener {
   }
 
   answerExpired(nowMs: number): void {
-    const isStarting = this.#shared.startingPools.has(this.pool.name)
+    const isStarting = this.#shared.startingPools.has(this.target.name)
     for (const held of this.waiting) {
       if (nowMs < held.untilMs) continue
       if (!isStarting || held.wasLost) this.#answer(held, 503)
