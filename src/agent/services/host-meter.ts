@@ -157,7 +157,7 @@ function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
   }
   // An agent in a container may see another process under the pid of a service's container.
   if (spec.image !== undefined)
-    return { ...known, version: withTag(spec.image), containerId: instance?.id }
+    return { ...known, version: withTag(spec.image), containerId: instance?.containerId }
   const directory = pid === undefined ? undefined : directoryOf(pid)
   const isInherited = spec.cwd === undefined && directory === directoryOf('self')
   return { ...known, pid, mark: instance?.mark, directory: isInherited ? undefined : directory }

@@ -55,15 +55,38 @@ export const InspectedContainer = z.object({
   Id,
   /** The image's id. */
   Image: z.string(),
+  Name: z.string().default(''),
+  Created: z.string().default(''),
+  Mounts: z
+    .array(
+      z.object({
+        Name: z.string().default(''),
+        Source: z.string().default(''),
+        Destination: z.string(),
+        RW: z.boolean(),
+      }),
+    )
+    .nullish()
+    .transform(all => all ?? []),
   State: z.object({
+    /** The year is 1 before the first start. */
+    StartedAt: z.string().default(''),
     Running: z.boolean(),
     Pid: z.int(),
     ExitCode: z.int(),
     OOMKilled: z.boolean(),
     Health: z.object({ Log: z.array(CheckResult).nullish() }).nullish(),
   }),
-  Config,
+  Config: Config.extend({
+    /** The image's name. */
+    Image: z.string().optional(),
+    Cmd: z.array(z.string()).nullish(),
+    Entrypoint: z.union([z.string(), z.array(z.string())]).nullish(),
+    WorkingDir: z.string().optional(),
+  }),
   HostConfig: z.object({
+    Binds: z.array(z.string()).nullish(),
+    Mounts: z.array(z.object({ Source: z.string().optional() })).nullish(),
     NetworkMode: z.string(),
     PublishAllPorts: z.boolean(),
     PortBindings: z
@@ -73,6 +96,13 @@ export const InspectedContainer = z.object({
   NetworkSettings,
 })
 export type InspectedContainer = z.output<typeof InspectedContainer>
+
+export const InspectedVolume = z.object({
+  Name: z.string(),
+  Driver: z.string(),
+  Mountpoint: z.string(),
+  Options: AnyMap,
+})
 
 /** A service of Swarm. */
 export const ListedService = z.object({

@@ -57,5 +57,36 @@ export {
   sharedMemoryOf,
 } from './drivers/process/writable-layer.ts'
 export { nextTimeOf } from './times.ts'
-export { isWritable } from './volumes.ts'
+export {
+  copiedVolumesOf,
+  credentialsOf,
+  envOf,
+  isWithin,
+  isWritable,
+  mountsOf,
+  plainPath,
+  serverMountsOf,
+  sharesVolume,
+  volumesOf,
+} from './volumes.ts'
+export { groupData, isData, type NamedPaths, type WrittenPath } from './written-files.ts'
+export { findFiles, hasFiles, sizeOf } from './drivers/folders.ts'
+export {
+  ASIDE_PREFIX,
+  dataInLayer,
+  dataInVolumes,
+  hasRun,
+  isAside,
+  LABELS,
+  listContainers,
+  removeContainer,
+} from './drivers/container/containers.ts'
+export {
+  changeDatabaseState,
+  DatabaseState,
+  databasePathsOf,
+  findVolume,
+  missingRoomFor,
+  readDatabaseState,
+} from './drivers/container/volume-guard.ts'
 export { wordsOf } from './words.ts'

@@ -53,6 +53,8 @@ type Cause =
    * The service waits until `holder`, which will be replaced or removed, releases the port.
    */
   | { readonly code: 'port-taken'; readonly port: number; readonly holder: string }
+  /** The service waits until `holder`, which it replaces on a volume, has ended. */
+  | { readonly code: 'volume-taken'; readonly holder: string }
 
 /** Advice for a service that does not become ready. The code says which setting to change. */
 export interface ReadyAdvice {

@@ -24,6 +24,7 @@ export interface Instance {
   /** The address of a container, for readiness probes. Undefined if this agent cannot reach it. */
   readonly containerIp?: string
   readonly isContainer?: true
+  readonly containerId?: string
 }
 
 /** The state of an instance that the next agent must know. */
@@ -39,6 +40,13 @@ export interface FoundInstance extends RecordedState {
   readonly published?: ServiceSpec['published']
 }
 
+export interface ReleaseOptions {
+  /** Also deletes the service's files, and its containers that hold no data. */
+  readonly remove: boolean
+  /** Keeps each container, for the next instance or the next boot. */
+  readonly startsAgain?: boolean
+}
+
 /** Starts, signals and watches the instances of one service, one at a time. */
 export interface Runtime {
   /**
@@ -49,8 +57,20 @@ export interface Runtime {
   /** Finds the instance that an earlier agent left running, and watches it. */
   find(): Promise<FoundInstance | undefined>
   /**
+   * Gets the image for the next `start`, and finds the container that can start again.
+   * @param hasNewConfig false after a crash or a boot. Then no newer image is used
+   * @returns the ports of that container
+   */
+  prepare?(
+    spec: ServiceSpec,
+    hasNewConfig: boolean,
+    signal: AbortSignal,
+  ): Promise<Pick<ServiceSpec, 'port' | 'published'> | undefined>
+  /** True if the running instance has written data that its successor will get. */
+  mustStopFirst?(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean>
+  /**
    * Starts an instance, and watches it.
-   * @param signal ends long preparations, such as the pull of an image
+   * @param signal ends long preparations, such as the steps of `before`
    * @throws LaunchError. Then no new process runs
    */
   start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance>
@@ -73,8 +93,8 @@ export interface Runtime {
   finish(spec: ServiceSpec, reason: ServiceReason, signal: AbortSignal): Promise<number | undefined>
   /** Saves a record of the running instance for the next agent. */
   saveRecord(state: RecordedState): void
-  /** Ends the watch, but not the instance. `remove` also deletes the service's files. */
-  release(options: { readonly remove: boolean }): Promise<void>
+  /** Ends the watch, but not the instance. */
+  release(options: ReleaseOptions): Promise<void>
 }
 
 /** The events that a runtime reports until it is released. */

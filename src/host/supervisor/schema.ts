@@ -388,6 +388,12 @@ export const service = settings({
     .describe(
       "Lets an application's processes, and this service's build, ask the cloud's metadata service, such as for an IAM role. A container, and a service of a host's own file, always can.",
     ),
+  ephemeral: z
+    .array(line.min(1), 'takes a list of paths')
+    .optional()
+    .describe(
+      'The files and folders that the service writes, and that a new version does not need. All else that it writes is [data](../guides/data.md), except well-known caches, logs and temporary files.',
+    ),
   ...containerKeys,
   scale: serviceScale
     .optional()

@@ -168,6 +168,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-http2': ({ pool }) =>
     say`it speaks only HTTP/2, as gRPC does, so its check sees no page${ifKnown`, and it works only behind balancers with \`balancer.pools.${pool}.protocol: h2\``}`,
   'port-taken': ({ port, holder }) => say`waits for port ${port}, which ${holder} still has`,
+  'volume-taken': ({ holder }) => say`waits for its volume, to which ${holder} may still write`,
   'service-adopted': 'kept running while there was no agent',
   'service-restarted': ({ agoMs, failure }) =>
     say`was started again ${age(agoMs)} ago, after: ${failure}`,

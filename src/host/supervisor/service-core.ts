@@ -41,7 +41,7 @@ interface StopOptions {
 const PROBE_PAUSE_MS_MIN = 10
 const PROBE_PAUSE_MS_MAX = 100
 const PROBE_TIMEOUT_MS = 2000
-const READY_TIMEOUT_MS = 60_000
+export const READY_TIMEOUT_MS = 60_000
 /**
  * If probes get the same wrong response, such as 404, for this time, the problem is marked `isLasting`.
  * Some servers give such responses briefly while they start.

@@ -10,7 +10,7 @@ import {
 import type { PublishedPort } from './container-schema.ts'
 import { type ServiceScale, splitScale } from './scale-schema.ts'
 import type { ServiceSettings } from './schema.ts'
-import { isWritable } from './volumes.ts'
+import { isWritable, volumesOf } from './volumes.ts'
 
 /**
  * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
@@ -29,6 +29,12 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
   readonly name: string
   /** The application whose release has this service. Undefined for a service of the operator. */
   readonly application?: string | undefined
+  /** The folder of that application. */
+  readonly applicationFolder?: string | undefined
+  /** True if an application's service runs a pulled image, and writes to a volume. */
+  readonly isDatabase?: boolean | undefined
+  /** For an instance whose settings are lost: the volumes in its record. */
+  readonly recordedVolumes?: readonly string[] | undefined
   /** The values that no status, alert or deploy may quote from its output. */
   readonly secrets?: readonly string[] | undefined
   /** The folder of the writable layer in which a process of an application runs. It needs a `user`. */
@@ -89,13 +95,11 @@ export interface ServiceEndpoint {
 /** @param ip the address for the readiness probe if the settings have none */
 export function specOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
   const { port, scale, ...others } = settings
-  const { shared, perHost } = splitScale(scale)
+  const { shared } = splitScale(scale)
   const containerPort = settings.image === undefined || port === 'auto' ? undefined : port
   const hostPort = containerPort === undefined ? port : hostPortOf(settings)
   const hasAutoPort = hostPort === 'auto'
-  // Two instances of a database must not use one folder. With several replicas, they do so anyway.
-  const ownsData =
-    settings.stop.first === true || (perHost === 1 && settings.volumes?.some(isWritable) === true)
+  const ownsData = settings.stop.first === true || settings.volumes?.some(isWritable) === true
   return {
     ...others,
     ...(shared && { scale: shared }),
@@ -142,6 +146,10 @@ export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
 export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number | undefined {
   if (keepWhenChanged === true) return undefined
   return ownsData === true ? OOM_SCORES.data : OOM_SCORES.replica
+}
+
+export function writtenVolumesOf(spec: ServiceSpec): readonly string[] {
+  return spec.recordedVolumes ?? volumesOf(spec)
 }
 
 /** True if the kernel should limit the service. An application has limits with no setting. */
@@ -224,6 +232,7 @@ export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
     pre_deploy_timeout: spec.pre_deploy_timeout ?? PRE_DEPLOY_TIMEOUT_MS,
     stop: { ...spec.stop, to: 'all' },
     before: undefined,
+    isDatabase: false,
     ready: {},
     pool: undefined,
     register: undefined,
@@ -384,6 +393,7 @@ export function hashOf(spec: ServiceSpec): string {
     ...(image === undefined ? [] : [image, ...ofContainer, mem_limit, cpus]),
     ...(image === undefined ? [] : (spec.public_ports ?? [])),
     ...(image === undefined && cpus !== undefined ? [{ cpus }] : []),
+    ...(spec.ephemeral === undefined ? [] : [{ ephemeral: spec.ephemeral }]),
     ...(spec.pids_limit === undefined ? [] : [{ pids: spec.pids_limit }]),
   ])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { ServiceState } from './service-core.ts'
 import { makeServiceSpec, type ServiceSpec } from './spec.ts'
-import { type ManagedService, nextSteps } from './steps.ts'
+import { type ManagedService, nextSteps, replacedWriterOf } from './steps.ts'
 
 const service = (name: string, version = 'a', port = 3000 + Number(name.slice(1))): ServiceSpec =>
   makeServiceSpec(name, [version], { pool: 'web', port })
@@ -33,6 +33,26 @@ test('changed services are replaced one at a time, and removed services are stop
   expect(nextSteps(wanted, half, true)).toEqual([waits('w2', ['w1']), waits('w3', ['w1'])])
   const last = [runs(service('w1', 'b')), runs(service('w2', 'b')), runs(service('w3'))]
   expect(nextSteps(wanted, last, true)).toEqual([{ kind: 'stop', key: 'w3' }])
+})
+
+test('a service waits for the one that it replaces on a volume, but not for one that shares it', () => {
+  const writer = (name: string) => makeServiceSpec(name, [], { image: 'any', volumes: ['data:/data'] })
+  const wanted = [writer('pg'), writer('backup')]
+  const stepsBeside = (...others: ManagedService[]) => {
+    const own = [runs(writer('pg'), 'stopped', true), runs(writer('backup'))]
+    const byName = new Map(wanted.map(spec => [spec.name, spec]))
+    const steps = nextSteps(wanted, own, true, true, spec =>
+      replacedWriterOf(spec, [...own, ...others], byName),
+    )
+    return steps.map(({ kind, key }) => `${kind} ${key}`)
+  }
+  const adopted = makeServiceSpec('db', [], { recordedVolumes: ['data'] })
+  expect(stepsBeside(runs(adopted))).toEqual(['wait-for-volume pg', 'stop db'])
+  expect(stepsBeside(runs(writer('db'), 'stopping'))).toEqual(['wait-for-volume pg'])
+  expect(stepsBeside({ ...runs(service('w1'), 'stopped'), isUnknown: true })).toEqual([
+    'wait-for-volume pg',
+  ])
+  expect(stepsBeside(runs(writer('db'), 'stopped'))).toEqual(['start pg'])
 })
 
 test('a surplus replica stops although another service of the host does not get ready', () => {

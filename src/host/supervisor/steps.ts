@@ -1,6 +1,6 @@
 import type { ReplaceCause } from './replacement.ts'
 import type { ServiceState } from './service-core.ts'
-import { canKeepRunning, type ServiceSpec, startsFirst } from './spec.ts'
+import { canKeepRunning, type ServiceSpec, startsFirst, writtenVolumesOf } from './spec.ts'
 
 /** The facts about an instance that `nextSteps` decides by. */
 export interface ManagedService {
@@ -19,6 +19,10 @@ export interface ManagedService {
   readonly mustRestart: boolean
   /** Set if the instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
+  /** True if it has written data outside of its volumes, which its successor will get. */
+  readonly holdsData?: boolean
+  /** True while nobody knows whether an earlier agent has left it running. */
+  readonly isUnknown?: boolean
   /** True for a replica that the cluster no longer needs. */
   readonly isSurplus?: boolean
   /**
@@ -43,6 +47,8 @@ export type Step =
       readonly port: number
       readonly holder: string
     }
+  /** The service starts when `holder`, which it replaces on a volume, has ended. */
+  | { readonly kind: 'wait-for-volume'; readonly key: string; readonly holder: string }
   /** The outdated service keeps running, at least until the `unready` services are ready. */
   | { readonly kind: 'wait-for-ready'; readonly key: string; readonly unready: readonly string[] }
 
@@ -53,6 +59,7 @@ export type Difference = 'changed' | 'gone'
  * Compares the managed services with the wanted ones, and returns the next steps.
  * - A service does not start while an outdated service uses the same port. Otherwise the
  *   readiness probe could reach the outdated service.
+ * - A service does not start while one that it replaces on a volume runs. That one stops at once.
  * - Outdated services without traffic are stopped immediately. So are surplus replicas.
  * - With `port: auto`, a new instance starts first. The outdated one stops when that is ready.
  * - An unhealthy instance waits only for its own successor.
@@ -61,12 +68,14 @@ export type Difference = 'changed' | 'gone'
  *   configuration stops at most one service.
  * @param canStopSafely if false, outdated services with traffic keep running
  * @param keepsRemoved if true, services that are no longer wanted keep running, unless another needs their port
+ * @param writerFor see `replacedWriterOf`
  */
 export function nextSteps(
   wanted: readonly ServiceSpec[],
   managed: readonly ManagedService[],
   canStopSafely: boolean,
   keepsRemoved = false,
+  writerFor: (spec: ServiceSpec) => ManagedService | undefined = () => undefined,
 ): Step[] {
   const wantedByName = new Map(wanted.map(spec => [spec.name, spec]))
   const differenceOf = (service: ManagedService) =>
@@ -77,7 +86,13 @@ export function nextSteps(
   const withoutTraffic = outdated.filter(({ wasReady, state }) => !wasReady && state !== 'stopping')
 
   const stopped = current.filter(({ state }) => state === 'stopped')
-  const startSteps = stopped.map(service => startOrWait(service, outdated))
+  const startSteps = stopped.flatMap((service): Step[] => {
+    const writer = writerFor(service.spec)
+    if (writer === undefined) return [startOrWait(service, outdated)]
+    const wait = { kind: 'wait-for-volume', key: service.key, holder: writer.spec.name } as const
+    const mustStop = canStopSafely && writer.state !== 'stopping' && !writer.isUnknown
+    return mustStop ? [wait, { kind: 'stop', key: writer.key }] : [wait]
+  })
   const waiting = startSteps.filter(({ kind }) => kind === 'wait-for-port').map(({ key }) => key)
   // Excludes services that wait for a port. Otherwise the outdated service on that port would
   // wait for them, and never stop.
@@ -117,10 +132,32 @@ export function nextSteps(
         : successor === undefined || successor.state === 'ready'
     if (!canStopSafely || !isNext) return { kind: 'wait-for-ready', key, unready }
     const next = wantedByName.get(spec.name)
-    const startsBeside = next !== undefined && startsFirst(next) && successor === undefined
+    const startsBeside =
+      next !== undefined && startsFirst(next) && successor === undefined && !service.holdsData
     return startsBeside ? { kind: 'start-beside', key } : stopOrRemove(service)
   }
   return [...startSteps, ...withoutTraffic.map(stopOrRemove), ...withTraffic.map(stopOrWait)]
+}
+
+/**
+ * Finds an instance that a service replaces on one of its volumes, under whatever name. A service that will go on
+ * using the volume only shares it, as a worker shares SQLite with its server.
+ * @param all the instances of this host
+ */
+export function replacedWriterOf(
+  spec: ServiceSpec,
+  all: readonly ManagedService[],
+  wanted: ReadonlyMap<string, ServiceSpec>,
+): ManagedService | undefined {
+  const volumes = writtenVolumesOf(spec)
+  return all.find(({ spec: old, state, isUnknown, isSurplus }) => {
+    const next = wanted.get(old.name)
+    if (volumes.length === 0 || isUnknown) return volumes.length > 0 && next === undefined
+    const isSibling = (old.replicaOf ?? old.name) === (spec.replicaOf ?? spec.name)
+    if (state === 'stopped' || (isSibling && isSurplus)) return false
+    const kept = next === undefined || old.name === spec.name ? [] : writtenVolumesOf(next)
+    return writtenVolumesOf(old).some(volume => volumes.includes(volume) && !kept.includes(volume))
+  })
 }
 
 /** Returns why an instance is outdated, or undefined if it can keep running. */

@@ -19,6 +19,7 @@ import type { ServiceReason } from '../../../src/host/supervisor/reason.ts'
 import type { Runtime } from '../../../src/host/supervisor/runtime.ts'
 import { makeServiceSpec, type ServiceSpec } from '../../../src/host/supervisor/spec.ts'
 import { ContainerRuntime } from '../../../src/host/supervisor/drivers/container/container-runtime.ts'
+import { VolumeGuard } from '../../../src/host/supervisor/drivers/container/volume-guard.ts'
 import {
   pathsOf,
   ProcessRuntime,
@@ -29,7 +30,7 @@ const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }
 const LONG_TIMEOUT = { timeout: 50_000, interval: 10 }
 const NEVER = new AbortController().signal
 /** More requests than a start sends. */
-const REQUESTS = 13
+const REQUESTS = 24
 
 let directory: string
 let runtimes: Runtime[]
@@ -72,6 +73,7 @@ function agentFor(
     ended: (reason: ServiceReason) => void reasons.push(reason),
     output: (line: string) => void lines.push(line),
   }
+  const engine = new DockerClient(socket)
   const owner = 'configuration'
   const runtime =
     spec.image === undefined
@@ -80,7 +82,7 @@ function agentFor(
           'web',
           spec,
           paths,
-          new DockerClient(socket),
+          { engine, volumes: new VolumeGuard(engine) },
           { ...deps, clock, owner },
           events,
         )
@@ -175,13 +177,45 @@ test('a container that somebody restarts counts as ended, because it can have an
 }, async () => {
   const spec = KINDS.container('echo up; sleep 60')
   const { runtime, lines, reasons } = agentFor(spec)
-  const { id } = await runtime.start(spec, NEVER)
+  const { containerId: id } = await runtime.start(spec, NEVER)
   await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
   docker.docker(`restart -t 0 ${id}`)
-  await vi.waitFor(
-    () => expect([reasons.length, docker.docker('ps -aq')]).toEqual([1, '']),
-    LONG_TIMEOUT,
+  await vi.waitFor(() => expect(reasons).toHaveLength(1), LONG_TIMEOUT)
+  await runtime.prepare?.(spec, false, NEVER)
+  await runtime.start(spec, NEVER)
+  expect(docker.docker('ps -aq --no-trunc')).toBe(id)
+})
+
+test('no database server starts beside one that another program has started on its volume', async () => {
+  const volume = 'pg:/var/lib/postgresql/data'
+  const script = 'sleep 60; postgres'
+  docker.docker(`run -d --name old -v ${volume} ${IMAGE} sh -c '${script}'`)
+  const spec = { ...KINDS.container(script), volumes: [volume] }
+  await expect(agentFor(spec).runtime.start(spec, NEVER)).rejects.toThrow(
+    'the container old runs a database server',
   )
+})
+
+test("a container with new settings gets its image's own volume if that holds data, and then starts second", async () => {
+  docker.docker(`import -c 'VOLUME /data /tmp' ${docker.directory}/image.tar with-volumes`)
+  const run = async (script: string) => {
+    const spec = {
+      ...KINDS.container(`${script}; echo /data/* /tmp/*; sleep 60`),
+      image: 'with-volumes',
+    }
+    const { runtime, lines, reasons } = agentFor(spec)
+    await runtime.prepare?.(spec, true, NEVER)
+    await runtime.start(spec, NEVER)
+    await vi.waitFor(() => expect(lines).toHaveLength(1), LONG_TIMEOUT)
+    const stopsFirst = await runtime.mustStopFirst?.(spec, true)
+    runtime.signal('SIGKILL', 'all')
+    await vi.waitFor(() => expect(reasons).toHaveLength(1), LONG_TIMEOUT)
+    await runtime.release({ remove: true })
+    return [...lines, stopsFirst]
+  }
+  expect(await run(': >/tmp/a')).toEqual(['/data/* /tmp/a', false])
+  expect(await run(': >/data/b')).toEqual(['/data/b /tmp/*', true])
+  expect(await run(':')).toEqual(['/data/b /tmp/*', true])
 })
 
 test('a health check that hangs ends at its time limit, so that the next one can succeed', async () => {
@@ -209,7 +243,7 @@ test('a login that has expired gives advice', async () => {
   // Each length has another padding in base64.
   for (const auth of ['me:1', 'me:12', 'me:123'].map(btoa)) {
     writeFileSync(join(directory, 'config.json'), JSON.stringify({ auths: { [host]: { auth } } }))
-    await expect(runtime.start(newest, NEVER)).rejects.toThrow(`docker login ${host}`)
+    await expect(runtime.prepare?.(newest, true, NEVER)).rejects.toThrow(`docker login ${host}`)
     expect(logins).toContain(`Basic ${auth}`)
   }
 })

@@ -38,7 +38,9 @@ function hostOf(tier: Tier, more: object): TierAgent {
 }
 
 const NET = '10.99.7'
-const containers = () => docker.docker('ps -q').split('\n').filter(Boolean)
+/** Returns the main processes, because a container can start again. */
+const containers = () =>
+  docker.docker(`ps -q | xargs -r docker inspect -f '{{.State.Pid}}'`).split('\n').filter(Boolean)
 
 /** Published ports of loopback addresses end with the engine, so the hosts have other ones. */
 async function hosts(): Promise<TierHosts> {
@@ -93,7 +95,7 @@ test('containers are replaced without losing a request, also after a restart of 
   const before = containers()
   await tier.ask(web, 'restart', 'web')
   await untilServers(2)
-  const after = await eventually(containers, ids => ids.length === 2) // the old one stops last
+  const after = await eventually(containers, ids => ids.length === 2)
   expect(after.filter(id => before.includes(id))).toEqual([])
   await expectNothingLost(tier, load)
 

@@ -1,4 +1,5 @@
 import { type IncomingMessage, request } from 'node:http'
+import { pipeline, Readable } from 'node:stream'
 import * as z from 'zod'
 import { hasCode, JobQueue, messageOf } from '../../tools/index.ts'
 import { EngineError, EngineUnreachableError } from '../errors.ts'
@@ -32,7 +33,7 @@ type Query = Readonly<Record<string, string | number | undefined>>
 
 interface RequestOptions {
   readonly query?: Query
-  /** The request body. It is sent as JSON. */
+  /** The request body. It is sent as JSON, unless it is a stream. */
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal | undefined
@@ -126,7 +127,7 @@ export class DockerClient {
       value === undefined ? [] : [[key, String(value)] as [string, string]],
     )
     const parameters = new URLSearchParams(given).toString()
-    const content = body === undefined ? undefined : JSON.stringify(body)
+    const content = body === undefined || body instanceof Readable ? undefined : JSON.stringify(body)
     return new Promise((resolve, reject) => {
       const sent = request({
         socketPath: this.#socketPath,
@@ -145,7 +146,8 @@ export class DockerClient {
         if (statusCode < 400) return resolve(response)
         this.#read(response).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)
       })
-      sent.end(content)
+      if (body instanceof Readable) pipeline(body, sent, () => undefined)
+      else sent.end(content)
     })
   }
 

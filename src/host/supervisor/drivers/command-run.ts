@@ -91,8 +91,11 @@ export class CommandRun {
 
   async #start(how: 'start' | 'adopt'): Promise<void> {
     try {
-      if (how === 'start') await this.#runtime.start(this.#spec, this.#startAbort.signal)
-      else if ((await this.#runtime.find()) === undefined)
+      if (how === 'start') {
+        if (this.#runtime.prepare)
+          await this.#runtime.prepare(this.#spec, true, this.#startAbort.signal)
+        await this.#runtime.start(this.#spec, this.#startAbort.signal)
+      } else if ((await this.#runtime.find()) === undefined)
         this.#exit.resolve(this.#runtime.missedEnd ?? { code: 'exited', status: undefined })
       this.#runtime.saveRecord({ wasReady: false, mustRestart: false })
     } catch (failure) {

@@ -5,6 +5,7 @@ import { StateDirError } from '../errors.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import { PRE_DEPLOY_SUFFIX, replicaName, RUN_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
+import { VolumeGuard } from './container/volume-guard.ts'
 import type { ServicePaths } from './process/launch.ts'
 import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
@@ -24,11 +25,13 @@ export interface SupervisorConfig {
  */
 export class Runtimes {
   readonly engine: DockerClient
+  readonly volumes: VolumeGuard
   readonly #config: SupervisorConfig
 
   constructor(config: SupervisorConfig) {
     this.#config = config
     this.engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
+    this.volumes = new VolumeGuard(this.engine)
   }
 
   /**
@@ -48,7 +51,7 @@ export class Runtimes {
       isContainerRunning(paths.record) ??
       (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
     return isContainer
-      ? new ContainerRuntime(key, spec, paths, this.engine, deps, events)
+      ? new ContainerRuntime(key, spec, paths, this, deps, events)
       : new ProcessRuntime(spec, paths, deps, events)
   }
 

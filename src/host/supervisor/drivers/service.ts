@@ -17,6 +17,7 @@ import { StopTimes, type Urgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
+import { hasNewConfigAfter } from '../replace-policy.ts'
 import {
   isBroken,
   isRunaway,
@@ -24,7 +25,7 @@ import {
   repeatedUseOf,
   type ReplaceCause,
 } from '../replacement.ts'
-import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
+import type { Instance, ReleaseOptions, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import { endpointOf, type Owner, saysWhenReady, type ServiceSpec, withFreePorts } from '../spec.ts'
 import { logNewState } from '../state-log.ts'
@@ -65,6 +66,9 @@ export class Service implements ManagedService {
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
+  holdsData = false
+  /** True until the supervisor knows whether an earlier agent has left an instance. */
+  isUnknown = true
   /** True during adoption and removal. The supervisor takes no steps for a busy service. */
   isBusy = true
   /** Resolves when the last start has succeeded or failed. */
@@ -298,6 +302,13 @@ export class Service implements ManagedService {
     this.#apply(this.#core.start())
   }
 
+  /** Sets `holdsData`. In doubt, the instance has data. */
+  async lookForData(next: ServiceSpec): Promise<void> {
+    this.holdsData =
+      (await this.#runtime.mustStopFirst?.(next, hasNewConfigAfter(this, next)).catch(() => true)) ===
+      true
+  }
+
   /** Reports once why a stopped service is not started yet. */
   reportWait(reason: ServiceReason): void {
     if (this.#core.reason?.code !== reason.code) this.#apply(this.#core.setWaitReason(reason))
@@ -322,8 +333,8 @@ export class Service implements ManagedService {
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
-  /** Ends the supervision, but not the process. `remove` also deletes the service's files. */
-  async release(options: { readonly remove: boolean }): Promise<void> {
+  /** Ends the supervision, but not the process. */
+  async release(options: ReleaseOptions): Promise<void> {
     this.#isReleasing = true
     this.#startAbort.abort()
     // If a process is just starting, its record must be saved for the next agent.
@@ -338,7 +349,7 @@ export class Service implements ManagedService {
   }
 
   async #adopt(): Promise<void> {
-    const found = await this.#runtime.find()
+    const found = await this.#runtime.find().finally(() => (this.isUnknown = false))
     if (found === undefined) return this.#adoptEnd()
     const { instance, wasReady, outdatedSpec, port, published, mustRestart } = found
     if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port }
@@ -419,13 +430,13 @@ export class Service implements ManagedService {
     this.spec = withFreePorts(this.spec, () => freePort(this.#deps.random))
     try {
       await this.#finishing
+      const ports = await this.#runtime.prepare?.(this.spec, this.hasNewConfig, this.#startAbort.signal)
+      if (ports !== undefined) this.spec = { ...this.spec, ...ports }
       await this.#deps.beforeStart?.()
       if (this.state === 'quarantined') return
       if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
       await untilPortIsFree(this.spec, this.#deps.clock)
-      // After a crash or a boot, a registry that refuses must not keep the service down.
-      const spec = this.hasNewConfig ? this.spec : { ...this.spec, pull_policy: undefined }
-      this.#instance = await this.#runtime.start(spec, this.#startAbort.signal)
+      this.#instance = await this.#runtime.start(this.spec, this.#startAbort.signal)
       this.#apply(this.#core.spawned(this.#nowMs()))
     } catch (failure) {
       if (this.#isReleasing && this.state !== 'stopping') return // the next agent starts it

@@ -31,7 +31,7 @@ import {
   type ServiceSpec,
 } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { type Difference, nextSteps, type Step } from '../steps.ts'
+import { type Difference, nextSteps, replacedWriterOf, type Step } from '../steps.ts'
 import { WantedServices } from '../wanted-services.ts'
 import { EndFile } from './end-file.ts'
 import {
@@ -565,7 +565,7 @@ export class Supervisor implements AsyncDisposable {
     for (const service of added) {
       const others = this.#othersOf(service)
       if (service.state !== 'stopped' || !others.some(other => added.includes(other))) continue
-      await service.release({ remove: true })
+      await service.release({ remove: true, startsAgain: true })
       this.#services.delete(service.key)
     }
   }
@@ -640,8 +640,9 @@ export class Supervisor implements AsyncDisposable {
     const specs = new Map(wanted.map(spec => [spec.name, spec]))
     const groups = groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
     const wantedBy = groupBy(wanted, ({ application = '' }) => application)
+    const writerFor = (spec: ServiceSpec) => replacedWriterOf(spec, this.#ownedBy(owner), specs)
     return [...groups].flatMap(([application, managed]) =>
-      nextSteps(wantedBy.get(application) ?? [], managed, canStopSafely, keepsRemoved),
+      nextSteps(wantedBy.get(application) ?? [], managed, canStopSafely, keepsRemoved, writerFor),
     )
   }
 
@@ -655,8 +656,22 @@ export class Supervisor implements AsyncDisposable {
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
       service.reportWait({ code: 'port-taken', port: step.port, holder: step.holder })
-    else if (step.kind === 'start-beside') void this.#addWanted(service)
+    else if (step.kind === 'wait-for-volume')
+      service.reportWait({ code: 'volume-taken', holder: step.holder })
+    else if (step.kind === 'start-beside') void this.#startBeside(service)
     else if (step.kind === 'stop') void this.#stopWithinBudget(service)
+  }
+
+  async #startBeside(service: Service): Promise<void> {
+    const next = this.#wanted.find(service.owner, service.spec.name)
+    if (next !== undefined && service.status.instance?.isContainer) {
+      service.isBusy = true
+      await service.lookForData(next)
+      service.isBusy = false
+      this.#schedule()
+      if (service.holdsData || !service.status.difference || this.#isEnding(service.owner)) return
+    }
+    await this.#addWanted(service)
   }
 
   async #stopWithinBudget(service: Service): Promise<void> {
@@ -709,7 +724,9 @@ export class Supervisor implements AsyncDisposable {
    */
   async #remove(service: Service): Promise<void> {
     service.isBusy = true
-    await service.release({ remove: true })
+    const next = this.#wanted.find(service.owner, service.spec.name)
+    const startsAgain = next?.image !== undefined && this.#othersOf(service).length === 0
+    await service.release({ remove: true, startsAgain })
     this.#services.delete(service.key)
     if (this.#isEnding(service.owner)) return
     await this.#addWanted(service)
@@ -772,7 +789,9 @@ export class Supervisor implements AsyncDisposable {
   async #close(options: { readonly remove: boolean }): Promise<void> {
     this.#ended.abort()
     this.#portCheck?.cancel()
-    await Promise.all([...this.#services.values()].map(service => service.release(options)))
+    await Promise.all(
+      [...this.#services.values()].map(service => service.release({ ...options, startsAgain: true })),
+    )
     await Promise.all([...this.#commands.values()].map(run => run.detach()))
     this.#services.clear()
     this.#isClosed = true

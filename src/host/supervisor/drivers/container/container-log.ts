@@ -41,9 +41,10 @@ export class ContainerLog {
     this.#share = new TimeShare(clock)
   }
 
-  /** Forgets the time of the last line, because a new container begins. */
-  begin(): void {
-    writeFileSync(this.#timePath, '', { mode: 0o600 })
+  /** Begins a run. A container that starts again still has the lines of its earlier runs. */
+  begin(isRestart = false): void {
+    const time = isRestart ? new Date(this.#clock.wallMs()).toISOString() : ''
+    writeFileSync(this.#timePath, time, { mode: 0o600 })
   }
 
   /**

@@ -1,10 +1,13 @@
 import { rmSync } from 'node:fs'
 import { constants } from 'node:os'
+import { dirname } from 'node:path'
+import * as z from 'zod'
 import {
   type Deps,
   identify,
   isAlive,
   messageOf,
+  portHolder,
   type ProcessIdentity,
   quoteLine,
   signalProcess,
@@ -12,10 +15,9 @@ import {
 } from '../../../../base/tools/index.ts'
 import {
   checkFailureOf,
-  Created,
   type DockerClient,
   EngineError,
-  InspectedContainer,
+  type InspectedContainer,
   pullImage,
   runHealthCheck,
 } from '../../../../base/docker/index.ts'
@@ -25,34 +27,23 @@ import type {
   FoundInstance,
   Instance,
   RecordedState,
+  ReleaseOptions,
   Runtime,
   RuntimeDeps,
   RuntimeEvents,
 } from '../../runtime.ts'
-import type { ServiceSpec } from '../../spec.ts'
+import { hashOf, type ServiceSpec } from '../../spec.ts'
 import type { ServicePaths } from '../process/launch.ts'
 import { LogTail } from '../../../logs/index.ts'
-import {
-  outdatedSpecOf,
-  parseRecord,
-  type ProcessRecord,
-  RecordFile,
-  recordOf,
-} from '../process/record.ts'
+import { outdatedSpecOf, type ProcessRecord, RecordFile, recordOf } from '../process/record.ts'
 import { ContainerLog } from './container-log.ts'
-import { aliasesOf, createOptions, healthTestOf } from './create-options.ts'
+import { healthTestOf } from './create-options.ts'
 import { cgroupOf, watchCgroup } from './cgroup.ts'
-import { cgroupParentOf } from './cgroup-parent.ts'
-import { makeNetwork } from './networks.ts'
+import { dataInLayer, dataInVolumes, inspect, ipOf, isMissing, recordIn } from './containers.ts'
+import { tryImage } from './image-trial.ts'
+import { namedPathsOf, ReplicaContainers } from './replica-containers.ts'
+import type { VolumeGuard } from './volume-guard.ts'
 
-/** The labels that name the agent and the service of a container. */
-const AGENT_LABEL = 'muster.agent'
-const SERVICE_LABEL = 'muster.service'
-/**
- * The label that holds a copy of the `ProcessRecord`. The next agent reads it if this agent is killed
- * before it has saved the record file.
- */
-const RECORD_LABEL = 'muster.record'
 /**
  * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,
  * the lowest that `parseRecord` accepts.
@@ -78,8 +69,8 @@ const HEALTH_MS_MAX = 30_000
  */
 export class ContainerRuntime implements Runtime {
   readonly #spec: ServiceSpec
-  /** The service's name, or `NAME.b` for a second instance. */
-  readonly #key: string
+  readonly #containers: ReplicaContainers
+  readonly #volumes: VolumeGuard
   readonly #paths: ServicePaths
   readonly #engine: DockerClient
   readonly #deps: Deps
@@ -90,7 +81,13 @@ export class ContainerRuntime implements Runtime {
   readonly #released = new AbortController()
   #record: ProcessRecord | undefined
   #id: string | undefined
-  /** Resolves when the containers of the last run have been removed. */
+  /** The container whose files the next start gets. */
+  #former: InspectedContainer | undefined
+  /** True from a start of the former container until it is ready. An old pid file or a deleted network can keep it from that. */
+  #hasRestartFailed = false
+  /** The id of the image that has failed its trial. */
+  #failedImage: string | undefined
+  /** Resolves when the containers of earlier runs have been removed. */
   #cleaning: Promise<void> = Promise.resolve()
   #health: { readonly problem: string | undefined; readonly untilMs: number } | undefined
 
@@ -98,11 +95,12 @@ export class ContainerRuntime implements Runtime {
     key: string,
     spec: ServiceSpec,
     paths: ServicePaths,
-    engine: DockerClient,
+    { engine, volumes }: { engine: DockerClient; volumes: VolumeGuard },
     deps: RuntimeDeps,
     events: RuntimeEvents,
   ) {
-    this.#key = key
+    this.#containers = new ReplicaContainers(engine, dirname(paths.record), key, deps)
+    this.#volumes = volumes
     this.#spec = spec
     this.#paths = paths
     this.#engine = engine
@@ -123,43 +121,77 @@ export class ContainerRuntime implements Runtime {
     return { instance: this.#watch(id, record), wasReady, mustRestart, port, published, outdatedSpec }
   }
 
-  async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
+  async prepare(spec: ServiceSpec, hasNewConfig: boolean, signal: AbortSignal) {
+    await this.#cleaning
+    const containers = this.#containers
+    let all = await containers.list(spec)
+    // Somebody else has started it, or the engine was away when it should end.
+    for (const { Id } of all.filter(each => each.State.Running && containers.isOwn(each))) {
+      await this.#engine.tell('POST', `/containers/${Id}/stop`)
+      all = await containers.list(spec)
+    }
+    let former = containers.formerOf(spec, all)
+    // After a crash or a boot, a registry that refuses must not keep the service down.
+    if (former === undefined || hasNewConfig || this.#hasRestartFailed) {
+      const image = await this.#pull(spec, hasNewConfig, signal)
+      if (hasNewConfig && former?.Image !== image) former = undefined
+    }
+    this.#former = former
+    const { port = spec.port, published } = (former && recordIn(former)) ?? {}
+    const ports = [port ?? [], (published ?? []).map(({ outside }) => outside)].flat()
+    const areFree = () => ports.every(each => portHolder({ ip: spec.ip, port: each }) === undefined)
+    return former && !this.#hasRestartFailed && areFree() ? { port, published } : undefined
+  }
+
+  async start(given: ServiceSpec, signal: AbortSignal): Promise<Instance> {
     this.#tail.finish()
+    const record = recordOf(given, NO_PROCESS)
     try {
-      await pullImage(this.#engine, spec.image ?? '', spec.pull_policy === 'always', signal)
-      return await this.#engine.starts.run(() => this.#start(spec, signal))
+      const tagged = await this.#imageIdOf(given).catch(
+        failure => this.#former?.Image ?? Promise.reject(failure),
+      )
+      const id = this.#former?.Image ?? this.#unlessFailed(given, tagged)
+      // The name of an image can have moved on to a newer one.
+      const spec = id === tagged ? given : { ...given, image: id }
+      return await this.#volumes.start(
+        given,
+        { name: given.image ?? '', id },
+        {
+          trial: folders => this.#tryImage(spec, id, folders, signal),
+          start: () => this.#engine.starts.run(() => this.#start(spec, record, signal)),
+        },
+      )
     } catch (cause) {
       throw new LaunchError(messageOf(cause), { cause })
     }
   }
 
-  async #start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
+  async #start(spec: ServiceSpec, record: ProcessRecord, signal: AbortSignal): Promise<Instance> {
     signal.throwIfAborted()
-    let id: string | undefined
+    const former = this.#former
     try {
-      await this.#cleaning
-      await this.#removeAll()
-      for (const network of spec.networks ?? []) await makeNetwork(this.#engine, network)
-      const record = recordOf(spec, NO_PROCESS)
-      const labels = { ...this.#labels, [RECORD_LABEL]: JSON.stringify(record) }
-      // Two instances of a service can run at the same time, so the name has a random end.
-      const name = `${spec.name}-${Math.floor(this.#deps.random.float() * 16 ** 6).toString(16)}`
-      const created = await this.#engine.ask('POST', '/containers/create', Created, {
-        query: { name },
-        body: createOptions(spec, labels, await cgroupParentOf(spec, this.#engine)),
-      })
-      id = created.Id
-      for (const network of spec.networks?.slice(1) ?? [])
-        await this.#engine.tell('POST', `/networks/${encodeURIComponent(network)}/connect`, {
-          body: { Container: id, EndpointConfig: { Aliases: aliasesOf(spec) } },
-        })
-      this.#output.begin()
+      const id = await this.#containers.prepare(spec, record, former, this.#hasRestartFailed)
+      this.#hasRestartFailed = id === former?.Id
+      this.#output.begin(id === former?.Id)
       await this.#engine.tell('POST', `/containers/${id}/start`)
-      return this.#watch(id, withContainer(record, await this.#inspect(id)))
+      const instance = this.#watch(id, withContainer(record, await inspect(this.#engine, id)))
+      this.#cleaning = this.#containers.sweep(spec, id, former?.Id)
+      return instance
     } catch (failure) {
-      if (id !== undefined) await this.#remove(id)
+      await this.#containers.sweep(spec)
       throw failure
     }
+  }
+
+  async mustStopFirst(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean> {
+    if (this.#id === undefined) return false
+    const [container, named] = [await inspect(this.#engine, this.#id), namedPathsOf(next)]
+    if ((await dataInVolumes(container, named)).length > 0) return true
+    return (
+      recordIn(container)?.specHash === hashOf(next) &&
+      (await dataInLayer(this.#engine, container, named)).length > 0 &&
+      (!hasNewConfig || (await this.#pull(next, true, this.#released.signal)) === container.Image)
+    )
   }
 
   async readyProblem(): Promise<string | undefined> {
@@ -188,19 +220,69 @@ export class ContainerRuntime implements Runtime {
   saveRecord({ wasReady, mustRestart }: RecordedState): void {
     if (this.#record === undefined) return
     this.#recordFile.save({ ...this.#record, ready: wasReady, mustRestart })
+    if (wasReady) this.#hasRestartFailed = false
+    if (wasReady && this.#spec.isDatabase) void this.#noteReady(this.#record)
   }
 
-  async release({ remove }: { readonly remove: boolean }): Promise<void> {
+  async release({ remove, startsAgain }: ReleaseOptions): Promise<void> {
     this.#released.abort()
     await this.#recordFile.close()
     this.#tail.close()
+    if (remove && !startsAgain) await this.#containers.sweep(this.#spec)
     if (remove)
       for (const path of [this.#paths.record, this.#paths.engineTime]) rmSync(path, { force: true })
   }
 
-  get #labels(): Record<string, string> {
-    // Several agents on one host have different directories.
-    return { [AGENT_LABEL]: this.#paths.record.replace(/\/[^/]*$/, ''), [SERVICE_LABEL]: this.#key }
+  /** @returns the id of the image that should run */
+  async #pull(spec: ServiceSpec, hasNewConfig: boolean, signal: AbortSignal): Promise<string> {
+    await pullImage(
+      this.#engine,
+      spec.image ?? '',
+      hasNewConfig && spec.pull_policy === 'always',
+      signal,
+    )
+    return this.#unlessFailed(spec, await this.#imageIdOf(spec))
+  }
+
+  async #imageIdOf({ image = '' }: ServiceSpec): Promise<string> {
+    const path = `/images/${encodeURIComponent(image)}/json`
+    return (await this.#engine.ask('GET', path, z.object({ Id: z.string() }))).Id
+  }
+
+  /** No deploy takes the change back if only a tag such as `latest` has moved. */
+  #unlessFailed(spec: ServiceSpec, image: string): string {
+    return image === this.#failedImage ? (this.#volumes.formerImageOf(spec) ?? image) : image
+  }
+
+  async #tryImage(
+    spec: ServiceSpec,
+    image: string,
+    folders: string[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { test = '', timeout = HEALTH_MS_MAX } = spec.healthcheck ?? {}
+    this.#deps.log.info({ image: spec.image }, 'trying a new image of a database, without clients')
+    this.#output.begin()
+    this.#failedImage = image
+    await tryImage(spec, folders, {
+      engine: this.#engine,
+      clock: this.#deps.clock,
+      signal,
+      follow: id => this.#output.follow(id, signal),
+      checkHealth: id => this.#runTest(id, healthTestOf(test), timeout).catch(messageOf),
+    }).finally(() => this.#tail.finish())
+    this.#failedImage = undefined
+  }
+
+  async #noteReady(record: ProcessRecord): Promise<void> {
+    const spec = this.#spec
+    try {
+      const { Image: id } = await inspect(this.#engine, record.containerId ?? '')
+      if (this.#record === record && record.specHash === hashOf(spec))
+        await this.#volumes.noteReady(spec, { name: spec.image ?? '', id })
+    } catch (failure) {
+      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot note which image runs on a volume')
+    }
   }
 
   /**
@@ -211,14 +293,15 @@ export class ContainerRuntime implements Runtime {
     const saved = this.#recordFile.read()
     if (saved?.containerId !== undefined && isAlive(saved)) return saved
     try {
-      const found = await this.#ownContainers()
+      const found = (await this.#containers.list(this.#spec)).filter(each =>
+        this.#containers.isOwn(each),
+      )
       // A run may have ended while no agent ran. The engine still has its output and its exit status.
       const runId = this.#spec.isRun && saved?.containerId
       const running = found.find(({ Id, State }) => State.Running || Id === runId)
-      for (const { Id } of found) if (Id !== running?.Id) await this.#remove(Id)
       if (running === undefined) return undefined
       const isSaved = saved?.pid === running.State.Pid
-      const record = isSaved ? saved : parseRecord(running.Config.Labels?.[RECORD_LABEL] ?? '')
+      const record = isSaved ? saved : recordIn(running)
       return withContainer(record ?? recordOf(this.#spec, NO_PROCESS), running)
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot look for the containers of a service')
@@ -226,48 +309,33 @@ export class ContainerRuntime implements Runtime {
     }
   }
 
-  async #ownContainers(): Promise<InspectedContainer[]> {
-    const label = Object.entries(this.#labels).map(([name, value]) => `${name}=${value}`)
-    const query = { all: 1, filters: JSON.stringify({ label }) }
-    const found = await this.#engine.ask('GET', '/containers/json', Created.array(), { query })
-    const inspected = await Promise.all(
-      found.map(({ Id }) =>
-        this.#inspect(Id).catch((failure: unknown) => {
-          if (!isMissing(failure)) throw failure
-          return undefined // it has just been removed
-        }),
-      ),
-    )
-    return inspected.filter(container => container !== undefined)
-  }
-
-  #inspect(id: string): Promise<InspectedContainer> {
-    return this.#engine.ask('GET', `/containers/${id}/json`, InspectedContainer)
-  }
-
   #watch(id: string, record: ProcessRecord): Instance {
     const { pid, containerIp } = record
     this.#record = record
     this.#id = id
     void this.#reportEnd(id, record)
-    return { id, pid, isContainer: true, ...(containerIp !== undefined && { containerIp }) }
+    return {
+      id: `${id}-${pid}`,
+      pid,
+      isContainer: true,
+      containerId: id,
+      ...(containerIp !== undefined && { containerIp }),
+    }
   }
 
-  async #reportEnd(id: string, mainProcess: ProcessIdentity): Promise<void> {
+  async #reportEnd(id: string, mainProcess: ProcessRecord): Promise<void> {
     const stopWatching = watchCgroup(mainProcess.pid, () => this.#events.ending())
     const reason = await this.#untilEnded(id, mainProcess)
     stopWatching()
-    if (reason !== undefined) this.#onEnd(id, reason)
+    // `#abandon` may have reported it already.
+    if (reason !== undefined && this.#record === mainProcess) this.#onEnd(reason)
   }
 
-  #onEnd(id: string, reason: ServiceReason): void {
-    if (this.#id !== id) return // `#abandon` has already reported it
+  #onEnd(reason: ServiceReason): void {
     this.#id = undefined
     this.#record = undefined
     this.#health = undefined
     this.#recordFile.save(undefined)
-    // Also removes what a killed agent has left.
-    this.#cleaning = this.#removeAll().catch(() => undefined)
     this.#tail.finish()
     this.#events.ended(reason)
   }
@@ -286,7 +354,7 @@ export class ContainerRuntime implements Runtime {
         // If the engine cannot read the log, it can still tell the end.
         isOutputComplete ||= await this.#output.follow(id, signal).then(hasEnded, () => false)
         if (signal.aborted) break
-        const { State } = await this.#inspect(id)
+        const { State } = await inspect(this.#engine, id)
         if (!State.Running) return reasonOf(State)
         if (State.Pid !== mainProcess.pid) return { code: 'exited', status: undefined }
       } catch (failure) {
@@ -302,12 +370,14 @@ export class ContainerRuntime implements Runtime {
   async #kill(id: string, signal: NodeJS.Signals): Promise<void> {
     const { clock, log } = this.#deps
     const untilMs = signal === 'SIGKILL' ? clock.nowMs() + KILL_MS_MAX : Number.POSITIVE_INFINITY
-    while (this.#id === id && !this.#released.signal.aborted) {
+    const record = this.#record
+    while (this.#record === record && !this.#released.signal.aborted) {
       try {
         const options = { query: { signal }, timeoutMs: KILL_MS_MAX }
         return await this.#engine.tell('POST', `/containers/${id}/kill`, options)
       } catch (failure) {
         if (failure instanceof EngineError && failure.status < 500) return // it does not run any more
+        if (this.#record !== record) return
         if (clock.nowMs() >= untilMs) return this.#abandon(id)
         log.warn({ signal, reason: messageOf(failure) }, 'cannot signal a container; trying again')
         await sleep(clock, RETRY_MS)
@@ -325,27 +395,10 @@ export class ContainerRuntime implements Runtime {
     try {
       if (this.#record !== undefined) signalProcess(this.#record, 'SIGKILL')
     } catch (failure) {
-      // The next start of the service removes the container.
+      // The next start of the service stops the container.
       this.#deps.log.error({ ...fields, reason: messageOf(failure) }, 'a container runs on')
     }
-    this.#onEnd(id, { code: 'killed', signal: 'SIGKILL' })
-  }
-
-  /** @throws EngineUnreachableError */
-  async #removeAll(): Promise<void> {
-    for (const { Id } of await this.#ownContainers()) await this.#remove(Id)
-  }
-
-  async #remove(id: string): Promise<void> {
-    await this.#engine
-      .tell('DELETE', `/containers/${id}`, { query: { force: 1, v: 1 } })
-      .catch((failure: unknown) => {
-        if (!isMissing(failure))
-          this.#deps.log.warn(
-            { reason: messageOf(failure) },
-            'cannot remove a container that has ended',
-          )
-      })
+    this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
   }
 
   /** Runs a health check in the container. @returns the problem, or undefined if the check passes */
@@ -368,21 +421,12 @@ export class ContainerRuntime implements Runtime {
 
 /** Adds the id, the main process and the address of a container to its record. */
 function withContainer(record: ProcessRecord, container: InspectedContainer): ProcessRecord {
-  const { Id, State, NetworkSettings } = container
+  const { Id, State } = container
   const known = { ...record, isContainer: true, containerId: Id }
   // An agent in a container may see another process with this pid, and may have no way to the address.
   const identity = cgroupOf(State.Pid).includes(Id) ? identify(State.Pid) : undefined
   if (identity === undefined) return { ...known, ...NO_PROCESS, pid: State.Pid, containerIp: undefined }
-  const addresses = Object.values(NetworkSettings?.Networks ?? {}).map(network => network.IPAddress)
-  return {
-    ...known,
-    ...identity,
-    containerIp: [NetworkSettings?.IPAddress, ...addresses].find(Boolean),
-  }
-}
-
-function isMissing(failure: unknown): boolean {
-  return failure instanceof EngineError && failure.status === 404
+  return { ...known, ...identity, containerIp: ipOf(container) }
 }
 
 /** Explains why a container has ended. After a signal, a program's exit status is 128 plus the signal's number. */

@@ -15,7 +15,8 @@ export function createOptions(
   spec: ServiceSpec,
   labels: Readonly<Record<string, string>>,
   slice?: string,
-): object {
+  inherited: readonly { readonly volume: string; readonly path: string }[] = [],
+) {
   const { image, entrypoint, user, cwd, healthcheck, networks = [], containerPort } = spec
   const command = wordsOf(spec.command)
   const variables = {
@@ -40,6 +41,9 @@ export function createOptions(
       OomScoreAdj: oomScoreOf(spec),
       LogConfig: { Type: 'json-file', Config: LOG_FILES },
       Binds: spec.volumes ?? [],
+      ...(inherited.length > 0 && {
+        Mounts: inherited.map(({ volume, path }) => ({ Type: 'volume', Source: volume, Target: path })),
+      }),
       NetworkMode: network,
       PortBindings: bindingsOf(ports),
       ...(spec.mem_limit !== undefined && { Memory: spec.mem_limit, MemorySwap: spec.mem_limit }),

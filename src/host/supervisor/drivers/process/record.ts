@@ -17,6 +17,7 @@ import {
   placeholderSpec,
   type ServiceEndpoint,
   type ServiceSpec,
+  writtenVolumesOf,
 } from '../../spec.ts'
 import type { PublishedPort } from '../../container-schema.ts'
 import type { RuntimeDeps } from '../../runtime.ts'
@@ -39,6 +40,9 @@ export interface ProcessRecord extends ProcessIdentity {
    */
   readonly registeredPort?: number | undefined
   readonly published?: ServiceSpec['published']
+  /** The volumes that it writes to. */
+  readonly volumes?: readonly string[] | undefined
+  readonly ephemeral?: readonly string[] | undefined
   /** True if an operator has asked for a new instance. */
   readonly mustRestart?: boolean
   /** The shim: the parent shell that saves the exit status. See `shim.ts`. */
@@ -153,6 +157,8 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
     port: spec.hasAutoPort ? spec.port : undefined,
     registeredPort: spec.register && spec.port,
     published: spec.published,
+    volumes: writtenVolumesOf(spec),
+    ephemeral: spec.ephemeral,
   }
 }
 
@@ -169,7 +175,13 @@ export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): Servic
   if (specHash === hashOf(spec) && isSamePort) return undefined
   const placeholder = placeholderSpec(spec.name)
   const stop = { ...placeholder.stop, signal: stopSignal, timeout: stopTimeoutMs }
-  return { ...placeholder, ...(registeredPort && { port: registeredPort }), ...serves, stop }
+  return {
+    ...placeholder,
+    ...(registeredPort && { port: registeredPort }),
+    ...serves,
+    stop,
+    recordedVolumes: record.volumes,
+  }
 }
 
 /** Checks the text of a record. @returns undefined if it is damaged */
@@ -197,6 +209,8 @@ export function parseRecord(text: string): ProcessRecord | undefined {
     port: typeof port === 'number' ? port : undefined,
     registeredPort: typeof registeredPort === 'number' ? registeredPort : undefined,
     published: Array.isArray(record.published) ? record.published.filter(isPublished) : undefined,
+    volumes: Array.isArray(record.volumes) ? record.volumes.map(String) : undefined,
+    ephemeral: Array.isArray(record.ephemeral) ? record.ephemeral.map(String) : undefined,
     mustRestart: mustRestart === true,
     shim: isIdentity(record.shim) ? record.shim : undefined,
     isContainer: isContainer === true,
