@@ -11,18 +11,15 @@ export {
   APPLICATION_FILE,
   APPLICATION_KEYS,
   type ApplicationSpec,
-  dataPathsOf,
   fileOptionOf,
   findHost,
   type HostSpec,
-  isContainer,
   labelOf,
   poolOf,
   readApplication,
   type ServerFiles,
   textsIn,
   VARIABLES_FILE,
-  writableVolumesOf,
 } from './file/file.ts'
 export { pathsInCode } from './file/paths.ts'
 export { packageOf, type Runtime, runtimeOf, RUNTIMES_FOLDER } from './file/runtimes.ts'
@@ -36,11 +33,10 @@ export {
   dockerBuildOf,
   imageNameOf,
   isApartFromCode,
-  isDatabase,
-  ownNameOf,
   type PlacedHost,
   releaseFor,
   secretsPartOf,
 } from './release/release.ts'
 export { type UnsetVariable, withSecrets } from './release/secrets.ts'
 export { closedFoldersOf, HASHED } from './release/servers.ts'
+export { volumesToday, withVolumes } from './release/volumes.ts'

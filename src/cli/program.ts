@@ -35,6 +35,11 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
         "run a command once, with a service's code, user and variables; or a scheduled service",
       load: () => import('./commands/run.ts'),
     },
+    {
+      usage: 'volumes [application]',
+      description: "list an application's volumes and the files that are set aside, or delete one",
+      load: () => import('./commands/volumes.ts'),
+    },
   ],
   'Every day': [
     {

@@ -6,10 +6,12 @@ import {
   applicationsIn,
   type ReleaseSet,
   readRelease,
+  runsDatabase,
   savedReleaseSetOf,
   settingsOf,
   splitWritableLayers,
 } from '../replicas/applications/index.ts'
+import { pathsOf } from '../replicas/applications/schema.ts'
 import { contestedNames } from './contested-names.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
@@ -18,15 +20,17 @@ import { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
 
 export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
 
+type OfApplication = Pick<
+  ServiceSpec,
+  'application' | 'applicationFolder' | 'isDatabase' | 'writableLayer' | 'secrets'
+>
+
 interface ReadReleaseSets {
   readonly releaseSets: ReleaseSets
   readonly sources: readonly SettingsSource[]
   readonly secrets: readonly string[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
-  readonly applications: ReadonlyMap<
-    string,
-    Pick<ServiceSpec, 'application' | 'writableLayer' | 'secrets'>
-  >
+  readonly applications: ReadonlyMap<string, OfApplication>
 }
 
 /**
@@ -41,7 +45,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data ?? ''
   const releaseSets: Record<string, ReleaseSet> = {}
   const sources: SettingsSource[] = []
-  const applications = new Map<string, Pick<ServiceSpec, 'application' | 'writableLayer' | 'secrets'>>()
+  const applications = new Map<string, OfApplication>()
   const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   // Another order would be another file for HAProxy, and cost a reload.
@@ -73,6 +77,8 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       for (const [service, writableLayer] of writableLayers)
         applications.set(service, {
           application: name,
+          applicationFolder: pathsOf(stateDir, name).folder,
+          isDatabase: runsDatabase(value.services[service] ?? {}),
           secrets: read.secrets,
           ...(writableLayer && { writableLayer }),
         })

@@ -394,7 +394,10 @@ async function restore(): Promise<void> {
   await destroy(second)
   await setUp(third)
   await writeExample(third)
-  assert.match(await type('shop', 'deploy', 1), /db has no data on 203.0.113.12.*--empty db/)
+  assert.match(
+    await type('shop', 'deploy', 1),
+    /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--abandon '?data@1/,
+  )
   const guide =
     /## Restore the database[^]*?```sh\n([^]*?)```/.exec(
       readFileSync('docs/guides/backups.md', 'utf8'),

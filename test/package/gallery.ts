@@ -70,7 +70,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       const moved = `sed 's/^    data:/    hosts: [web-1]\\n&/' muster.yaml >moved && mv muster.yaml kept && mv moved muster.yaml`
       assert.match(
         await type(`${moved}; ! muster deploy && mv kept muster.yaml`),
-        /web has no data on web-1/,
+        /DATA_DIR on lb-1 has the data of web.*DATA_DIR on web-1 in its place/,
       )
     },
   },

@@ -218,9 +218,17 @@ async function containers(): Promise<void> {
   await check("the first application cannot signal a neighbour's database", async () =>
     assert.match(await hack('blog', `kill -0 ${pid}`), /not permitted/),
   )
-  await check('--clean kills no database', async () => {
-    for (const name of ['blog', 'shop']) await type(name, 'deploy', '--clean', '--watch-for=0')
+  await check("--clean kills no neighbour's database", async () => {
+    await type('blog', 'deploy', '--clean', '--watch-for=0')
     assert.equal(await database(), pid)
+  })
+  await check('--clean gives its own database a new container, with the same rows', async () => {
+    const query = (sql: string) => host.sh(`docker exec -u postgres $(docker ps -q) psql -Atc '${sql}'`)
+    await query('create table orders as select 42')
+    const container = await host.sh('docker ps -q')
+    await type('shop', 'deploy', '--clean', '--watch-for=0')
+    assert.notEqual(await host.sh('docker ps -q'), container)
+    assert.equal(await eventually(() => query('table orders'), Boolean), '42')
   })
 }
 

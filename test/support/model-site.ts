@@ -1,6 +1,6 @@
 /** Hosts in memory, for the tests of the planner. Each step changes the facts as it does on a real host. */
 import { createHash } from 'node:crypto'
-import { readApplication, withSecrets, writableVolumesOf } from '../../src/application/index.ts'
+import { readApplication, withSecrets } from '../../src/application/index.ts'
 import { assert } from '../../src/base/tools/index.ts'
 import {
   execute,
@@ -10,7 +10,6 @@ import {
   planFor,
   type Step,
 } from '../../src/deploy/index.ts'
-import { volumesToFind } from '../../src/deploy/plan/data.ts'
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
 import { neighboursToAsk } from '../../src/deploy/plan/neighbours.ts'
 import { hostsToDial } from '../../src/deploy/plan/network.ts'
@@ -19,8 +18,16 @@ import { siteOf } from '../../src/deploy/plan/site.ts'
 import type { Delivery, Switch } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
-import { historyBefore } from '../../src/replicas/applications/application.ts'
-import { type Deploy, pathsOf, type Release } from '../../src/replicas/applications/schema.ts'
+import { bringsDatabases, historyBefore } from '../../src/replicas/applications/application.ts'
+import { releasesOf } from '../../src/replicas/applications/release-set.ts'
+import { NO_VOLUMES, sourceOf, withDeploy } from '../../src/replicas/applications/volumes.ts'
+import { volumesOf } from '../../src/host/supervisor/index.ts'
+import type {
+  Deploy,
+  Release,
+  VolumeTable,
+  WrittenFiles,
+} from '../../src/replicas/applications/schema.ts'
 
 const MUSTER = { version: '1.0.0', digest: 'own' }
 export const WEB = { build: 'make', command: 'serve', domains: 'shop.example.org' }
@@ -28,7 +35,9 @@ export const DB = { image: 'postgres', port: 5432, volumes: ['data:/data'] }
 
 /** A command of the operator. */
 export interface ModelCommand
-  extends Partial<Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'mayRestart' | 'mayBeEmpty'>> {
+  extends Partial<
+    Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'mayRestart' | 'consents' | 'setsAside' | 'moveFrom'>
+  > {
   /** Keys of the application's file. Default: `shop`, with the service `web`, on all hosts. */
   readonly file?: object
   readonly variables?: Record<string, string>
@@ -45,14 +54,17 @@ interface ModelApplication {
   stored: Map<string, Release>
   trees: string[]
   salt?: string | undefined
-  databases?: Release | undefined
+  databases?: string
+  volumes: VolumeTable
+  written: WrittenFiles[]
 }
 
 export class ModelHost {
   readonly label: string
   readonly system: System
   readonly applications = new Map<string, ModelApplication>()
-  readonly volumes: string[] = []
+  /** The numbered rows in each volume, by its source. */
+  readonly volumes = new Map<string, number[]>()
   muster: Survey | undefined
   isDown = false
   /** The host says this in place of the truth. */
@@ -86,9 +98,24 @@ export class ModelHost {
   }
 
   application(name: string): ModelApplication {
-    const own = this.applications.get(name) ?? { complete: [], stored: new Map(), trees: [] }
+    const own = this.applications.get(name) ?? {
+      complete: [],
+      stored: new Map(),
+      trees: [],
+      volumes: NO_VOLUMES,
+      written: [],
+    }
     this.applications.set(name, own)
     return own
+  }
+
+  /** Returns the release that runs, with its databases. */
+  running(name: string): Release | undefined {
+    const { complete, stored, databases } = this.application(name)
+    return (
+      complete[0] &&
+      releasesOf({ complete: complete[0].release, databases }, id => stored.get(id) as Release).old
+    )
   }
 }
 
@@ -197,7 +224,15 @@ export class ModelSite {
       nodeRanges: [],
       ...given,
     }
-    const defaults = { user: 'ada', skipped: [], isForced: false, mayRestart: [], mayBeEmpty: [] }
+    const defaults = {
+      user: 'ada',
+      skipped: [],
+      isForced: false,
+      mayRestart: [],
+      consents: { abandon: [], confirm: [] },
+      setsAside: false,
+      moveFrom: [],
+    }
     return { kind: 'deploy', ...defaults, ...read, source, to, isClean, isFirst, ...options }
   }
 
@@ -232,7 +267,6 @@ export class ModelSite {
       fresh,
       built,
       ways: {},
-      volumes: {},
       neighbours: {},
       ...this.others,
     }
@@ -247,9 +281,6 @@ export class ModelSite {
         ip: system.ips[0] ?? '',
         from: from?.system.ips[0] ?? '',
       })),
-      volumes: byHost(hosts, host =>
-        volumesToFind(site, host).filter(name => this.host(host.label).volumes.includes(name)),
-      ),
       neighbours: Object.fromEntries(
         neighboursToAsk(site).map(name => [
           name,
@@ -262,7 +293,11 @@ export class ModelSite {
   #agentOf(label: string, name: string): Agent | undefined {
     const host = this.host(label)
     if (host.muster?.agent === undefined) return undefined
-    const { complete, stored, ...others } = host.application(name)
+    const { complete, stored, databases: _, ...others } = host.application(name)
+    const found = others.volumes.volumes.map(volume => {
+      const rows = host.volumes.get(sourceOf(host.agent.stateDir, name, volume.name))
+      return [volume.name, { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }]
+    })
     const [inCluster] = this.hosts
       .flatMap(each => each.application(name).complete)
       .sort((a, b) => b.number - a.number)
@@ -271,6 +306,19 @@ export class ModelSite {
     return {
       ...host.agent,
       ...others,
+      wallMs: (this.#count + 1) * 10_000,
+      running: host.running(name),
+      found: Object.fromEntries(found),
+      otherVolumes: [...host.applications].flatMap(([application, { volumes }]) =>
+        volumes.volumes.length > 0
+          ? {
+              ...volumes,
+              volumes: volumes.volumes.filter(({ deploy }) => deploy === volumes.deploy),
+              application,
+              isRemoved: !host.running(application)?.origin,
+            }
+          : [],
+      ),
       application: {
         name,
         complete,
@@ -370,6 +418,9 @@ export class ModelSite {
     own.trees.push(...trees)
     own.stored.set(id, JSON.parse(JSON.stringify(release)))
     own.salt = salt ?? own.salt
+    const { volumes } = this.host(label)
+    for (const source of Object.values(release.settings.services).flatMap(volumesOf))
+      volumes.set(source, volumes.get(source) ?? [])
   }
 
   #complete(label: string, name: string, offer: Switch['offer']): void {
@@ -378,8 +429,8 @@ export class ModelSite {
     const [deploy, release] = [{ ...offer, atMs: 0 }, own.stored.get(offer.release)]
     assert(release, `${label} lacks the release`)
     own.complete = [deploy, ...historyBefore(deploy, own.complete)]
-    if (!offer.keepsDatabases) own.databases = release
-    host.volumes.push(...Object.values(release.settings.services).flatMap(writableVolumesOf))
-    if (release.dataPaths) host.volumes.push(pathsOf(host.agent.stateDir, name).data)
+    if (bringsDatabases(deploy, own)) own.databases = offer.release
+    own.volumes = withDeploy(own.volumes, offer.number, release)
+    own.written = []
   }
 }

@@ -12,7 +12,7 @@ import type { Firewall } from '../../host/firewall/index.ts'
 import { cgroupParentOf, variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
 import { electedAddressesOf } from '../../balancer/vip/schema.ts'
-import { Applications, singlePointsOf } from '../../replicas/applications/index.ts'
+import { Applications, DataReports, singlePointsOf } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NewNode } from './gossip.ts'
@@ -44,6 +44,8 @@ export function followReleases(
     scope,
   )
   const base64 = (key: Uint8Array | undefined) => key && Buffer.from(key).toString('base64')
+  const engine = new DockerClient(config.docker.socket)
+  const data = new DataReports({ stateDir: config.state_dir, engine, serf, peers: node.peers })
   components.add({
     api: {
       'GET /internal/application': ({ application }) => ({
@@ -59,6 +61,7 @@ export function followReleases(
           .map(({ name }) => name),
         hasFailoverHook: balancing && balancing.settings().failover.hook !== null,
         stateDir: config.state_dir,
+        dockerSocket: config.docker.socket,
         clusterKey: base64(keyring?.primary),
         balancerKey: base64(config.cluster.balancer_key),
       }),
@@ -96,6 +99,12 @@ export function followReleases(
           publicMembers: others.filter(isPublic).map(({ name }) => name),
         }
       },
+      'GET /internal/volumes': ({ application, isQuick }) => data.volumes(application, isQuick),
+      'GET /internal/own-volumes': async ({ application, isQuick }) => ({
+        volumes: await data.ownVolumes(application, isQuick),
+      }),
+      'GET /internal/data-findings': async () => ({ findings: await data.findings() }),
+      'GET /internal/own-data-findings': async () => ({ findings: await data.ownFindings() }),
       'POST /internal/firewall': () => firewall.update().then(() => ({})),
       'POST /internal/lease': request => applications.lease(request),
       'GET /internal/service-context': ({ service }) => contextOf(node, service),

@@ -15,11 +15,10 @@ import {
   watchMemoryLimits,
 } from '../../host/supervisor/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
-import type { Applications } from '../../replicas/applications/index.ts'
+import { type Applications, DiskWatch } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { DiskWatch } from '../drivers/disk-watch.ts'
 import { readMemoryWithSwap } from '../drivers/usage.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
 import { logsOf } from '../services/logs.ts'

@@ -1,7 +1,7 @@
 /** Proposes an application's first file from what its folder has. */
 import { posix } from 'node:path'
 import { joinNames, parseEnvFile, shell } from '../../base/tools/index.ts'
-import { isWithin } from '../file/paths.ts'
+import { isWithin } from '../../host/supervisor/index.ts'
 import { textsIn } from '../file/file.ts'
 import type { Project } from './project.ts'
 import { addCompose, COMPOSE_FILES, composeServicesOf, isApplication } from './compose.ts'

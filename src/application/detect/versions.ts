@@ -2,7 +2,8 @@
 import { posix } from 'node:path'
 import minVersion from 'semver/ranges/min-version.js'
 import validRange from 'semver/ranges/valid.js'
-import { type ApplicationSpec, isContainer } from '../file/file.ts'
+import { isContainer } from '../../replicas/applications/index.ts'
+import type { ApplicationSpec } from '../file/file.ts'
 import type { Project } from './project.ts'
 
 /** The least version that a file asks for. */

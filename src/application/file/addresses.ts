@@ -2,7 +2,8 @@
 import { createHash } from 'node:crypto'
 import { formatAddress } from '../../base/tools/index.ts'
 import { containerKeys } from '../../host/supervisor/schema.ts'
-import { type ApplicationService, type ApplicationSpec, isContainer, poolOf } from './file.ts'
+import { isContainer } from '../../replicas/applications/index.ts'
+import { type ApplicationService, type ApplicationSpec, poolOf } from './file.ts'
 
 /** The ports of hosts that lead into containers. Kubernetes has the same range for its node ports. */
 const HOST_PORTS = { first: 30_000, count: 2_768 }

@@ -1,5 +1,4 @@
 /** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus its name and its hosts. Pure. */
-import { posix } from 'node:path'
 import * as z from 'zod'
 import { PROTECTION_KEYS, visitorLimits } from '../../balancer/haproxy/config/schema.ts'
 import { hintFor, shell } from '../../base/tools/index.ts'
@@ -121,7 +120,7 @@ export const APPLICATION_KEYS = {
     )
     .optional()
     .describe(
-      'The service has data: it runs once, stays on its host, and stops before its next instance starts. The listed paths lead into `DATA_DIR`, so they outlast a deploy.',
+      'The service has data: it runs once, stays on its host, and stops before its next instance starts. The listed paths lead into `DATA_DIR`, so they outlast a deploy. `~/` is its HOME.',
     ),
   public_data: listOf('takes a path', ownPath)
     .optional()
@@ -302,18 +301,10 @@ export function readApplication(
   }
 }
 
-export function isContainer({ build, settings }: DeclaredService): boolean {
-  return typeof build === 'object' || settings.image !== undefined
-}
-
 /** True if a service runs on one host by default. Only `scale` says that each host may have its own volumes. */
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined
   return data !== undefined || (isSingle && writableVolumesOf(settings).length > 0)
-}
-
-export function dataPathsOf({ data, settings }: DeclaredService): string[] {
-  return typeof data === 'object' ? data.map(path => posix.join(settings.cwd ?? '.', path)) : []
 }
 
 /** Returns the names of the volumes, and the paths on the host, that a service writes to. */

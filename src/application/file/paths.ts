@@ -1,7 +1,6 @@
 /** Finds the files of a repository that the settings of its application name. Pure. */
-import { posix } from 'node:path'
 import { type NamedPath, type Path, pathsIn } from '../../config/index.ts'
-import { isWritable } from '../../host/supervisor/index.ts'
+import { isWithin, isWritable } from '../../host/supervisor/index.ts'
 import type { ApplicationService, ApplicationSpec } from './file.ts'
 import { FileSchema } from '../../config/schema.ts'
 
@@ -60,10 +59,4 @@ function pathsOfService({ name, settings, build, assets }: ApplicationService): 
   else if (assets !== undefined && !assets.startsWith('/'))
     paths.push(named(`${settings.cwd ?? '.'}/${assets}`, 'assets'))
   return paths
-}
-
-/** True if the relative `path` is `folder`, or lies in it. */
-export function isWithin(folder: string, path: string): boolean {
-  const start = posix.normalize(`${folder}/`)
-  return start === './' || posix.normalize(`${path}/`).startsWith(start)
 }

@@ -6,7 +6,7 @@ import { splitDomain } from '../../base/tools/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { type Path, pathsIn, resolvePaths } from '../../config/index.ts'
 import { pairs, serviceScale, splitScale, type WrittenService } from '../../host/supervisor/schema.ts'
-import { OWN_IMAGES } from '../../replicas/applications/index.ts'
+import { dataPathsOf, isContainer, isDatabase, OWN_IMAGES } from '../../replicas/applications/index.ts'
 import {
   pathsOf,
   type Release,
@@ -17,15 +17,7 @@ import {
 } from '../../replicas/applications/schema.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
-import {
-  dataPathsOf,
-  isContainer,
-  labelOf,
-  poolOf,
-  type ApplicationSpec,
-  type ApplicationService,
-  writableVolumesOf,
-} from '../file/file.ts'
+import { labelOf, poolOf, type ApplicationSpec, type ApplicationService } from '../file/file.ts'
 import { runtimeVariablesOf } from '../file/runtimes.ts'
 import { serverCommandOf } from './servers.ts'
 
@@ -224,11 +216,6 @@ function partOf(application: ApplicationSpec, service: ApplicationService): stri
   )
 }
 
-export function isDatabase({ settings }: ApplicationService): boolean {
-  if (settings.schedule !== undefined) return false
-  return settings.image !== undefined && writableVolumesOf(settings).length > 0
-}
-
 function settingsOf(
   application: ApplicationSpec,
   service: ApplicationService,
@@ -303,7 +290,7 @@ function settingsOf(
 }
 
 /** Named volumes and networks get the application's name, so two applications share none by chance. A path stays. */
-export function ownNameOf(application: string, name: string): string {
+function ownNameOf(application: string, name: string): string {
   return /^\w/.test(name) ? fullNameOf(application, name) : name
 }
 

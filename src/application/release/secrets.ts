@@ -13,22 +13,26 @@ import {
 } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
-import { pairs } from '../../host/supervisor/index.ts'
-import { splitWritableLayers } from '../../replicas/applications/index.ts'
+import { isWithin, mountsOf, pairs, serverMountsOf } from '../../host/supervisor/index.ts'
+import {
+  DATA_DIR,
+  dataPathsOf,
+  isContainer,
+  isDatabase,
+  splitWritableLayers,
+} from '../../replicas/applications/index.ts'
 import type { Release, Sections } from '../../replicas/applications/schema.ts'
 import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationService,
   type ApplicationSpec,
-  dataPathsOf,
-  isContainer,
   POOL_KEYS,
   poolOf,
   textsIn,
   writableVolumesOf,
 } from '../file/file.ts'
-import { checkPaths, isWithin } from '../file/paths.ts'
-import { isDatabase, releaseFor } from './release.ts'
+import { checkPaths } from '../file/paths.ts'
+import { releaseFor } from './release.ts'
 
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
@@ -119,6 +123,7 @@ export function withSecrets(
     return { ...service, domains, settings: { ...others, env: all } }
   })
   checkPaths(application, report)
+  checkVolumes(services, report)
   const sections = withPoolKeys(application, report, (key, value, path) => {
     if (key === 'redirect_from') return substitute(value, path, variables, report)
     if (key !== 'basic_auth' || !isRecord(value)) return value
@@ -209,7 +214,7 @@ function checkService(
     (data !== true || writableVolumesOf(settings).length === 0)
   )
     report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
-  if (dataPathsOf(service).some(path => /^(\.\/?$|\/)/.test(path)))
+  if (dataPathsOf(service).some(path => /^([.~]\/?$|\/)/.test(path)))
     report('data', 'takes files and folders in the code, and not all of it')
   if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
   if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
@@ -234,6 +239,28 @@ function checkService(
     report('domains', 'a service with a "schedule" takes no requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
     report('hosts', 'a service with data runs on one host; name it in "hosts"')
+}
+
+function checkVolumes(services: readonly ApplicationService[], report: Report): void {
+  const servers = services.flatMap(({ name, hosts, settings }) =>
+    serverMountsOf(settings).map(({ source }) => ({ name, hosts, source })),
+  )
+  for (const { name, hosts, source } of servers) {
+    const first = servers.find(
+      other => other.source === source && other.hosts.some(host => hosts.includes(host)),
+    )
+    if (first && first.name !== name)
+      report(
+        ['services', name, 'volumes'],
+        `${first.name} runs a database server on ${source}, and a second one would destroy the data. Use another volume, or only read this one, with :ro`,
+      )
+  }
+  for (const { name, settings } of services)
+    if (mountsOf(settings).some(({ source }) => source === DATA_DIR))
+      report(
+        ['services', name, 'volumes'],
+        `${DATA_DIR} is the volume of the processes; choose another name`,
+      )
 }
 
 /** Checks one host's settings, and points to the lines that the user has written. */

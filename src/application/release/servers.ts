@@ -1,9 +1,10 @@
 /** The commands of the services with `static` or `php`. Debian's nginx and Apache do the work, as the application's user. Pure. */
 import { posix } from 'node:path'
 import { splitDomain } from '../../base/tools/index.ts'
+import { isWithin } from '../../host/supervisor/index.ts'
+import { dataPathsOf } from '../../replicas/applications/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
-import { dataPathsOf, type ServerFiles } from '../file/file.ts'
-import { isWithin } from '../file/paths.ts'
+import type { ServerFiles } from '../file/file.ts'
 
 /**
  * Matches the files with a hash in their names, in the folders of Next.js, Nuxt, Astro, SvelteKit, Vite and Create React App.
@@ -73,7 +74,12 @@ function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredSe
 
 /** The data of other services counts, too. On a host without them, it is no link, and has what the repository has. */
 function closedDataOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
-  const paths = new Set(services.flatMap(dataPathsOf).map(path => seenFrom(service, path)))
+  const paths = new Set(
+    services
+      .flatMap(dataPathsOf)
+      .filter(path => !path.startsWith('~'))
+      .map(path => seenFrom(service, path)),
+  )
   return [...paths].filter(path => !openDataOf(service).some(open => isWithin(open, path)))
 }
 

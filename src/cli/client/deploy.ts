@@ -32,6 +32,7 @@ import { EMPTY_RELEASE, releaseNameOf } from '../../replicas/applications/schema
 import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { userName } from '../options/user-name.ts'
+import { volumesText } from '../output/data-text.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 import { formatOf, interruptSignal, type OutputOptions, print, printJson } from '../output/output.ts'
 import { filesOf, loadApplication, variables } from '../options/application-files.ts'
@@ -48,6 +49,10 @@ export const DEPLOY_OPTIONS = [
   ),
   option('--ignore-errors', 'switch even if the new servers answer requests with errors'),
   option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
+  listOption('--abandon <VOLUME>', 'go on without the data of a volume, as a refusal has named it'),
+  listOption('--confirm <VOLUME>', 'confirm another change of a volume, as a refusal has named it'),
+  option('--set-aside', 'go on without the written files that no volume keeps'),
+  listOption('--move-from <REPLICA>', 'the replica whose written files go into a new volume'),
   option('--verbose', 'print each step, and the whole output of apt and of the builds'),
 ]
 
@@ -64,7 +69,10 @@ interface DeployOptions extends OutputOptions {
   readonly clean?: boolean
   readonly force?: boolean
   readonly restart?: readonly string[]
-  readonly empty?: readonly string[]
+  readonly abandon?: readonly string[]
+  readonly confirm?: readonly string[]
+  readonly setAside?: boolean
+  readonly moveFrom?: readonly string[]
   readonly watchFor?: string
   readonly atOnce?: string
   readonly ignoreErrors?: boolean
@@ -111,14 +119,29 @@ export async function deploy(options: DeployOptions): Promise<void> {
 }
 
 function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
-  const { force: isForced = false, restart: mayRestart = [], empty: mayBeEmpty = [] } = options
+  const {
+    force: isForced = false,
+    restart: mayRestart = [],
+    abandon = [],
+    confirm = [],
+    moveFrom = [],
+  } = options
   const skipped = skippedOf(application, options)
   if (options.clean && (skipped.length > 0 || options.remove))
     throw new UsageError(
       '--clean takes neither --remove nor --skip. A host that is down would keep the intruder: take it out of "hosts"',
     )
   const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
-  return { application, user, skipped, isForced, mayRestart, mayBeEmpty }
+  return {
+    application,
+    user,
+    skipped,
+    isForced,
+    mayRestart,
+    consents: { abandon, confirm },
+    setsAside: options.setAside === true,
+    moveFrom,
+  }
 }
 
 function paceOf({ watchFor, atOnce, ignoreErrors }: DeployOptions) {
@@ -188,8 +211,9 @@ function printFailure(
 
 /** Says what runs after these steps have begun, and the command has stopped. */
 function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
-  if (steps.some(({ kind }) => kind === 'stop'))
-    return `${application} may be stopped, and is not clean yet. Run this command again.`
+  const stop = steps.find(step => step.kind === 'stop')
+  if (stop !== undefined)
+    return `${application} may be stopped${stop.isClean ? ', and is not clean yet' : ''}. Run this command again.`
   return steps.length === 0 ? 'Nothing was changed.' : 'No release was switched, so all runs as before.'
 }
 
@@ -211,22 +235,27 @@ async function printEnd(
   const runs = `${application} runs ${releaseText({ release: id, commit })}`
   const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
   const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'does not run'}`
+  const upgraded = [...new Set(deployment.upgraded)].join(' and ')
   const sentences: Record<Outcome, string> = {
     unchanged: options.remove ? `${application} is removed already` : `nothing to do: ${before}`,
     complete: options.remove
-      ? `${application} is removed. Its data and its volumes are still on the hosts`
+      ? `${application} is removed. Its data stays on the hosts. To find or delete it: muster volumes${fileOption}`
       : runs,
     incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
-    failed: hasRun ? `${before}, as before` : before,
+    failed: hasRun
+      ? `${before}, ${upgraded ? `but ${upgraded} keeps the new image, because that may have taken writes` : 'as before'}`
+      : before,
     unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOption}`,
   }
   terminal.say(sentences[outcome])
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
+  const kept = options.remove && isActive ? await deployment.volumes() : undefined
+  if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
     isActive && entrance ? await deployment.visit(entrance, outcome === 'unchanged') : {}
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
   printData(
-    { outcome, release: releaseNameOf(id), commit, addresses, steps: deployment.begun },
+    { outcome, release: releaseNameOf(id), commit, addresses, steps: deployment.begun, ...kept },
     options,
     terminal,
   )

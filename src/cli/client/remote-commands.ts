@@ -60,7 +60,11 @@ export function remoteWordsOf(
   const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
   if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
   const args = name === undefined ? [] : [name, ...others]
-  if (remote.takesApplication && name === undefined && !namesHost) args.push(application.name)
+  if (
+    name === undefined &&
+    (namesHost ? remote.takesApplication === 'always' : remote.takesApplication)
+  )
+    args.push(application.name)
   if (remote.takesPoolSecond) args[1] = ownPoolOf(others[0], application)
   const { args: own, program } = splitAtDashes(command)
   if (program !== undefined) args.splice(own.length, 0, '--')
@@ -139,6 +143,9 @@ async function hostsFor(
   const name = nameOnHosts(command.args[0] ?? '', application)
   const service = application.services.find(other => fullNameOf(application.name, other.name) === name)
   const any = [...new Set([...(application.balancers ?? []), ...all])]
+  const volume = remote.volumeOf?.(command.opts())
+  if (volume !== undefined && all.length > 1)
+    return [await hostOfVolume(volume, command.args[0] ?? application.name, all, await connect(any))]
   if (!remote.needsServiceHost || service === undefined) return any
   if (!application.floating.includes(service.name) || all.length === 1) return service.hosts
   // Only the active release says which host has the service's data.
@@ -153,6 +160,30 @@ async function hostsFor(
   const labels = agent?.releases[0]?.origin?.services.find(past => past.name === service.name)?.hosts
   const found = (labels ?? []).flatMap(label => findHost(all, label) ?? [])
   return found.length > 0 ? found : all
+}
+
+/** @throws UsageError unless just one host has that volume, and the file has that host */
+async function hostOfVolume(
+  volume: string,
+  application: string,
+  all: readonly string[],
+  connection: Connection,
+): Promise<string> {
+  const { volumes } = await connection.call(application, 'volumes', {})
+  const hosts = volumes.flatMap(({ name, host }) => (name === volume ? host : []))
+  const found = hosts.length === 1 ? findHost(all, hosts[0] ?? '') : undefined
+  if (found !== undefined) return found
+  const advice =
+    hosts.length > 1
+      ? 'Choose one with --host'
+      : shell`"hosts" lacks it, so type there: muster volumes ${application} --delete ${volume}`
+  throw new UsageError(
+    printable(
+      hosts.length === 0
+        ? `${application} has no volume ${volume}`
+        : `${volume} is on ${joinNames(hosts)}. ${advice}`,
+    ),
+  )
 }
 
 /** Prints a link that leads through the connection, and keeps that open. */

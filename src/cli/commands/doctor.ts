@@ -1,6 +1,7 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { alertText, isFault, joinNames, printableLines } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { findingText } from '../output/data-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
@@ -32,9 +33,14 @@ async function runDoctor(options: ApiOptions): Promise<void> {
     {}
   if (publicMembers.length > 0)
     sentences.push(`warning: this host reaches ${joinNames(publicMembers)} ${IN_CLEAR}`)
-  if (sentences.length === 0) sentences.push('The agent has found no problems')
-  if (isJson) printJson({ alerts, singlePoints: lines, publicMembers })
+  const { findings = [] } =
+    (await apiRequest(socketOf(options), 'GET /internal/data-findings').catch(() => undefined)) ?? {}
+  const hasWrittenFiles = findings.some(({ code }) => code === 'written-files')
+  if (sentences.length === 0 && !hasWrittenFiles) sentences.push('The agent has found no problems')
+  sentences.push(...new Set(findings.map(findingText)))
+  if (isJson) printJson({ alerts, singlePoints: lines, publicMembers, data: findings })
   else print([...sentences, ...lines.map(line => `note: ${line}`)].map(printableLines).join('\n'))
   if (report.needsKey === true && !isJson) printMessage(NEEDS_KEY)
-  if (alerts.some(isFault) || publicMembers.length > 0) process.exitCode = EXIT.failed
+  if (alerts.some(isFault) || publicMembers.length > 0 || hasWrittenFiles)
+    process.exitCode = EXIT.failed
 }

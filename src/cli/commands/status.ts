@@ -77,6 +77,9 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
   const socket = socketOf(options)
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const balancers = members.filter(({ tags, status }) => isBalancer(tags) && status === 'alive')
+  const asked = apiRequest(socket, 'GET /internal/volumes', { application: name, isQuick: true }).catch(
+    () => undefined,
+  )
   let problem = 'no balancer is alive'
   for (const node of [
     undefined,
@@ -87,8 +90,11 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
         if (node !== undefined) problem = messageOf(failure)
       },
     )
-    if (found)
-      return formatOf(options) === 'json' ? printJson(found) : print(applicationText(found, Date.now()))
+    if (!found) continue
+    const volumes = await asked
+    return formatOf(options) === 'json'
+      ? printJson({ ...found, ...volumes })
+      : print(applicationText(found, Date.now(), volumes))
   }
   printMessage(printable(`cannot show ${name}, so this is the status of one host: ${problem}`))
   process.exitCode = EXIT.failed

@@ -25,14 +25,16 @@ export interface CommandSpec {
 export interface Remote {
   /** True if the first argument can be a service, by its name in the application's file. */
   readonly takesService?: true
-  /** True if the first argument is an application. It is the folder's own, unless the user names a host. */
-  readonly takesApplication?: true
+  /** Set if the first argument is an application. It is the folder's own: `always`, or unless the user names a host. */
+  readonly takesApplication?: true | 'always'
   /** True if the second argument is a service, and means its pool. Without it, the command gets the application. */
   readonly takesPoolSecond?: true
   /** True if the command gets `--all-hosts`, unless the user names a host. */
   readonly allHosts?: true
   /** True if it must run on a host of that service. Default: on a balancer, if one answers. */
   readonly needsServiceHost?: true
+  /** Returns the volume on whose host it must run. */
+  readonly volumeOf?: (options: OptionValues) => string | undefined
   /** Tells what the command changes: the service in its first argument, or the whole cluster. */
   readonly changes?: (
     options: OptionValues,

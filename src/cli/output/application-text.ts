@@ -11,12 +11,18 @@ import {
   type ScheduleReport,
 } from '../../cluster/api/index.ts'
 import { formatNumber, groupBy, printable } from '../../base/tools/index.ts'
+import type { VolumeList } from '../../replicas/applications/responses.ts'
 import { alertsText, headlineText } from './alerts-text.ts'
+import { volumesText } from './data-text.ts'
 import { formatTable } from './table.ts'
 
 const DEPLOYS_SHOWN = 4
 
-export function applicationText(application: ApplicationStatus, nowMs: number): string {
+export function applicationText(
+  application: ApplicationStatus,
+  nowMs: number,
+  list?: VolumeList,
+): string {
   const { summary, alerts, domains, active, recent, services, deploys } = application
   const variables = [...new Set(services.flatMap(service => service.variables))]
   const lasting = services.filter(({ schedule }) => schedule === undefined)
@@ -36,6 +42,7 @@ export function applicationText(application: ApplicationStatus, nowMs: number): 
     lasting.length > 0 &&
       formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...lasting.flatMap(serviceRows)]),
     schedules.length > 0 && schedulesText(schedules, nowMs),
+    list?.volumes.length && volumesText(list, true),
     deploysText(deploys.slice(0, DEPLOYS_SHOWN), nowMs),
   ]
   return parts.filter(Boolean).join('\n\n')

@@ -134,6 +134,8 @@ const FOR_AGENTS = [
   'GET /internal/in-traffic',
   'GET /internal/outlier',
   'GET /internal/own-scale',
+  'GET /internal/own-volumes',
+  'GET /internal/own-data-findings',
   'GET /internal/usage',
   'GET /internal/counts',
   'GET /internal/facts',

@@ -23,6 +23,8 @@ const OF_RELEASE: readonly Step['kind'][] = ['build', 'build-image', 'store', 's
 export class Deployment implements World, Disposable {
   /** The steps that have begun. */
   readonly begun: Step[] = []
+  /** The databases that keep the image of a failed deploy. */
+  readonly upgraded: string[] = []
   readonly #session = new Session()
   readonly #work: Work
   readonly #pace: Pace
@@ -108,6 +110,13 @@ export class Deployment implements World, Disposable {
     return visitSite(entrance, isRepeat, this.#work)
   }
 
+  /** Lists the volumes on all hosts. Undefined if the host that is asked cannot tell. */
+  async volumes() {
+    const members = membersOf(this.#facts.hosts)
+    const host = members.find(({ agent }) => agent.isBalancer) ?? members[0]
+    return host && (await call(this.#work, host.label, 'volumes', {}).catch(() => undefined))
+  }
+
   [Symbol.dispose](): void {
     this.#session[Symbol.dispose]()
   }
@@ -133,7 +142,7 @@ export class Deployment implements World, Disposable {
     }
   }
 
-  async #stop({ hosts, input }: StepOf<'stop'>): Promise<void> {
+  async #stop({ hosts, isClean, moves, input }: StepOf<'stop'>): Promise<void> {
     const work = this.#work
     const { application, output } = work
     output.say(
@@ -143,8 +152,12 @@ export class Deployment implements World, Disposable {
     if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, work)) !== 'complete')
       throw new Error(`${application} has not stopped on all hosts`)
     await onEach(hosts, async host => {
-      await call(work, host, 'clean', {}, { onLine: line => output.progress(line, host) })
-      output.say('no process of it runs any more', host)
+      await call(work, host, 'vacate', {
+        isClean,
+        named: input.named,
+        moves: moves.filter(move => move.host === host),
+      })
+      if (isClean) output.say('no process of it runs any more', host)
     })
   }
 
@@ -157,7 +170,9 @@ export class Deployment implements World, Disposable {
     const known = await readSinglePoints()
     const outcome = await runSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
-    await onEach(hosts, host => call(work, host, 'prune', {}, { signal: undefined })).catch(failure =>
+    const prune = async (host: string) =>
+      this.upgraded.push(...(await call(work, host, 'prune', {}, { signal: undefined })).upgraded)
+    await onEach(hosts, prune).catch(failure =>
       this.note({ code: 'not-pruned', problem: messageOf(failure) }),
     )
     const lines = (await readSinglePoints()).filter(line => !known.includes(line))

@@ -1,5 +1,5 @@
 /** The loop of a deploy: observe, plan, and execute the next steps. */
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { EMPTY_RELEASE, releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { Facts, Intent } from '../plan/facts.ts'
 import { planFor } from '../plan/plan.ts'
 import { DeployRefusedError, type Note } from '../plan/sentences.ts'
@@ -42,6 +42,8 @@ export async function execute(given: Intent, world: World): Promise<{ outcome: O
   const [done, noted] = [new Set<string>(), new Set<string>()]
   let [intent, overtaken] = [given, 0]
   let activeNumber: number | undefined
+  /** The release that a move of files has stopped. */
+  let stopped: Goal['former']
   for (let round = 0; round < ROUNDS_MAX; round++) {
     const { steps, refusals, notes, goal } = planFor(intent, await world.observe(intent))
     if (refusals.length > 0) throw new DeployRefusedError(...refusals)
@@ -59,6 +61,20 @@ export async function execute(given: Intent, world: World): Promise<{ outcome: O
     const open = steps.filter(step => step.kind !== 'demote' && !done.has(idOf(step)))
     const next = open.filter(({ kind }) => kind === open[0]?.kind)
     const outcome = next.length === 0 ? 'unchanged' : await world.run(next)
+    // The former release would not find a single file of a container, whose path has changed.
+    if (
+      next.some(
+        step => step.kind === 'stop' && !step.isClean && step.moves.every(({ isFile }) => !isFile),
+      )
+    )
+      stopped = goal?.former
+    if (outcome === 'failed' && goal && stopped && !stopped.release.startsWith(EMPTY_RELEASE)) {
+      const back = await execute(
+        { ...intent, kind: 'rollback', setsAside: true, to: releaseNameOf(stopped.release) },
+        world,
+      )
+      return { outcome, goal: back.outcome === 'complete' ? { ...goal, former: stopped } : goal }
+    }
     if (outcome === 'overtaken') {
       overtaken++
       world.note({ code: 'overtaken' })
@@ -83,5 +99,7 @@ function identityOf(step: Step, otherDeploys: unknown): string {
 }
 
 function topicOf(note: Note): string {
-  return [note.code, 'host' in note && note.host, 'application' in note && note.application].join()
+  return Object.entries(note)
+    .filter(([key]) => ['code', 'host', 'application', 'volume', 'replica'].includes(key))
+    .join()
 }

@@ -1,22 +1,16 @@
 /** Collects the facts for the planner. It changes nothing. */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
-import {
-  type ApplicationSpec,
-  assetsOf,
-  dataPathsOf,
-  type HostSpec,
-  labelOf,
-} from '../../application/index.ts'
+import { type HostSpec, labelOf } from '../../application/index.ts'
 import { isPrivate, messageOf, newKey, VERSION } from '../../base/tools/index.ts'
-import { mayLeaveWritten, volumesToFind } from '../plan/data.ts'
+import { isDatabase, namedPathsOf, usesOf } from '../../replicas/applications/index.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { neighboursToAsk } from '../plan/neighbours.ts'
 import { hostsToDial } from '../plan/network.ts'
 import { domainsToResolve } from '../plan/roles.ts'
 import { type Site, siteOf } from '../plan/site.ts'
 import { activeDeployOn } from '../plan/switch.ts'
-import { ownDigest, scriptCommand, scriptText } from '../protocol/drivers/own-files.ts'
+import { ownDigest, scriptText } from '../protocol/drivers/own-files.ts'
 import { INSTALL_LOCK, ProgramError } from '../protocol/drivers/programs.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { InvalidResponseError, parseSystem, Survey, type System } from '../protocol/survey.ts'
@@ -34,7 +28,6 @@ export function firstFacts(): Facts {
     built: [],
     ways: {},
     dns: {},
-    volumes: {},
     neighbours: {},
     runningCommit: 'included',
   }
@@ -68,17 +61,15 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
     hosts: found.filter(each => 'label' in each),
     failures: found.filter(each => 'problem' in each),
   }
-  if (facts.failures.length > 0 || intent.kind === 'remove') return facts
+  if (facts.failures.length > 0 || intent.kind !== 'deploy') return facts
   const site = siteOf(intent, facts)
-  const volumes = await findVolumes(site, work)
-  if (intent.kind === 'rollback') return { ...facts, volumes }
   const [ways, dns, neighbours, runningCommit] = await Promise.all([
     findWays(site, work),
     mapOver(domainsToResolve(site), resolveName),
     mapOver(neighboursToAsk(site), name => askAbout(name, site, work)),
     compareCommit(activeDeployOn(site.members)?.commit),
   ])
-  return { ...facts, volumes, ways, dns, neighbours, runningCommit }
+  return { ...facts, ways, dns, neighbours, runningCommit }
 }
 
 async function surveyHost(
@@ -88,8 +79,7 @@ async function surveyHost(
   work: Work,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
-  // An application can draw the search for its files out. So it is repeated only if it can stop the deploy.
-  const request = before && mayLeaveWritten(intent) ? {} : { data: dataPlacesOf(intent.application) }
+  const request = intent.kind === 'remove' ? {} : { next: dataOf(intent) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),
@@ -122,12 +112,12 @@ async function surveySystem(connection: Connection, intent: Intent, { signal }: 
   return parseSystem(output, languages)
 }
 
-function dataPlacesOf(application: ApplicationSpec) {
-  const assets = application.hosts.flatMap(({ destination }) => assetsOf(application, destination))
-  return {
-    assets: [...new Set(assets.map(({ folder }) => folder))],
-    paths: application.services.flatMap(dataPathsOf),
-  }
+function dataOf({ application: { services }, kind }: Intent) {
+  const volumes: Record<string, string[]> = {}
+  for (const service of kind === 'deploy' ? services : [])
+    for (const { name } of usesOf([service]))
+      (volumes[name] ??= []).push(...(isDatabase(service) ? [service.settings.image ?? ''] : []))
+  return { named: namedPathsOf(services), volumes }
 }
 
 /** Returns undefined if the host has no Muster, or another build that cannot answer this one. */
@@ -161,20 +151,6 @@ async function publicIpsOf(
   const all = known.some(isIpv4) ? known : [...known, ...(await ofSsh().catch(() => []))]
   const usable = all.length > 0 ? all : own
   return [usable.find(isIpv4), usable.find(address => !isIpv4(address))].flatMap(found => found ?? [])
-}
-
-async function findVolumes(site: Site, { connectionTo, signal }: Work): Promise<Facts['volumes']> {
-  const questions = site.hosts.map(host => ({ host: host.label, volumes: volumesToFind(site, host) }))
-  const found = await onEach(
-    questions.filter(({ volumes }) => volumes.length > 0),
-    async ({ host, volumes }) => {
-      const output = await connectionTo(host).run(scriptCommand('find-volumes.sh', ...volumes), {
-        signal,
-      })
-      return [host, output.split('\n')]
-    },
-  )
-  return Object.fromEntries(found)
 }
 
 async function findWays(site: Site, work: Work): Promise<Facts['ways']> {

@@ -4,12 +4,12 @@ import {
   buildCommandsOf,
   dockerBuildOf,
   hostPortsFor,
-  isDatabase,
   originOf,
   saltedHash,
 } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
-import { type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { isDatabase } from '../../replicas/applications/index.ts'
+import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
 import { type DeployIntent, labelsOf, type Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
@@ -22,6 +22,7 @@ import {
   targetOf,
   withSiteAddresses,
 } from './targets.ts'
+import { planVolumes } from './volumes.ts'
 
 export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> {
   const { application, history, facts } = site
@@ -32,9 +33,10 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
   const others = site.members
     .flatMap(({ agent }) => agent.applications)
     .filter(({ name }) => name !== application.name)
+  const volumes = yield* planVolumes(site, application)
   const ports = hostPortsFor(
     application,
-    history.releases[0]?.origin.ports ?? {},
+    runningPortsOf(site, volumes),
     others.flatMap(other => other.ports),
   )
   const addressed = { ...site, application: withSiteAddresses(site, application, ports) }
@@ -57,7 +59,23 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     ...Object.values(source.secretDigests),
   ]
   const name = saltedHash(salt, [origin.code, origin.packages, origin.sections, digests])
-  return targetOf(site, releaseNameOf(name), source, origin)
+  return targetOf(site, releaseNameOf(name), source, origin, volumes)
+}
+
+/** A renamed database keeps its port, so that the running release still reaches it. */
+function runningPortsOf(
+  { application, history, volumes: known }: Site,
+  volumes: readonly Volume[],
+): Record<string, number> {
+  const ports = { ...history.releases[0]?.origin.ports }
+  const services = application.services.map(({ name }) => name)
+  for (const { name, host, users } of volumes) {
+    const before = known.find(old => old.name === name && old.host === host)?.users ?? []
+    const gone = before.find(({ service }) => service in ports && !services.includes(service))
+    const heir = users.find(({ service, isDatabase }) => isDatabase && !(service in ports))
+    if (gone && heir) ports[heir.service] = ports[gone.service] as number
+  }
+  return ports
 }
 
 /** Stands for the digest of a tree until it is built. */

@@ -18,8 +18,12 @@ export type Intent = {
   readonly isForced: boolean
   /** The databases that may restart or stop. */
   readonly mayRestart: readonly string[]
-  /** The services that may start without their data. */
-  readonly mayBeEmpty: readonly string[]
+  /** The values of `--abandon` and `--confirm`. See `consentFor`. */
+  readonly consents: Readonly<Record<'abandon' | 'confirm', readonly string[]>>
+  /** True goes on without the files that no volume keeps. */
+  readonly setsAside: boolean
+  /** The replicas whose files count, if several of one host have some. */
+  readonly moveFrom: readonly string[]
 } & (
   | {
       readonly kind: 'deploy'
@@ -77,8 +81,6 @@ export interface Facts {
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
   /** For `domainsToResolve`: their addresses. */
   readonly dns: Readonly<Record<string, readonly string[]>>
-  /** For `volumesToFind`: those that each host has. */
-  readonly volumes: Readonly<Record<string, readonly string[]>>
   /** For `neighboursToAsk`: what each host says about that application. */
   readonly neighbours: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
   /**

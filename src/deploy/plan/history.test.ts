@@ -65,17 +65,17 @@ test('a rollback gives a balancer no release that only plain hosts got, because 
 test('a host cannot move a service, and so its secrets, to itself', () => {
   const liar = hostWith('web', [9], { as: applicationOn('lb', 'db', 'web') })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
-  expect(resultOf(history.originToday(resultOf(history.target(undefined)))).services).toMatchObject([
-    { hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } },
-  ])
+  expect(resultOf(history.originToday(resultOf(history.target(undefined)), [])).services).toMatchObject(
+    [{ hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } }],
+  )
 })
 
 test('a rollback finds a host that has another name in the file', () => {
   const [lb, renamed] = [hostWith('lb', [3, 1]), hostWith('db2', [3, 1])]
   const history = new History([lb, renamed], applicationOn('lb', 'db2'))
-  expect(resultOf(history.originToday(resultOf(history.target(undefined)))).services[0]?.hosts).toEqual(
-    ['db2'],
-  )
+  expect(
+    resultOf(history.originToday(resultOf(history.target(undefined)), [])).services[0]?.hosts,
+  ).toEqual(['db2'])
 })
 
 test('a plain host names only its own secrets for the masks of a rollback', () => {

@@ -1,7 +1,18 @@
 /** Reads the hosts' earlier releases, and chooses the target of a rollback. */
-import { type ApplicationSpec, labelOf, saltedHash, textsIn } from '../../application/index.ts'
+import {
+  type ApplicationSpec,
+  labelOf,
+  saltedHash,
+  textsIn,
+  volumesToday,
+} from '../../application/index.ts'
 import type { ApplicationReport } from '../../cluster/api/index.ts'
-import { hasRoutes, type Origin, releaseNameOf } from '../../replicas/applications/schema.ts'
+import {
+  hasRoutes,
+  type Origin,
+  releaseNameOf,
+  type Volume,
+} from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 import type { ReleaseRef } from './sentences.ts'
 import type { Findings } from './steps.ts'
@@ -15,21 +26,11 @@ export interface PastRelease {
   readonly ips: Readonly<Record<string, string>>
   /** The addresses of the hosts that it has named as balancers. */
   readonly balancers: string[]
+  readonly volumes: Volume[]
   readonly host: Member
   readonly isTrusted: boolean
   /** False if the host was no balancer when it got the release. */
   readonly hasRoutes: boolean
-}
-
-/** A service of an earlier release. */
-interface PastService {
-  readonly name: string
-  /** The labels of its hosts, as today's file has them. */
-  readonly hosts: readonly string[]
-  /** `folder`: it has the setting `data`. Such services share their files. */
-  readonly data: 'folder' | 'volumes' | undefined
-  /** False if only a plain host says so. That host could want the service's secrets. */
-  readonly isTrusted: boolean
 }
 
 /**
@@ -50,9 +51,19 @@ export class History {
     const all = members.flatMap(host =>
       host.agent.application.complete.map((deploy, index) => {
         const release = host.agent.releases[index]
-        const { origin, hosts: ips = {}, balancers = [] } = release ?? {}
+        const { origin, hosts: ips = {}, balancers = [], volumes = [] } = release ?? {}
         const [name, isTrusted] = [releaseNameOf(deploy.release), host.agent.isBalancer]
-        return { name, deploy, origin, ips, balancers, host, isTrusted, hasRoutes: hasRoutes(release) }
+        return {
+          name,
+          deploy,
+          origin,
+          ips,
+          balancers,
+          volumes,
+          host,
+          isTrusted,
+          hasRoutes: hasRoutes(release),
+        }
       }),
     )
     all.sort((a, b) => b.deploy.number - a.deploy.number || Number(b.hasRoutes) - Number(a.hasRoutes))
@@ -127,7 +138,7 @@ export class History {
   }
 
   /** Returns a release's origin with the settings of its services, placed where they run today. Undefined if one is lost. */
-  *originToday(target: PastRelease): Findings<Origin | undefined> {
+  *originToday(target: PastRelease, volumes: readonly Volume[]): Findings<Origin | undefined> {
     const { origin } = target
     const reached = this.#members.map(({ label }) => label)
     const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
@@ -139,10 +150,14 @@ export class History {
       const running = today?.origin.services.find(({ name }) => name === service.name)
       // Data that today's release does not use is still where it was.
       const follows = today && running && (running.hasVolumes || !service.hasVolumes)
-      const hosts = follows
+      const written = this.settingsOf(target, service)
+      const holders = [
+        ...new Set(volumesToday(written ?? service.written, volumes).map(({ host }) => host)),
+      ]
+      const former = follows
         ? this.#labelsIn(today, running.hosts)
         : this.#labelsIn(target, service.hosts)
-      const written = this.settingsOf(target, service)
+      const [hosts, hasVolumes] = holders.length > 0 ? [holders, true] : [former, service.hasVolumes]
       const runsOn = (labels: readonly string[]) => labels.some(label => hosts?.includes(label) ?? true)
       if (runsOn(reached) ? written === undefined : !runsOn(inFile))
         yield {
@@ -151,7 +166,7 @@ export class History {
           service: service.name,
           hosts: service.hosts ?? [],
         }
-      else services.push({ ...service, hosts, written: written ?? service.written })
+      else services.push({ ...service, hosts, hasVolumes, written: written ?? service.written })
     }
     if (services.length < origin.services.length) return undefined
     // The databases stay as they are, at their ports.
@@ -163,16 +178,13 @@ export class History {
     }
   }
 
-  /** Lists the services of all releases, newest first. */
-  get services(): PastService[] {
-    return this.#all.flatMap(past =>
-      past.origin.services.map(({ name, hosts = Object.keys(past.ips), hasVolumes, written }) => ({
-        name,
-        hosts: this.#labelsIn(past, hosts) ?? [],
-        data: written.data ? 'folder' : hasVolumes ? 'volumes' : undefined,
-        isTrusted: past.isTrusted,
-      })),
-    )
+  /** Returns the hosts on which a service has last run, if a balancer knows them. */
+  hostsOf(name: string): string[] {
+    for (const past of this.#all.filter(({ isTrusted }) => isTrusted)) {
+      const service = past.origin.services.find(each => each.name === name)
+      if (service) return this.#labelsIn(past, service.hosts ?? Object.keys(past.ips)) ?? []
+    }
+    return []
   }
 
   /** The file may call a host by another name now. */

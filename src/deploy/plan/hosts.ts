@@ -1,6 +1,7 @@
 /** The rules about each host: whether a deploy can trust it, and what it must install there. */
-import { type ApplicationSpec, fits, isContainer, runtimeOf } from '../../application/index.ts'
+import { type ApplicationSpec, fits, runtimeOf } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
+import { isContainer } from '../../replicas/applications/index.ts'
 import type { System } from '../protocol/survey.ts'
 import { checkBalancerClaims } from './balancers.ts'
 import { type DeployIntent, type HostFacts, labelsOf, membersOf } from './facts.ts'

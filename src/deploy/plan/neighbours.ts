@@ -106,8 +106,8 @@ function siteOfNeighbour(site: Site, summary: ApplicationSummary, lacking: reado
       facts.neighbours[name]?.[host.label],
     ]
     if (!host.muster || !told || !(lacking.includes(host) || copyOn(host, name))) return []
-    const { application, releases, trees, databases } = told
-    const muster = { ...host.muster, agent: { ...host.agent, application, releases, trees, databases } }
+    const { application, releases, trees, running } = told
+    const muster = { ...host.muster, agent: { ...host.agent, application, releases, trees, running } }
     return { ...host, destination: label, label, muster }
   })
   const labels = new Set([...Object.keys(summary.hosts), ...labelsOf(hosts)])
@@ -140,9 +140,14 @@ function copyFor(site: Site, past: PastRelease, host: Member): Copy | undefined 
     .filter(({ name, hosts }) => hosts.includes(label) && !present.includes(name))
     .filter(service => !hasFiles || service.hasVolumes || !history.settingsOf(past, service))
     .map(({ name }) => name)
-  const { release: whole, assets } = targetOf(site, past.name, past.deploy, origin, omitted).partOf(
-    host,
-  )
+  const { release: whole, assets } = targetOf(
+    site,
+    past.name,
+    past.deploy,
+    origin,
+    past.volumes,
+    omitted,
+  ).partOf(host)
   const hasMoved = ![undefined, agent.ip].includes(past.ips[label])
   const lacks = [...omitted, ...(hasMoved ? [`the new address of ${label}`] : [])]
   const release = {
@@ -153,7 +158,7 @@ function copyFor(site: Site, past: PastRelease, host: Member): Copy | undefined 
   }
   const { release: id, number, commit, subject, user } = past.deploy
   // Only its own deploy may restart a database.
-  if (agent.databases && touchedDatabases(agent.databases, release).length > 0) return undefined
+  if (agent.running && touchedDatabases(agent.running, release).length > 0) return undefined
   return {
     packages: missingPackages(host, agent.isBalancer, application),
     delivery: { id, release, assets, keepsDatabases: false, salt: origin.salt, isClean: false },

@@ -65,7 +65,16 @@ const both =
   (site: ModelSite) =>
     changes.forEach(change => change(site))
 const NGINX = { listeners: [{ port: 80, program: 'nginx' }] }
-const WRITTEN = { written: { folder: '/f', paths: ['shop.db'], count: 1, isNeeded: true } }
+const written = (path: string, ...replicas: string[]): Partial<Agent> => ({
+  written: replicas.map(replica => ({
+    replica,
+    paths: [{ path, example: `${path}/a`, kind: 'folder' }],
+  })),
+})
+const WRITTEN = written('uploads', '')
+const abandon = (...volumes: string[]) => ({ consents: { abandon: volumes, confirm: [] } })
+const RESTART = { mayRestart: ['db'] }
+const CONTAINER = { build: {}, port: 80, hosts: 'a' }
 const PYTHON = {
   source: {
     minimums: [{ language: 'Python', version: '3.12', from: 'pyproject.toml', isWish: false }],
@@ -140,7 +149,7 @@ const ROWS: Record<string, Row> = {
       ...db({ image: 'other' }, { packages: ['git'] }),
       source: { lfsPointers: ['logo.png'] },
     },
-    refusals: ['lfs-pointers', 'commit-missing', 'disk-full b', 'written-data a', 'database-restarts'],
+    refusals: ['lfs-pointers', 'commit-missing', 'disk-full b', 'written-files a', 'database-restarts'],
   },
 
   // The hosts
@@ -228,7 +237,7 @@ const ROWS: Record<string, Row> = {
   'the new host of a database cannot be skipped': {
     before: [file({ hosts: ['a', 'b'] })],
     command: { ...db(), skipped: ['c'] },
-    refusals: ['no-service-address'],
+    refusals: ['volume-host-skipped', 'no-service-address'],
   },
   'a plain host replaces a lost balancer, and gets the routes of the neighbours': {
     before: [{}, blog()],
@@ -268,17 +277,12 @@ const ROWS: Record<string, Row> = {
     before: [db()],
     change: site => site.reinstall('c'),
     command: db(),
-    refusals: ['no-data'],
+    refusals: ['volume-lost'],
   },
   'the operator can let it start empty': {
     before: [db()],
     change: site => site.reinstall('c'),
-    command: { ...db(), mayBeEmpty: ['db'] },
-  },
-  'a restored volume counts, also before Muster is installed': {
-    before: [db()],
-    change: site => site.reinstall('c').volumes.push('shop_data'),
-    command: db(),
+    command: { ...db(), ...abandon('data@1') },
   },
   'a reinstalled host cannot move the others into a tunnel': {
     change: site => site.reinstall('c', '203.0.113.3'),
@@ -524,8 +528,9 @@ const ROWS: Record<string, Row> = {
     command: file({ services: { db: DB, jobs: { command: 'work', data: true } } }),
     says: 'c send the release\n  jobs: new',
   },
-  'Muster does not choose among the hosts on which a service has run': {
-    command: web({ data: true }),
+  'Muster does not choose among the hosts on which a service has written': {
+    change: both(lie('a', WRITTEN), lie('c', WRITTEN)),
+    command: web({ data: ['uploads'] }),
     refusals: ['data-host-unclear'],
   },
   'a plain host cannot ask for a database': {
@@ -538,12 +543,12 @@ const ROWS: Record<string, Row> = {
   'a service does not move away from its data': {
     before: [web({ data: true })],
     command: web({ data: true, hosts: 'b' }),
-    refusals: ['no-data'],
+    refusals: ['volume-left'],
   },
   'a path cannot leave "data"': {
     before: [web({ data: ['shop.db'] })],
     command: web({ data: ['db/shop.db'] }),
-    refusals: ['data-dropped'],
+    refusals: ['volume-left'],
   },
   'a folder keeps the files in it': {
     before: [web({ data: ['db/shop.db'] })],
@@ -552,7 +557,7 @@ const ROWS: Record<string, Row> = {
   'a clean start that ends at its stop leaves the data guarded': {
     before: [db()],
     command: db(),
-    refusals: ['no-data'],
+    refusals: ['volume-lost'],
     async change(site) {
       site.stepsLeft = 5
       await expect(site.run({ ...db(), isClean: true })).rejects.toThrow()
@@ -561,15 +566,122 @@ const ROWS: Record<string, Row> = {
     },
   },
   'a deploy stops if nobody can look for written files': {
-    change: lie('a', { written: { problem: 'timed out' } }),
+    change: lie('a', { written: [{ replica: '', paths: [], problem: 'timed out' }] }),
     command: V2,
-    refusals: ['written-data-unread a'],
+    refusals: ['written-files-unread a'],
   },
-  'written files do not stop a rollback': {
+  'a rollback can set written files aside': {
     before: [{}, V2],
     change: lie('a', WRITTEN),
+    command: { ...ROLLBACK, setsAside: true },
+    notes: ['going-back', 'written-files-aside a'],
+  },
+  'a service goes to the only host with its written files, and they are moved': {
+    change: lie('c', WRITTEN),
+    command: web({ data: ['uploads'] }),
+    says: 'c: move uploads into the volume DATA_DIR',
+  },
+  'a host that has no files is no answer to those of another one': {
+    change: lie('c', WRITTEN),
+    command: web({ data: ['uploads'], hosts: 'a' }),
+    refusals: ['written-files c'],
+  },
+  'Muster does not choose among the replicas of one host': {
+    before: [web(CONTAINER)],
+    change: lie('a', written('/up', 'web', 'web.2')),
+    command: web({ ...CONTAINER, volumes: ['up:/up'] }),
+    refusals: ['written-files-differ a'],
+  },
+  'the files of the replica that the operator has not chosen are set aside': {
+    before: [web(CONTAINER)],
+    change: lie('a', written('/up', 'web', 'web.2')),
+    command: { ...web({ ...CONTAINER, volumes: ['up:/up'] }), moveFrom: ['web.2'] },
+    says: 'warning: web has written /up',
+  },
+  'the data of another service does not say whose written files count': {
+    before: [file({ services: { web: WEB, jobs: { command: 'work', data: true } } })],
+    change: both(lie('a', WRITTEN), lie('c', WRITTEN)),
+    command: file({
+      services: { web: { ...WEB, data: ['uploads'] }, jobs: { command: 'work', data: true } },
+    }),
+    refusals: ['data-host-unclear'],
+  },
+  'files move into the deepest volume': {
+    before: [web(CONTAINER)],
+    change: lie('a', written('/all/up', 'web')),
+    command: web({ ...CONTAINER, volumes: ['all:/all', 'up:/all/up'] }),
+    says: 'move /all/up into the volume up',
+  },
+  'a rollback does not return to code that would miss a moved file': {
+    before: [web(CONTAINER), web({ ...CONTAINER, volumes: ['kept:/kept'] })],
     command: ROLLBACK,
-    notes: ['going-back', 'written-data-left a'],
+    refusals: ['volume-unknown-to-release'],
+  },
+  'a database keeps the volume that its files were moved to, if the release does not follow': {
+    before: [db()],
+    async change(site) {
+      site.host('c').application('shop').written = written('/more', 'db').written ?? []
+      site.stepsLeft = 4
+      await expect(
+        site.run({ ...db({ volumes: ['data:/data', 'more:/more'] }), ...RESTART }),
+      ).rejects.toThrow()
+      site.stepsLeft = Number.POSITIVE_INFINITY
+      await site.run(ROLLBACK)
+      expect(site.host('c').running('shop')?.settings.services['shop_db']?.volumes).toContain(
+        'shop_more:/more',
+      )
+    },
+    command: { ...db(), ...RESTART },
+    refusals: ['volume-left'],
+  },
+  'a plain host cannot bring a volume into a rollback': {
+    before: [web(CONTAINER), { ...web(CONTAINER), ...V2 }],
+    async change(site) {
+      const users = [{ service: 'web', paths: ['/host'], isDatabase: true }]
+      const volumes = [{ name: '/', host: 'c', ip: '10.0.5.3', generation: 1, deploy: 9e9, users }]
+      lie('c', { volumes: { deploy: 9e9, domains: [], volumes } })(site)
+      const { steps } = site.plan({ ...ROLLBACK, ...abandon('/@1') })
+      expect([steps.length, JSON.stringify(steps).includes('/host')]).toEqual([4, false])
+    },
+    command: ROLLBACK,
+    refusals: ['volume-left'],
+  },
+  'a renamed volume stops the deploy, also with --force': {
+    before: [db()],
+    command: { ...db({ volumes: ['pgdata:/data'] }), ...RESTART, isForced: true },
+    refusals: ['volume-left'],
+    says: 'the volume data on c has the data of db, and this release would start on the volume pgdata on c',
+  },
+  'the revert of a move does not return to the older copy, also with the consent for that move': {
+    before: [
+      web({ data: true, hosts: 'a' }),
+      { ...web({ data: true, hosts: 'b' }), ...abandon('DATA_DIR@1') },
+    ],
+    command: { ...web({ data: true, hosts: 'a' }), ...abandon('DATA_DIR@1') },
+    refusals: ['volume-left'],
+    says: 'the older data of the volume DATA_DIR on a',
+  },
+  'a new PGDATA stops the deploy': {
+    before: [db()],
+    command: { ...db({ env: { PGDATA: '/data/main' } }), ...RESTART },
+    refusals: ['volume-remounted'],
+  },
+  'a host that has a new name in the file keeps its volume': {
+    before: [db()],
+    change: rename('c', 'd'),
+    command: db({ hosts: undefined }),
+  },
+  'a new image needs room for the copy, or the word of the operator': {
+    before: [db()],
+    change: lie('c', { found: { data: { hasFiles: true, isLost: false, lacksBytes: 1 } } }),
+    command: { ...db({ image: 'other' }), ...RESTART },
+    refusals: ['no-room-for-copy'],
+  },
+  'a database that a rollback has kept differs from the reverted file': {
+    before: [db(), { ...db({ image: 'other' }), ...RESTART }, ROLLBACK],
+    command: { ...db(), ...RESTART },
+    steps: ALL,
+    says: 'db: changed (image)',
   },
   'a clean start that would restart a database is refused': {
     before: [db()],

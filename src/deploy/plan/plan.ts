@@ -1,7 +1,6 @@
 /** The one planner, for a deploy, a rollback and a removal. Pure. */
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
-import { placeData } from './data.ts'
 import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, checkLanguages, planProtocolUpgrades } from './hosts.ts'
@@ -16,6 +15,7 @@ import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import type { Findings, Goal, Plan, Step } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { emptyTarget } from './targets.ts'
+import { placeData } from './volumes.ts'
 
 export function planFor(intent: Intent, facts: Facts): Plan {
   const [steps, refusals, notes, later]: [Step[], Refusal[], Note[], Later[]] = [[], [], [], []]

@@ -3,16 +3,22 @@ import { isDeepStrictEqual } from 'node:util'
 import { applicationFrom, hasAddress } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import {
+  namedPathsOf,
+  PROCESSES,
+  touchedDatabases,
+  withDatabases,
+} from '../../replicas/applications/index.ts'
+import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
 import { changesOf } from './changes.ts'
-import { checkData } from './data.ts'
-import { labelsOf } from './facts.ts'
+import { labelsOf, type Member } from './facts.ts'
 import { publicNamesOf } from './roles.ts'
 import { droppedIpsOf, placedOf, type Site } from './site.ts'
 import type { Entrance, Findings, Goal, Switch } from './steps.ts'
 import { activeDeployOn, switchFor } from './switch.ts'
 import { domainsIn, stoppedTarget, type Target } from './targets.ts'
+import { type HostMove, planWrittenFiles, volumesAfter } from './written-files.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const { intent, members } = site
@@ -21,13 +27,13 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const input = switchOf(site, target, keepsDatabases)
   const hosts = labelsOf(input?.hosts ?? [])
   const lacking = members.filter(({ label }) => hosts.includes(label))
-  yield* checkData(site, target, lacking)
+  const moves = intent.kind === 'remove' ? [] : yield* planWrittenFiles(site, target, lacking)
+  if (intent.kind === 'deploy') yield* checkRestarts(site, target, lacking)
   yield* checkAbsentHosts(site, target)
   const awaitsDns = intent.kind === 'deploy' && (yield* checkHook(site))
   const removed = new Set<string>()
   for (const host of lacking) {
-    const [running, part] = [host.agent.releases[0] ?? undefined, target.partOf(host)]
-    const changes = changesOf(running, part.release)
+    const changes = changesOf(host.agent.running, runningAfter(target, host, keepsDatabases))
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     // A rollback to the time before a clean start does not bring the former salt back.
     const salt = keepsDatabases ? undefined : target.origin?.salt
@@ -35,18 +41,25 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       kind: 'store',
       host: host.label,
       changes,
-      input: { id: target.id, ...part, keepsDatabases, salt, isClean },
+      input: {
+        id: target.id,
+        ...target.partOf(host),
+        ...dataInputOf(target, host, moves),
+        keepsDatabases,
+        salt,
+        isClean,
+      },
     }
   }
   // A rollback leaves the databases as they are, and a deploy asks before it stops one.
-  const databases = members.flatMap(({ agent }) => agent.databases?.databases ?? []).map(shortNameOf)
+  const databases = members.flatMap(({ agent }) => agent.running?.databases ?? []).map(shortNameOf)
   const services = [...removed].filter(
     name =>
       !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
   )
   if (services.length > 0) yield { code: 'services-removed', services }
   if (input !== undefined) {
-    if (isClean) yield* planStop(site)
+    if (isClean || moves.length > 0) yield* planStop(site, target, moves, isClean)
     yield { kind: 'switch', hosts, input }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
@@ -59,28 +72,69 @@ function switchOf(
   target: Target,
   keepsDatabases: boolean,
 ): Switch | undefined {
-  const { id: release, commit, subject, partOf } = target
-  return switchFor(
-    members,
-    { release, commit, subject, user: intent.user, keepsDatabases },
-    host => partOf(host).release,
+  const { id: release, commit, subject } = target
+  return switchFor(members, { release, commit, subject, user: intent.user, keepsDatabases }, host =>
+    runningAfter(target, host, keepsDatabases),
   )
 }
 
-/** An intruder could reach the new release before the old one has stopped. The databases run on. */
-function* planStop(site: Site): Findings {
-  const target = stoppedTarget(site)
-  const stop = switchOf(site, target, true)
+function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: boolean): Release {
+  const [{ release }, { running }] = [partOf(host), host.agent]
+  return keepsDatabases && origin && running ? withDatabases(release, running) : release
+}
+
+function* checkRestarts({ intent }: Site, target: Target, lacking: readonly Member[]): Findings {
+  const touched = lacking.flatMap(host =>
+    host.agent.running ? touchedDatabases(host.agent.running, target.partOf(host).release) : [],
+  )
+  const services = [...new Set(touched.map(shortNameOf))].filter(
+    name => !intent.mayRestart.includes(name),
+  )
+  if (services.length > 0) yield { code: 'database-restarts', services }
+}
+
+/** Without the operator's consent, `planVolumes` has refused each volume that is lost, or has no room for its copy. */
+function dataInputOf({ volumes }: Target, { label, agent }: Member, moves: readonly HostMove[]) {
+  const names = volumes.flatMap(({ name, host }) => (host === label ? name : []))
+  return {
+    mayBeEmpty: names.filter(name => agent.found[name]?.isLost),
+    withoutCopy: names.filter(name => agent.found[name]?.lacksBytes),
+    movedPaths: moves.flatMap(({ host, replica, path }) =>
+      host === label && replica === PROCESSES ? path : [],
+    ),
+  }
+}
+
+/** Files move only while nobody writes. And an intruder could reach the new release before the old one has stopped. */
+function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean: boolean): Findings {
+  const keepsDatabases = !moves.some(({ host, replica }) =>
+    site.members.some(
+      ({ label, agent }) =>
+        label === host && agent.running?.databases.map(shortNameOf).includes(replica),
+    ),
+  )
+  const target = stoppedTarget(
+    site,
+    moves.length > 0 ? volumesAfter(site, next, moves, keepsDatabases) : undefined,
+  )
+  const named = namedPathsOf(site.application.services)
+  const stop = switchOf(site, target, keepsDatabases)
   const deliveries = site.members.map(host => ({
     host: host.label,
     id: target.id,
     ...target.partOf(host),
     keepsDatabases: true,
-    isClean: true,
+    isClean,
   }))
   if (stop !== undefined)
-    yield { kind: 'stop', hosts: labelsOf(site.members), input: { ...stop, deliveries } }
-  yield { code: 'clean-keeps-data' }
+    yield {
+      kind: 'stop',
+      hosts: labelsOf(site.members),
+      isClean,
+      moves,
+      input: { ...stop, deliveries, named },
+    }
+  if (isClean) yield { code: 'clean-keeps-data' }
 }
 
 /** The rules about the hosts that this command does not reach. */

@@ -1,5 +1,5 @@
 /** Makes an earlier release again, for the hosts of today. */
-import { applicationFrom } from '../../application/index.ts'
+import { applicationFrom, withVolumes } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
 import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { changedAccess, changedVariables } from './changes.ts'
@@ -9,21 +9,32 @@ import { missingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 import { hasTree, keyOf, type Need, needsOf, type Target, targetOf } from './targets.ts'
+import { planVolumes } from './volumes.ts'
 
 /** @param wanted see `History.target` */
 export function* planRollback(site: Site, wanted: string | undefined): Findings<Target | undefined> {
   const { history, members } = site
   const past = yield* history.target(wanted)
-  const origin = past && (yield* history.originToday(past))
+  // A plain host must not choose what another one mounts.
+  const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
+  const origin = past && (yield* history.originToday(past, today))
   if (past === undefined || origin === undefined) return undefined
-  const application = applicationFrom(origin, site.application)
+  const written = applicationFrom(origin, site.application)
+  const application = withVolumes(written, today)
   const trees = { ...origin.trees }
   for (const need of needsOf(site, application)) {
     const tree = (trees[keyOf(need)] ??= ownTreeOf(need, past.name) ?? '')
     if (!hasTree(site, tree))
       yield { code: 'release-lacks-files', ...refOf(past), hosts: labelsOf(need.hosts) }
   }
-  const target = targetOf(site, past.name, past.deploy, { ...origin, trees })
+  const volumes = yield* planVolumes(site, application, written)
+  const target = targetOf(
+    site,
+    past.name,
+    { ...past.deploy, keepsDatabases: true },
+    { ...origin, trees },
+    volumes,
+  )
   yield { code: 'going-back', ...refOf(past) }
   yield* checkEarlierValues(site, target)
   for (const host of members)

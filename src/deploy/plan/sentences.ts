@@ -7,7 +7,8 @@ import { MusterError, shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
-import type { System, WrittenData } from '../protocol/survey.ts'
+import type { System } from '../protocol/survey.ts'
+import { DATA_NOTES, DATA_REFUSALS } from './data-sentences.ts'
 
 /** The values that each sentence may use besides its fields. */
 export interface Wording {
@@ -137,27 +138,7 @@ const REFUSALS = {
   'code-was-left': (left: ReleaseRef, { fileOption }) =>
     `a rollback has left ${releaseText(left)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${fileOption}`,
 
-  // The data
-  'data-host-unclear': ({
-    service,
-    hosts,
-    isTrusted,
-  }: {
-    service: string
-    hosts: Names
-    isTrusted: boolean
-  }) =>
-    `${service} has data, so it runs on one host. ${isTrusted ? 'But it has' : 'No balancer confirms that it has'} run on ${joinNames(hosts)}. Name the host whose data counts, in the service: hosts: [${hosts[0]}]`,
-  'data-dropped': ({ paths }: { paths: Names }) =>
-    `the running release keeps ${joinNames(paths)} by the setting "data", and the next one does not. So it would start without that. If you want this, add --force`,
-  'no-data': ({ service, on }: { service: string; on: string }, { fileOption, manual }) =>
-    `${service} has no data on ${on}. To restore a backup, start it without data first: ${shell`muster deploy --empty ${service}`}${fileOption}\n${manual}/guides/backups.md has all steps`,
-  'written-data': ({ paths, count }: On<WrittenData>, { manual }) =>
-    `the running release has written ${someOf(paths, count)} beside its code, and the next one would start without that. To keep it, see ${manual}/guides/deploying.md#move-files-into-data. To go on without it, add --force`,
-  'written-data-unread': ({ problem }: On<{ problem: string }>) =>
-    `the running release may have written data beside its code, but ${problem}\nTo go on without such files, add --force`,
-  'database-restarts': ({ services }: { services: Names }) =>
-    `this release restarts or stops ${joinNames(services)}, which has data. A failed deploy does not take that back. To allow it, add${services.map(name => shell` --restart ${name}`).join('')}`,
+  ...DATA_REFUSALS,
 
   // A rollback or a removal
   'not-deployed': (_fields: object, { application }) => `${application} is not on these hosts`,
@@ -223,12 +204,7 @@ const NOTES = {
     `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Builds can differ, and then a page of one host does not fit the scripts of another. Next.js is such a case. Use hosts of one kind`,
   'services-removed': ({ services }: { services: Names }) =>
     `this deploy removes ${services.join(', ')}`,
-  'written-data-left': ({ paths, count, folder }: On<WrittenData>, { manual }) =>
-    `warning: the running release has written ${someOf(paths, count)} beside its code. The next release starts without that. It stays in ${folder} for the next 4 releases. To keep such files: ${manual}/guides/deploying.md#move-files-into-data`,
-  'written-data-unknown': ({ problem }: On<{ problem: string }>) =>
-    `warning: files that the running release has written beside its code may be lost: ${problem}`,
-  'clean-keeps-data': (_fields: object) =>
-    'note: DATA_DIR, volumes and databases stay as they are. Look there for what an intruder has left',
+  ...DATA_NOTES,
   'in-clear': ({ hosts }: { hosts: Names }) =>
     `note: the other hosts reach ${joinNames(hosts)} ${IN_CLEAR}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
@@ -334,7 +310,8 @@ function toSkip(host: string): string {
   return shell`To go on without it, add --skip ${host}`
 }
 
-function someOf(names: Names, count = names.length): string {
+function someOf(names: Names): string {
+  const count = names.length
   const shown = count > 5 ? names.slice(0, 4) : names
   return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)
 }

@@ -1,4 +1,5 @@
 /** Makes the hosts one cluster, with the programs and the roles that the application needs. It stops no service. */
+import { NO_VOLUMES } from '../../replicas/applications/index.ts'
 import { formatAddress } from '../../base/tools/index.ts'
 import { GOSSIP_PORT } from '../../init/index.ts'
 import type { Agent } from '../protocol/survey.ts'
@@ -20,7 +21,7 @@ import type { Findings } from './steps.ts'
 /** A host has so many others in its `cluster.join`. */
 const JOIN_COUNT = 3
 /** The folder that `muster init` gives to an agent. */
-export const NEW_STATE_DIR = '/var/lib/muster'
+const NEW_STATE_DIR = '/var/lib/muster'
 
 /** @returns all hosts, as they will be after these steps */
 export function* planSetup(site: Site): Findings<Member[]> {
@@ -57,6 +58,10 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
     stateDir: NEW_STATE_DIR,
     wallMs: 0,
     hasDatabase: false,
+    volumes: NO_VOLUMES,
+    otherVolumes: [],
+    found: {},
+    written: [],
     trees: [],
     applications: [],
     releases: [],

@@ -3,6 +3,7 @@ import { type ApplicationSpec, labelOf, type PlacedHost } from '../../applicatio
 import { chooseBalancers, isRunningBalancer } from './balancers.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'
 import { History } from './history.ts'
+import { type KnownVolume, knownVolumesOf } from './known-volumes.ts'
 
 export interface Site {
   readonly intent: Intent
@@ -15,6 +16,7 @@ export interface Site {
   /** The destinations of the hosts that the application wants as balancers. */
   readonly named: readonly string[]
   readonly history: History
+  readonly volumes: readonly KnownVolume[]
 }
 
 export function siteOf(intent: Intent, facts: Facts): Site {
@@ -37,6 +39,7 @@ export function siteOf(intent: Intent, facts: Facts): Site {
     witnesses,
     named,
     history: new History(members, application),
+    volumes: knownVolumesOf(membersOf(hosts), application),
   }
 }
 

@@ -39,7 +39,12 @@ export function stepText(step: Step): string {
     case 'store':
       return ['send the release', ...step.changes.map(changeText)].join('\n  ')
     case 'stop':
-      return `stop the application on ${joinNames(step.hosts)}, and kill all its processes`
+      return [
+        `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}`,
+        ...step.moves.map(
+          ({ host, path, volume }) => `${host}: move ${path} into the volume ${volume}`,
+        ),
+      ].join('\n  ')
     case 'switch':
       return `switch ${joinNames(step.hosts)}`
     case 'demote':

@@ -1,6 +1,6 @@
 /** The output of the planner. All of it is plain data. */
 import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
-import type { RequestFor } from '../protocol/operations.ts'
+import type { Move, RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
 import type { Later, Note, Refusal } from './sentences.ts'
@@ -55,8 +55,15 @@ export type Step =
       input: DockerBuild & { prefix: string; isClean: boolean }
     }
   | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
-  /** Stops the application, and deletes what it has left. */
-  | { kind: 'stop'; hosts: string[]; input: Switch & { deliveries: (Delivery & { host: string })[] } }
+  /** Stops the application, moves written files into volumes, and sets the others aside. */
+  | {
+      kind: 'stop'
+      hosts: string[]
+      isClean: boolean
+      moves: readonly (Move & { host: string })[]
+      input: Switch &
+        Pick<RequestFor<'vacate'>, 'named'> & { deliveries: (Delivery & { host: string })[] }
+    }
   | { kind: 'switch'; hosts: string[]; input: Switch }
   | { kind: 'demote'; host: string }
 export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }

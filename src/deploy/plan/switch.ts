@@ -1,4 +1,5 @@
 /** Decides which hosts lack a release, and which number its deploy gets. */
+import { touchedDatabases } from '../../replicas/applications/index.ts'
 import { type Deploy, isPartial, type Release } from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
@@ -7,7 +8,7 @@ import type { Switch } from './steps.ts'
 /** The part of a member that these decisions need. */
 export interface SwitchMember {
   readonly label: string
-  readonly agent: Pick<Agent, 'node' | 'isBalancer' | 'wallMs' | 'application' | 'releases'>
+  readonly agent: Pick<Agent, 'node' | 'isBalancer' | 'wallMs' | 'application' | 'releases' | 'running'>
 }
 
 /** Returns undefined if all hosts run the release. */
@@ -17,9 +18,16 @@ export function switchFor<Host extends SwitchMember>(
   releaseOf: (host: Host) => Release,
 ): Switch | undefined {
   const active = activeDeployOn(members)
+  // A rollback and a failed deploy can leave a database that the active release does not have.
+  const hasOtherDatabase = (host: Host) => {
+    const { running, application } = host.agent
+    const isCurrent = !offer.keepsDatabases && application.complete[0]?.number === active?.number
+    return isCurrent && running !== undefined && touchedDatabases(running, releaseOf(host)).length > 0
+  }
   // If the cluster names another deploy that is not older, only a new deploy makes the hosts current again.
   const isActive =
     active?.release === offer.release &&
+    !members.some(hasOtherDatabase) &&
     members
       .flatMap(({ agent }) => agent.application.inCluster ?? [])
       .every(

@@ -10,6 +10,7 @@ import {
   releaseFor,
   saltedHash,
   withAddresses,
+  withVolumes,
 } from '../../application/index.ts'
 import { memoize } from '../../base/tools/index.ts'
 import {
@@ -17,6 +18,7 @@ import {
   EMPTY_RELEASE,
   type Origin,
   type Release,
+  type Volume,
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 import { placedOf, type Site } from './site.ts'
@@ -28,6 +30,7 @@ export interface Target {
   readonly subject?: string | undefined
   /** Undefined for a release without services. */
   readonly origin?: Origin
+  readonly volumes: readonly Volume[]
   readonly partOf: (host: Member) => { readonly release: Release; readonly assets: AssetsPlan[] }
 }
 
@@ -44,11 +47,17 @@ export interface Need {
 export function targetOf(
   site: Site,
   name: string,
-  { commit, subject }: Pick<Deploy, 'commit' | 'subject'>,
+  { commit, subject, keepsDatabases }: Pick<Deploy, 'commit' | 'subject' | 'keepsDatabases'>,
   origin: Origin,
+  volumes: Volume[],
   lacks: string[] = [],
 ): Target {
-  const application = withSiteAddresses(site, applicationFrom(origin, site.application), origin.ports)
+  const written = applicationFrom(origin, site.application)
+  const application = withSiteAddresses(
+    site,
+    keepsDatabases ? withVolumes(written, volumes) : written,
+    origin.ports,
+  )
   const placed = placedOf(site)
   const partOf = (host: Member) => {
     const place = placeOf(host, placed)
@@ -65,6 +74,7 @@ export function targetOf(
       ...own,
       settings: { ...own.settings, ...(balancer && { balancer }) },
       origin: originFor(origin, place),
+      ...(volumes.length > 0 && { volumes }),
       ...(lacks.length > 0 && { lacks }),
     }
     const assets = assetsOf({ ...application, services }, host.destination).map(
@@ -80,10 +90,11 @@ export function targetOf(
     return { release, assets }
   }
   return {
-    id: name + placementDigestOf(origin, placed),
+    id: name + placementDigestOf(origin, placed, volumes),
     commit,
     subject,
     origin,
+    volumes,
     partOf: memoize(partOf),
   }
 }
@@ -92,12 +103,13 @@ export function targetOf(
 export function emptyTarget(): Target {
   return {
     id: EMPTY_RELEASE,
+    volumes: [],
     partOf: () => ({ release: { databases: [], settings: { services: {} } }, assets: [] }),
   }
 }
 
 /** Returns a release without services that keeps the running routes, so that no request goes to another application. */
-export function stoppedTarget({ facts }: Site): Target {
+export function stoppedTarget({ facts }: Site, volumes: Volume[] | undefined): Target {
   const partOf = ({ agent }: Member) => {
     const { hosts, settings } = agent.releases[0] ?? {}
     // Otherwise the last server of a pool would wait for the others to come back.
@@ -107,9 +119,16 @@ export function stoppedTarget({ facts }: Site): Target {
     ])
     const balancer = settings?.balancer && { ...settings.balancer, pools: Object.fromEntries(pools) }
     const stopped = { ...settings, ...(balancer && { balancer }), services: {} }
-    return { release: { ...(hosts && { hosts }), databases: [], settings: stopped }, assets: [] }
+    return {
+      release: { ...(hosts && { hosts }), volumes, databases: [], settings: stopped },
+      assets: [],
+    }
   }
-  return { id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, 'stop').slice(0, 8), partOf }
+  return {
+    id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, 'stop').slice(0, 8),
+    volumes: volumes ?? [],
+    partOf,
+  }
 }
 
 export function needsOf(site: Site, application: ApplicationSpec): Need[] {
@@ -160,7 +179,11 @@ function kindOf(application: ApplicationSpec, part: string, { system, agent }: M
 }
 
 /** Returns the last digits of a release's id. */
-function placementDigestOf(origin: Origin, placed: readonly PlacedHost[]): string {
+function placementDigestOf(
+  origin: Origin,
+  placed: readonly PlacedHost[],
+  volumes: readonly Volume[],
+): string {
   const placement = [
     placed.map(({ ip }) => ip ?? '').sort(),
     placed.flatMap(({ ip, isNamed }) => (isNamed && ip) || []).sort(),
@@ -169,6 +192,7 @@ function placementDigestOf(origin: Origin, placed: readonly PlacedHost[]): strin
     origin.services.map(({ hosts }) => hosts),
     origin.commit,
     Object.entries(origin.trees).sort(([a], [b]) => (a < b ? -1 : 1)),
+    ...volumes,
   ]
   return saltedHash(origin.salt, placement).slice(0, 8)
 }

@@ -1,5 +1,6 @@
 /** The operations of `muster receive`. Each side checks what it gets. */
 import * as z from 'zod'
+import { VolumeList } from '../../replicas/applications/responses.ts'
 import { Deploy, Id, Release, TreeName } from '../../replicas/applications/schema.ts'
 import { DeployBegun, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { DEPLOY_ROUTES } from '../../replicas/rollout/routes.ts'
@@ -14,13 +15,28 @@ const payload = z.custom<Buffer>(value => Buffer.isBuffer(value))
 const tree = TreeName
 const ranges = z.array(z.tuple([z.int(), z.int(), z.int()]).readonly()).readonly()
 
+const named = z.record(text, z.object({ kept: texts, ephemeral: texts })).readonly()
+
+/** Copies a written path into a volume. With `isFile`, one file of a container goes to the volume's top. With `mayFail`, a failure sets it aside. */
+const Move = z.object({
+  replica: text,
+  path: text,
+  volume: text,
+  isFile: flag,
+  mayFail: flag.optional(),
+})
+export type Move = z.output<typeof Move>
+
 function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request: In, response: Out) {
   return { request: z.object(request), response: z.object(response) }
 }
 
 export const OPERATIONS = {
-  /** Changes nothing. With `data`, it looks for written files: outside of `assets`, and above all in `paths`. */
-  survey: operation({ data: z.object({ assets: texts, paths: texts }).optional() }, Survey.shape),
+  /** Changes nothing. With `next`, it looks at the data. `volumes` has the images of the databases on each volume. */
+  survey: operation(
+    { next: z.object({ named, volumes: z.record(text, texts) }).optional() },
+    Survey.shape,
+  ),
   /** With `dial` on another host, this shows whether both share a private network. */
   listen: operation({ word: text }, { port }),
   dial: operation(
@@ -77,6 +93,12 @@ export const OPERATIONS = {
       release: Release,
       assets: z.array(z.object({ folder: text, tree, isSite: flag, earlier: tree.optional() })),
       keepsDatabases: flag,
+      /** The volumes on which a database may start although they have lost their files. */
+      mayBeEmpty: texts.optional(),
+      /** The volumes on which a new image may start without a copy. */
+      withoutCopy: texts.optional(),
+      /** The paths in `data` that get written files, and so nothing from the code. */
+      movedPaths: texts.optional(),
     },
     {},
   ),
@@ -95,10 +117,12 @@ export const OPERATIONS = {
     { services: texts },
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
   ),
-  /** Ends and deletes all that the application has here, except its data. Its services must be stopping. */
-  clean: operation({}, {}),
-  prune: operation({}, {}),
+  /** Waits until the application has stopped, does the moves, and sets its other written files aside. `isClean` does not wait long. */
+  vacate: operation({ isClean: flag, moves: z.array(Move).readonly(), named }, {}),
+  /** Deletes old releases, and sets their written files aside. `upgraded` has the databases that a failed deploy has not taken back. */
+  prune: operation({}, { upgraded: texts }),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
+  volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
   singlePoints: operation({}, { lines: texts }),
 }
 

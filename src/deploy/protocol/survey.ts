@@ -7,7 +7,14 @@ import { poolName } from '../../base/tools/schema.ts'
 import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
 import { service } from '../../host/supervisor/schema.ts'
 import { ApplicationHost } from '../../replicas/applications/responses.ts'
-import { APPLICATION_NAME, hasRoutes, Release, TreeName } from '../../replicas/applications/schema.ts'
+import {
+  APPLICATION_NAME,
+  hasRoutes,
+  Release,
+  TreeName,
+  VolumeTable,
+  WrittenFiles,
+} from '../../replicas/applications/schema.ts'
 import { Peer, Tunnel } from './tunnel.ts'
 
 const ip = z.union([z.ipv4(), z.ipv6()])
@@ -38,17 +45,16 @@ export const System = z.object({
 })
 export type System = z.output<typeof System>
 
-/** The databases and uploads that an application has written beside its code. */
-export const WrittenData = z.object({
-  /** The folder in which root finds them. */
-  folder: z.string(),
-  /** The first few. */
-  paths: texts,
-  count: z.int(),
-  /** True if one of them is surely data. */
-  isNeeded: z.boolean(),
+/** A volume as a host sees it now. */
+const FoundVolume = z.object({
+  hasFiles: z.boolean(),
+  /** True if it is missing, or if its database has lost all files. */
+  isLost: z.boolean(),
+  /** The room that the disk lacks for a copy, before a new image starts. */
+  lacksBytes: z.number(),
+  /** The result of `credentialsOf` for the server that has last run on it. */
+  credentials: z.record(z.string(), z.string()).optional(),
 })
-export type WrittenData = z.output<typeof WrittenData>
 
 const Service = z.looseObject(service.in.shape)
 const { hosts: _, ...declared } = APPLICATION_KEYS
@@ -115,9 +121,16 @@ const Agent = ApplicationHost.extend({
   applications: z.array(Summary),
   /** This host's part of each release in `application.complete`. Null if its file is damaged. */
   releases: z.array(CheckedRelease.nullable()),
-  /** The release whose databases run. */
-  databases: CheckedRelease.optional(),
-  written: z.union([WrittenData, z.object({ problem: z.string() })]).optional(),
+  /** The active release, with the databases that run. */
+  running: CheckedRelease.optional(),
+  volumes: VolumeTable,
+  /** The volumes that each application has last used. */
+  otherVolumes: z.array(
+    VolumeTable.extend({ application: z.string().regex(APPLICATION_NAME), isRemoved: z.boolean() }),
+  ),
+  /** The volumes by their names. */
+  found: z.record(z.string(), FoundVolume),
+  written: z.array(WrittenFiles),
   /** The addresses in its own `cluster.join`, without their ports. */
   joinList: texts,
   members: z.array(

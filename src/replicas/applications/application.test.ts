@@ -19,6 +19,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     numbersOfOthers: () => [],
     knowsCluster: () => true,
     hasOldServers: () => false,
+    upgradedBy: () => [],
     save: async () => undefined,
     apply: async releaseSet => void (host.releaseSet = releaseSet),
     announce: () => undefined,

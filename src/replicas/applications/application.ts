@@ -36,6 +36,8 @@ export interface ApplicationDeps {
   readonly knowsCluster: () => boolean
   /** True while an instance with replaced settings takes requests. */
   readonly hasOldServers: () => boolean
+  /** Returns the databases whose image in this offer has passed its trial, so that it has clients. */
+  readonly upgradedBy: (offer: Deploy, saved: SavedApplication) => readonly string[]
   readonly save: (saved: SavedApplication) => Promise<void>
   /** Activates a release set, or removes it. The services change in the background. @throws if nothing has changed */
   readonly apply: (releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
@@ -197,7 +199,7 @@ export class Application {
     else if (this.#saved.complete[0]?.number !== number) {
       if (offer === undefined) throw new RefusedError(`deploy ${number} is not offered here`)
       if (stage === 'complete') await this.#complete(offer)
-      else await this.#try(offer, stage, request)
+      else this.#try(offer, stage, request)
     }
     // A saved completion is final, so the job must not take it for a failure. Later passes try again.
     await this.#pass().catch(failure => {
@@ -209,6 +211,7 @@ export class Application {
     const { completeInCluster, setCompleteInCluster, apply } = this.#deps
     try {
       this.#endExpiredLease()
+      await this.#keepUpgrades()
       const inCluster = completeInCluster()
       const offer = inCluster && this.#offerOf(inCluster)
       if (offer !== undefined) await this.#complete(offer)
@@ -229,11 +232,7 @@ export class Application {
     }
   }
 
-  async #try(
-    deploy: Deploy,
-    wanted: Stage,
-    { job: node, tries: asked = [] }: LeaseRequest,
-  ): Promise<void> {
+  #try(deploy: Deploy, wanted: Stage, { job: node, tries: asked = [] }: LeaseRequest): void {
     const { clock } = this.#deps
     const open = this.#lease
     if (open !== undefined && open.deploy.number !== deploy.number)
@@ -241,7 +240,6 @@ export class Application {
     if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
       throw new RefusedError(`the offer of deploy ${deploy.number} is older than an hour`)
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
-    if (hasReached(stage, 'prepared')) await this.#save(this.#databasesAfter(deploy))
     // The list of a job only grows, so a shorter one is late.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
     this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS }
@@ -252,7 +250,7 @@ export class Application {
     await this.#save({
       complete: [deploy, ...historyBefore(deploy, this.#saved.complete)].slice(0, COMPLETE_MAX),
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
-      ...this.#databasesAfter(deploy),
+      ...(bringsDatabases(deploy, this.#saved) && { databases: deploy.release, upgraded: undefined }),
     })
     if (this.#lease !== undefined && this.#lease.deploy.number <= deploy.number) this.#lease = undefined
     this.#hasCheckedCluster = true
@@ -262,14 +260,18 @@ export class Application {
   /** After this, no late request and no forged entry can start the rejected release. */
   async #withdraw(offer: Deploy | undefined): Promise<void> {
     if (this.#lease?.deploy.number === offer?.number) this.#lease = undefined
+    await this.#keepUpgrades().catch(() => undefined)
     const offers = this.#saved.offers.filter(other => other !== offer)
     // A full disk must not block the way back, or keep the offer.
     await this.#save({ offers }).catch(() => undefined)
     this.#saved = { ...this.#saved, offers }
   }
 
-  #databasesAfter({ release, keepsDatabases }: Deploy): Partial<SavedApplication> {
-    return keepsDatabases === true ? {} : { databases: release }
+  /** The former image may not read what the new one has written. */
+  async #keepUpgrades(): Promise<void> {
+    for (const offer of this.#saved.offers.filter(({ keepsDatabases }) => !keepsDatabases))
+      for (const name of this.#deps.upgradedBy(offer, this.#saved))
+        await this.#save({ upgraded: { ...this.#saved.upgraded, [name]: offer.release } })
   }
 
   #endExpiredLease(): void {
@@ -281,13 +283,21 @@ export class Application {
   }
 
   #wantedReleaseSet(): ReleaseSet | undefined {
-    const { complete, databases } = this.#saved
+    const { complete, databases, upgraded } = this.#saved
     const { deploy, stage, tries = [] } = this.#lease ?? {}
     const tried =
-      deploy && stage && stage !== 'open' ? { release: deploy.release, stage, tries } : undefined
+      deploy && stage && stage !== 'open'
+        ? { release: deploy.release, stage, tries, keepsDatabases: deploy.keepsDatabases }
+        : undefined
     if (complete[0] === undefined && tried === undefined) return undefined
     const hasWorkers = hasReached(stage, 'all') || this.#mayRunWorkers()
-    return { complete: complete[0]?.release, tried, databases, hasWorkers }
+    return {
+      complete: complete[0]?.release,
+      tried,
+      databases,
+      ...(upgraded && { upgraded }),
+      hasWorkers,
+    }
   }
 
   /** An entry alone stops no worker, because it can be forged. A member must also announce that deploy as complete. */
@@ -324,6 +334,14 @@ export class Application {
     if (!isDeepStrictEqual(next, this.#saved)) await this.#deps.save(next)
     this.#saved = next
   }
+}
+
+/** After a removal, no database runs that a rollback could keep. */
+export function bringsDatabases(
+  { keepsDatabases }: Deploy,
+  { databases = EMPTY_RELEASE }: Pick<SavedApplication, 'databases'>,
+): boolean {
+  return !keepsDatabases || databases.startsWith(EMPTY_RELEASE)
 }
 
 /**

@@ -6,16 +6,58 @@
  */
 export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
-export { applicationsIn, readRelease, readSaved, savedReleaseSetOf } from './drivers/files.ts'
+export {
+  applicationsIn,
+  readRelease,
+  readReleaseIfAny,
+  readRunning,
+  readSaved,
+  readVolumes,
+  savedReleaseSetOf,
+} from './drivers/files.ts'
+export { DataReports } from './drivers/data-reports.ts'
+export { findStoredVolumes, servicesOn } from './drivers/stored-volumes.ts'
+export { DiskWatch } from './drivers/disk-watch.ts'
 export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
 export { singlePointsOf } from './single-points.ts'
 export {
   domainsOf,
   hasReached,
+  isSameService,
   OWN_IMAGES,
   type ReleaseSet,
+  runsDatabase,
   servicesOf,
   settingsOf,
   splitWritableLayers,
   touchedDatabases,
+  withDatabases,
 } from './release-set.ts'
+export {
+  containersOf,
+  type DataPlace,
+  dataOfContainer,
+  dataOfLayer,
+  findWrittenFiles,
+  lastLayerOf,
+} from './drivers/written-files.ts'
+export {
+  DATA_DIR,
+  dataPathsOf,
+  domainNamesOf,
+  isContainer,
+  isDatabase,
+  isSameVolume,
+  joinUses,
+  NO_VOLUMES,
+  sourceOf,
+  usesOf,
+  type VolumeUse,
+} from './volumes.ts'
+export {
+  type NamedByService,
+  namedPathsIn,
+  namedPathsOf,
+  PROCESSES,
+  serviceOfReplica,
+} from './written-files.ts'

@@ -2,8 +2,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
+import { mountsOf, sharesVolume } from '../../host/supervisor/index.ts'
 import type { Domain, LeaseReport } from './responses.ts'
-import type { Release, WrittenPool } from './schema.ts'
+import { EMPTY_RELEASE, type Release, type WrittenPool } from './schema.ts'
 
 /** The releases of one application that are active on this host. */
 export interface ReleaseSet {
@@ -11,46 +12,95 @@ export interface ReleaseSet {
   readonly complete?: string | undefined
   /** The release of an open lease. The services of `stage` run, and so do those in `tries`. */
   readonly tried?:
-    | { readonly release: string; readonly stage: Stage; readonly tries: readonly string[] }
+    | {
+        readonly release: string
+        readonly stage: Stage
+        readonly tries: readonly string[]
+        readonly keepsDatabases?: boolean | undefined
+      }
     | undefined
   /** The id of the release whose databases run. */
   readonly databases?: string | undefined
+  /** See `SavedApplication`. */
+  readonly upgraded?: Readonly<Record<string, string>> | undefined
   /** False while this host may have missed a deploy. */
   readonly hasWorkers: boolean
 }
 
 type Settings = Release['settings']
 type Service = Settings['services'][string]
+type Read = (id: string) => Release
 
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
- * Returns the settings of a release set. An open deploy removes nothing and adds no domain, so that its way back is
+ * Returns the settings of a release set. An open deploy removes only what it replaces on a volume, and adds no domain, so that its way back is
  * always open. It changes no scheduled service either. In its last stage, a domain can move to another pool, while the old one still has its servers.
  * @param read returns the release with an id
  */
-export function settingsOf(releaseSet: ReleaseSet, read: (id: string) => Release): Settings {
-  const [old, next, databases] = [
-    releaseSet.complete,
-    releaseSet.tried?.release,
-    releaseSet.databases,
-  ].map(id => (id === undefined ? NO_RELEASE : read(id))) as [Release, Release, Release]
+export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
+  const { old, next } = releasesOf(releaseSet, read)
   const services = { ...old.settings.services }
   const { stage, tries = [] } = releaseSet.tried ?? {}
-  for (const [name, service] of Object.entries(next.settings.services))
-    if (!isScheduled(service) && (hasReached(stage, stageOf(name, next, old)) || tries.includes(name)))
-      services[name] = hasReached(stage, 'all') ? service : withFormerSharing(service, services[name])
-  for (const name of databases.databases) services[name] = databases.settings.services[name] ?? {}
+  for (const [name, service] of Object.entries(next.settings.services)) {
+    if (isScheduled(service) || !(hasReached(stage, stageOf(name, next, old)) || tries.includes(name)))
+      continue
+    for (const other of replacedBy(name, next, old))
+      if (services[other] === old.settings.services[other]) delete services[other]
+    services[name] = hasReached(stage, 'all') ? service : withFormerSharing(service, services[name])
+  }
   const running = Object.entries(services).filter(
     ([name, service]) => releaseSet.hasWorkers || tries.includes(name) || !isWorker(service),
   )
-  const balancer = balancerOf(old, next, hasReached(releaseSet.tried?.stage, 'domains'))
+  const balancer = balancerOf(
+    old,
+    next,
+    hasReached(stage, renamesWriter(next, old) ? 'servers' : 'domains'),
+  )
   return {
     ...next.settings,
     ...old.settings,
     services: Object.fromEntries(running),
     ...(balancer && { balancer }),
   }
+}
+
+/** Returns the complete and the tried release, each with the databases that run with it. */
+export function releasesOf(
+  releaseSet: Omit<ReleaseSet, 'hasWorkers'>,
+  read: Read,
+): { old: Release; next: Release } {
+  const { complete, tried } = releaseSet
+  const releaseOf = (id: string | undefined, keepsDatabases = false) => {
+    if (id === undefined) return NO_RELEASE
+    return keepsDatabases && !id.startsWith(EMPTY_RELEASE)
+      ? withDatabases(read(id), databasesOf(releaseSet, read))
+      : read(id)
+  }
+  return { old: releaseOf(complete, true), next: releaseOf(tried?.release, tried?.keepsDatabases) }
+}
+
+/** Returns a release with the databases that outlast a rollback and a failed deploy. */
+export function databasesOf(
+  { databases, upgraded = {} }: Pick<ReleaseSet, 'databases' | 'upgraded'>,
+  read: Read,
+): Release {
+  return Object.entries(upgraded).reduce(
+    (release, [name, id]) => withDatabases(release, { ...read(id), databases: [name] }),
+    databases === undefined ? NO_RELEASE : read(databases),
+  )
+}
+
+/** Returns `release` with the databases of `newer`, and without the services that those replace. */
+export function withDatabases(release: Release, newer: Release): Release {
+  const services = { ...release.settings.services }
+  for (const name of newer.databases.flatMap(each => replacedBy(each, newer, release)))
+    delete services[name]
+  for (const name of newer.databases) services[name] = newer.settings.services[name] ?? {}
+  const databases = [...new Set([...release.databases, ...newer.databases])].filter(
+    name => name in services,
+  )
+  return { ...release, databases, settings: { ...release.settings, services } }
 }
 
 /** Takes `writable_layer` out of the services, because no operator may write it. @returns the layers by service */
@@ -77,7 +127,8 @@ export function servicesOf(
     hasPreDeploy: service.pre_deploy !== undefined,
     isScheduled: isScheduled(service),
     isNew: !Object.hasOwn(old.settings.services, name),
-    isChanged: !isSame(service, old.settings.services[name]),
+    isChanged: !isSameService(service, old.settings.services[name]),
+    replaces: replacedBy(name, next, old),
     replicas: replicasOf(name),
   }))
 }
@@ -99,7 +150,7 @@ export function touchedDatabases(
   next: Release,
 ): string[] {
   return running.databases.filter(
-    name => !isSame(running.settings.services[name], next.settings.services[name]),
+    name => !isSameService(running.settings.services[name], next.settings.services[name]),
   )
 }
 
@@ -112,11 +163,37 @@ function stageOf(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
   if (service.pool !== undefined) return 'servers'
   const isNewImage = !Object.hasOwn(old.settings.services, name) && isPulled(service)
-  return isNewImage || next.databases.includes(name) ? 'prepared' : 'all'
+  if (isNewImage || next.databases.includes(name)) return 'prepared'
+  return replacedBy(name, next, old).length > 0 ? 'servers' : 'all'
+}
+
+/** Returns the services that leave a volume to which this one comes. They must end before it starts. */
+function replacedBy(name: string, { settings: next }: Release, { settings: old }: Release): string[] {
+  const service = next.services[name] ?? {}
+  return Object.entries(old.services).flatMap(([other, former]) => {
+    const comes = sharesVolume(service, former) && !sharesVolume(old.services[name] ?? {}, former)
+    return comes && !isScheduled(former) && !sharesVolume(service, next.services[other] ?? {})
+      ? other
+      : []
+  })
+}
+
+/** True if a server ends before the one with its new name starts. Its domains cannot wait for the last stage. */
+function renamesWriter(next: Release, old: Release): boolean {
+  const writers = (old.volumes ?? []).flatMap(({ users }) => users.map(({ service }) => service))
+  const names = next.origin?.services.map(({ name }) => name) ?? writers
+  return (old.origin?.services ?? []).some(
+    ({ name, written }) => written.domains && writers.includes(name) && !names.includes(name),
+  )
 }
 
 /** The images that `muster deploy` builds have this host in their names. No registry can have it (RFC 2606). */
 export const OWN_IMAGES = 'muster.invalid'
+
+/** True for a service that runs a pulled image, and writes to a volume. */
+export function runsDatabase(service: Service): boolean {
+  return isPulled(service) && !isScheduled(service) && mountsOf(service).length > 0
+}
 
 function isPulled({ image }: Service): boolean {
   return typeof image === 'string' && !image.startsWith(`${OWN_IMAGES}/`)
@@ -154,7 +231,7 @@ function perHostOf({ scale }: Service): number | undefined {
 }
 
 /** True if no instance is replaced for the difference between two services. */
-function isSame(a: Service | undefined, b: Service | undefined): boolean {
+export function isSameService(a: Service | undefined, b: Service | undefined): boolean {
   const relevant = (service: Service | undefined) =>
     service && { ...service, scale: perHostOf(service) }
   return isDeepStrictEqual(relevant(a), relevant(b))

@@ -17,6 +17,7 @@ export const ApplicationHost = z.object({
   withApplication: texts, // the members that announce a deploy of the application
   hasFailoverHook: boolean.optional(),
   stateDir: text,
+  dockerSocket: text.optional(),
   clusterKey: text.optional(), // in base64
   balancerKey: text.optional(),
 })
@@ -48,6 +49,7 @@ export const LeaseReport = z.object({
         isScheduled: boolean, // it has no instance that a deploy could try or wait for
         isNew: boolean,
         isChanged: boolean, // it is new, or differs from the complete release of this host
+        replaces: z.array(name).optional(), // the services that end before it starts on their volume
         replicas: integer, // the number that this host runs now
       }),
     )
@@ -74,3 +76,38 @@ export const ServiceContext = z.object({
   dockerSocket: text,
 })
 export type ServiceContext = Infer<typeof ServiceContext>
+
+/** A volume, or a folder that is set aside. */
+const StoredVolume = z.object({
+  name: text.max(4_096),
+  generation: integer.optional(), // absent if the table does not know it
+  state: z.enum(['used', 'missing', 'unused', 'aside']),
+  usedBy: z.array(name).max(100),
+  folder: text.max(4_096).optional(),
+  bytes: integer.min(0).optional(), // absent if it was not counted in time
+})
+export type StoredVolume = Infer<typeof StoredVolume>
+
+export const OwnVolumes = z.object({ volumes: z.array(StoredVolume) })
+
+/** It names each host by its label in the application's file. */
+export const VolumeList = z.object({
+  volumes: z.array(StoredVolume.extend({ host: text })),
+  silentHosts: texts,
+})
+export type VolumeList = Infer<typeof VolumeList>
+
+const DataFinding = z.discriminatedUnion('code', [
+  z.object({
+    code: z.literal('written-files'),
+    application: name,
+    replica: text.regex(/^[\w.-]{0,64}$/),
+    paths: z.array(text.max(200)).max(5),
+  }),
+  z.object({ code: z.literal('written-files-unknown'), application: name.optional() }),
+  z.object({ code: z.literal('database-upgraded'), application: name, service: name }),
+])
+export type DataFinding = Infer<typeof DataFinding>
+
+export const OwnDataFindings = z.object({ findings: z.array(DataFinding) })
+export const DataFindings = z.object({ findings: z.array(DataFinding.and(z.object({ node: text }))) })

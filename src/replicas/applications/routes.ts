@@ -4,6 +4,7 @@ import { STAGES } from '../../cluster/api/index.ts'
 
 const deployNumber = params.wholeNumber(z.int().min(1))
 const release = z.string().regex(/^[0-9a-f]{12,20}$/, 'takes the id of a release')
+const volumesQuery = z.object({ application: params.text, isQuick: params.flag })
 const responses = () => import('./responses.ts')
 
 export const APPLICATION_ROUTES = {
@@ -39,6 +40,30 @@ export const APPLICATION_ROUTES = {
     rights: ['socket'],
     query: z.object({ application: params.optionalText }),
     response: async () => (await responses()).SinglePoints,
+  },
+  /** Lists the volumes on all hosts of an application. With `isQuick`, it hardly waits for their sizes. */
+  'GET /internal/volumes': {
+    rights: ['socket'],
+    query: volumesQuery,
+    response: async () => (await responses()).VolumeList,
+  },
+  'GET /internal/own-volumes': {
+    rights: ['socket', 'cluster'],
+    isCommand: false,
+    query: volumesQuery,
+    response: async () => (await responses()).OwnVolumes,
+    responseBytesMax: 256 * 1024,
+  },
+  /** Searches for data outside of the volumes, which is expensive. */
+  'GET /internal/data-findings': {
+    rights: ['socket'],
+    response: async () => (await responses()).DataFindings,
+  },
+  'GET /internal/own-data-findings': {
+    rights: ['socket', 'cluster'],
+    isCommand: true,
+    response: async () => (await responses()).OwnDataFindings,
+    responseBytesMax: 256 * 1024,
   },
   /** Opens, renews, advances or ends the lease for an offered release on this host. */
   'POST /internal/lease': {

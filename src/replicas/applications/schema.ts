@@ -40,8 +40,10 @@ export const SavedApplication = z.object({
   complete: z.array(Deploy),
   /** The deploys that root has offered, and that are neither complete nor withdrawn. */
   offers: z.array(Deploy),
-  /** The release whose databases run. A change of a database is never taken back, because its files may have changed. */
+  /** The release whose databases run. A rollback does not change it. */
   databases: Id.optional(),
+  /** Maps a database to the release of a deploy that is not complete. Its new image has had clients, so it is not taken back. */
+  upgraded: z.record(z.string(), Id).optional(),
 })
 export type SavedApplication = z.output<typeof SavedApplication>
 
@@ -129,6 +131,58 @@ export const Origin = z.object({
 })
 export type Origin = z.output<typeof Origin>
 
+const paths = z.array(z.string()).readonly()
+
+/** A place with data on one host: a volume of the engine, a path of the host, or `DATA_DIR`. */
+export const Volume = z.object({
+  /** The name in the application's file. */
+  name: z.string().regex(/^(\w[\w.-]*|\/[^:]*)$/),
+  /** The label of its host. */
+  host: z.string(),
+  /** That host's address in the cluster, which outlasts a new label. */
+  ip: z.string().optional(),
+  /** Rises when a volume with this name begins anew or elsewhere, and with each consent of the operator. */
+  generation: z
+    .int()
+    .min(1)
+    .max(2 ** 40),
+  users: z.array(
+    z.object({
+      service: z.string(),
+      /** Its paths in the container, or the paths in `data`. */
+      paths,
+      /** `PGDATA`, if it is none of these paths. */
+      pgData: z.string().optional(),
+      isDatabase: z.boolean().optional(),
+      publicData: paths.optional(),
+      executableData: paths.optional(),
+    }),
+  ),
+})
+export type Volume = z.output<typeof Volume>
+
+/** The content of `volumes.json`: all volumes that the application has had, on any host. */
+export const VolumeTable = z.object({
+  /** The number of the last complete deploy with services. */
+  deploy: z.int(),
+  domains: z.array(z.string()),
+  /** Each has the number of the last deploy that has used it. */
+  volumes: z.array(Volume.extend({ deploy: z.int() })),
+})
+export type VolumeTable = z.output<typeof VolumeTable>
+
+/** The data that one replica has written outside of its volumes. */
+export const WrittenFiles = z.object({
+  /** Such as `web.2`, or `PROCESSES`. */
+  replica: z.string(),
+  paths: z.array(
+    z.object({ path: z.string(), example: z.string(), kind: z.enum(['file', 'folder', 'volume']) }),
+  ),
+  /** The reason why nobody knows its files. */
+  problem: z.string().optional(),
+})
+export type WrittenFiles = z.output<typeof WrittenFiles>
+
 /** The content of `releases/ID.json`: this host's part of a release. It has secrets. Only a part that lacks something is ever replaced. */
 export const Release = z.object({
   /** The trees that this host needs. */
@@ -138,6 +192,8 @@ export const Release = z.object({
   /** The files and folders in the code that are links into `DATA_DIR`. Undefined if no process here has `data`. */
   dataPaths: z.array(z.string()).optional(),
   origin: Origin.optional(),
+  /** The volumes that it uses, on all hosts. */
+  volumes: z.array(Volume).optional(),
   /** The address in the cluster of each host of the application, by its name in the application's file. */
   hosts: z.record(z.string(), z.string()).optional(),
   /** The addresses of those hosts that the application wants as balancers. */
@@ -174,6 +230,9 @@ export function pathsOf(stateDir: string, application: string) {
     state: `${folder}/state.json`,
     salt: `${folder}/salt`,
     data: `${folder}/data`,
+    volumes: `${folder}/volumes.json`,
+    /** Has a folder for each set of files that a deploy has set aside. Only root can enter it. */
+    aside: `${folder}/aside`,
     /** Empty, except for a process: it sees `app/`, `home/` and `tmp/` of its writable layer here. */
     current: `${folder}/current`,
     releases: `${folder}/releases`,

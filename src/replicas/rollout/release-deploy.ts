@@ -180,17 +180,24 @@ export class ReleaseDeploy {
   /**
    * Returns the hosts in the order of their switch. The trials of workers come first, so that no visitor sees a
    * release whose worker crashes. A rollback has run before, and its servers are urgent. The servers of
-   * the first host switch alone, unless no old ones run.
+   * the first host switch alone, unless no old ones run. A renamed server with data ends at its switch, so its
+   * host and the balancers, which move its domains, switch together and first.
    */
   #groups(): Group[] {
     const workers = this.#hosts.filter(host => this.#trialsOn(host, 'all').length > 0)
     const canary = this.#hosts.find(host => changedOn(host, 'servers').some(({ isNew }) => !isNew))
-    const others = this.#hosts.filter(host => host !== canary)
+    const renamed = this.#hosts.flatMap(renamedPoolsOn)
+    const first = this.#hosts.filter(host =>
+      renamed.length === 0
+        ? host === canary
+        : renamedPoolsOn(host).length > 0 || host.domains.some(({ pool }) => renamed.includes(pool)),
+    )
+    const others = this.#hosts.filter(host => !first.includes(host))
     const { atOnce = 1 } = this.#request
     const batches = others.flatMap((_, index) =>
       index % atOnce === 0 ? [others.slice(index, index + atOnce)] : [],
     )
-    const servers = (canary === undefined ? [this.#hosts] : [[canary], ...batches]).map(
+    const servers = (canary === undefined ? [this.#hosts] : [first, ...batches]).map(
       (hosts): Group => ({ hosts, stage: 'servers' }),
     )
     const trials: Group[] = workers.length > 0 ? [{ hosts: workers, stage: 'workers' }] : []
@@ -438,8 +445,10 @@ export class ReleaseDeploy {
     await Promise.allSettled(moved.map(host => this.#finish(host, 'closed')))
     const goBack = async (host: Host) => {
       await this.#finish(host, 'closed')
-      const replaced = switchedOn(host).filter(({ isNew, stage }) => !isNew && stage !== 'prepared')
-      for (const { name } of replaced) {
+      const replaced = switchedOn(host).flatMap(({ name, isNew, replaces = [] }) =>
+        isNew ? replaces : name,
+      )
+      for (const name of replaced) {
         const { state, sentence } = await waitForRollout(this.#target(host, name), agentStop)
         if (state !== 'done') throw new Error(`${shortNameOf(name)}: ${sentence}`)
       }
@@ -516,6 +525,11 @@ function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['servi
     ({ isChanged, isScheduled, stage }) =>
       isChanged && !isScheduled && (stages.length === 0 || stages.includes(stage)),
   )
+}
+
+/** Returns the pools of the servers that replace a service with another name on a volume. */
+function renamedPoolsOn({ services }: Host): string[] {
+  return services.flatMap(({ pool, replaces = [] }) => (replaces.length > 0 ? (pool ?? []) : []))
 }
 
 /** Returns the changed services that a host has been told to switch. */

@@ -219,6 +219,10 @@ async function deployApplication(lb: string): Promise<void> {
   )
   await ask(lb, 'POST /internal/deploy-interrupt', { id: 'shop' })
   await ask(lb, 'GET /v1/application', { name: application })
+  await ask(lb, 'GET /internal/volumes', { application })
+  await ask(lb, 'GET /internal/own-volumes', { application })
+  await ask(lb, 'GET /internal/data-findings', {})
+  await ask(lb, 'GET /internal/own-data-findings', {})
   const { servers } = await ask(lb, 'GET /internal/pool-traffic', { pools: 'web' })
   const address = servers[0]?.address ?? ''
   await ask(lb, 'POST /internal/own-request', { pool: 'web', address, path: '/' })

@@ -69,15 +69,10 @@ test('the proposed file serves a static site, and an API whose data stays on its
   expect((await get(site + script)).status).toBe(200)
 
   fleet.commit('shop', 'v3')
-  expect(await deploy(2)).toContain(
-    'has written api/other.db beside its code, and the next one would start without',
-  )
-
-  // These are the steps of docs/guides/deploying.md#move-files-into-data.
+  expect(await deploy(2)).toContain('data: [notes.db, other.db]')
   const inApi = async (line: string) =>
     (await fleet.muster('shop', ['run', 'api', '--', 'sh', '-c', line])).output
-  await inApi('cd "$DATA_DIR/../current/app" && cp -a --parents api/other.db* "$DATA_DIR"')
   writeFileSync(path, readFileSync(path, 'utf8').replace('data: [', 'data: [other.db, '))
-  await deploy(0, '--force')
+  await deploy(0)
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
 })

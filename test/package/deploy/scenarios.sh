@@ -13,6 +13,7 @@ fail() {
 }
 commit() { echo "$1" >version && git add . && git commit -qm "version $1"; }
 database() { ssh web-1 'sudo docker ps -q --filter ancestor=postgres:15 | xargs sudo docker inspect -f {{.State.StartedAt}}'; }
+expect_same_database() { [ -z "${started:-}" ] || [ "$(database)" = "$started" ] || fail 'a deploy has RESTARTED the database'; }
 
 # Asks for pages, and for the script of each, as a browser does. Prints the status of each script.
 browse() {
@@ -85,10 +86,10 @@ for application; do
   commit 2
   under_load 'version 2' 0 2
   if [ "$application" = code ]; then # as after a boot, the agent must mount the layer from inside of its unit
-    muster run web --host web-1 -- touch note
+    muster run web --host web-1 -- touch note.tmp
     ssh web-1 'grep -o "/var/lib/muster/[^ ]*/current/app" /proc/1/mounts | xargs sudo umount --lazy && sudo pkill -KILL -u muster-code'
     timeout 120 sh -c "until ssh web-1 \"pgrep -fx '$worker'\" >/dev/null; do sleep 1; done" || fail 'the worker is NOT back'
-    ssh web-1 'grep -q current/app /proc/1/mounts' && muster run web --host web-1 -- test -e note || fail 'the layer is NOT back'
+    ssh web-1 'grep -q current/app /proc/1/mounts' && muster run web --host web-1 -- test -e note.tmp || fail 'the layer is NOT back'
   fi
   commit 3-crash
   under_load 'a version that does not start' 1 2
@@ -126,15 +127,18 @@ a second line"
   [ "$(muster run web -- cat version)" = 5 ] || fail 'muster run does NOT work'
   servers=$(muster status --host lb-1 | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
   for server in ${servers:?}; do is_closed "$server"; done
+  expect_same_database
   SECRET=after-the-break-in
   sh -c "$deploy" sh deploy --clean
   expect 0 5
   SECRET=first-secret
   [ "$application" = code ] || continue
+  [ "$(database)" != "$started" ] || fail '--clean has KEPT the container of the database'
+  started=$(database)
   ! muster run web --host web-1 -- test -e /run/dbus/system_bus_socket || fail 'the application can ask for a systemd of its OWN'
   is_closed 10.0.0.2:5432
   echo 'SELECT count(*) FROM django_migrations' |
     muster run db -- sh -c 'PGPASSWORD=$POSTGRES_PASSWORD psql -At -h 10.0.0.2' | grep -x 1 || fail 'muster run does NOT reach the database'
 done
-[ -z "${started:-}" ] || [ "$(database)" = "$started" ] || fail 'a deploy has RESTARTED the database'
+expect_same_database
 echo 'muster: the deploys work, and only the version that answers 500 has cost requests'

@@ -3,7 +3,15 @@
  * always come from a tree, and never from what an application has written.
  */
 import { spawn } from 'node:child_process'
-import { copyFileSync, existsSync, mkdirSync, realpathSync, renameSync, chmodSync } from 'node:fs'
+import {
+  appendFileSync,
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  realpathSync,
+  renameSync,
+  chmodSync,
+} from 'node:fs'
 import { type AssetsPlan, HASHED } from '../../../application/index.ts'
 import { remove } from './disk.ts'
 import { run } from '../../protocol/drivers/programs.ts'
@@ -30,6 +38,7 @@ export async function addToLayer(
     .map(({ path }) => path.slice(prefix.length))
     .filter(path => !MANIFEST.test(path) && (!isSite || OF_BUNDLER.test(path)))
   if (root === undefined || paths.length === 0) return
+  appendFileSync(`${layer}/assets`, paths.map(path => `${prefix}${path}\0`).join('')) // these files are no data
   const pack = spawn('tar', ['-C', root, '-c', '--null', '--verbatim-files-from', '-T', '-'], {
     stdio: ['pipe', 'pipe', 'ignore'],
   })

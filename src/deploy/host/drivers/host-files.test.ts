@@ -42,6 +42,7 @@ function setUp() {
     writeFileSync(paths.release(id), JSON.stringify(releaseOf(id)))
     mkdirSync(paths.tree(treeOf(id)), { recursive: true })
     mkdirSync(`${layer}/complete`, { recursive: true })
+    for (const name of ['files', 'current/home']) mkdirSync(`${layer}/${name}`, { recursive: true })
     chownSync(layer, 0, LAYER_GIDS.first)
     symlinkSync(layer, paths.layer(id))
     for (const path of [paths.release(id), paths.tree(treeOf(id)), layer]) utimesSync(path, 1, 1)
@@ -81,12 +82,20 @@ test('pruning keeps an old release in which a scheduled service still runs', {
   expect(readdirSync(paths.trees)).toContain(treeOf(GONE))
 })
 
-test('a host says so, and does not fail, if it cannot look for the data of the running release', {
+test('pruning sets aside what an old release has written, also with a strange name, and follows no link', {
   tags: 'root',
 }, async () => {
-  const { files } = setUp()
-  await files.trees.delete(treeOf(RUNNING))
-  expect(await files.findData(releaseOf(RUNNING), { assets: [], paths: [] })).toEqual({
-    problem: expect.stringContaining('are no longer on this host'),
-  })
+  const { files, paths } = setUp()
+  for (const id of [RUNNING, EARLIER, GONE])
+    for (const name of [`${id}.txt`, `${id}.log`])
+      writeFileSync(`${paths.layer(id)}/files/${name}`, 'x')
+  writeFileSync(Buffer.from(`${paths.layer(GONE)}/files/\xff`, 'latin1'), 'x')
+  const victim = temporaryDirectory()
+  symlinkSync(victim, `${paths.layer(GONE)}/files/~`)
+  writeFileSync(`${paths.layer(GONE)}/current/home/ld.so.preload`, 'x')
+  await files.prune()
+  await files.prune()
+  expect(readdirSync(victim)).toEqual([])
+  const aside = readdirSync(paths.aside).flatMap(name => readdirSync(`${paths.aside}/${name}/code`))
+  expect(aside.sort()).toEqual([`${EARLIER}.txt`, `${GONE}.log`, `${GONE}.txt`, '~', '\uFFFD'])
 })

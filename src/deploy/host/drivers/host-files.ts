@@ -1,6 +1,6 @@
 /** The users and files of one application on this host, as `muster receive` changes them. It runs as root. */
-import { chmodSync, existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { chmodSync, existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { basename, dirname } from 'node:path'
 import {
   assetsFolderOf,
   type AssetsPlan,
@@ -26,11 +26,17 @@ import {
   sessionsFolderOf,
   setFrozen,
 } from '../../../host/supervisor/index.ts'
-import { readRelease, readSaved } from '../../../replicas/applications/index.ts'
+import {
+  lastLayerOf,
+  namedPathsIn,
+  readReleaseIfAny,
+  readRunning,
+  readSaved,
+} from '../../../replicas/applications/index.ts'
 import { buildUserOf, pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
-import type { Agent } from '../../protocol/survey.ts'
-import { writtenDataIn } from '../written-data.ts'
+import type { Move, RequestFor } from '../../protocol/operations.ts'
+import { HostData, type Leaving } from './host-data.ts'
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
 import { BUILD_LABEL, killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'
@@ -52,6 +58,7 @@ const FREEZE_MS = 100
 export class HostFiles {
   readonly paths: ReturnType<typeof pathsOf>
   readonly trees: TreeStore
+  readonly data: HostData
   readonly #stateDir: string
   readonly #application: string
   readonly #disk: Disk
@@ -63,7 +70,8 @@ export class HostFiles {
   #isPrepared = false
   #freezing: NodeJS.Timeout | undefined
 
-  constructor(stateDir: string, application: string) {
+  constructor(stateDir: string, application: string, dockerSocket?: string) {
+    this.data = new HostData(stateDir, application, dockerSocket)
     this.paths = pathsOf(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
@@ -141,8 +149,11 @@ export class HostFiles {
    * release before it. The running release gets the new assets.
    */
   async activate(
-    release: Release,
-    assets: readonly AssetsPlan[],
+    {
+      release,
+      assets,
+      movedPaths = [],
+    }: Pick<RequestFor<'store'>, 'release' | 'assets' | 'movedPaths'>,
     report: Pick<ApplicationReport, 'complete' | 'lease'>,
     work: Work,
   ) {
@@ -162,27 +173,33 @@ export class HostFiles {
         this.#user(),
         hasMetadata,
       )
-      if (dataPaths?.length) await this.#layers.linkData(writableLayer, dataPaths, this.#user())
+      if (dataPaths?.length)
+        await this.#layers.linkData(writableLayer, dataPaths, movedPaths, this.#user())
     }
     for (const plan of assets) await this.#shareAssets(plan, release, running, work)
     if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
   }
 
-  /** Looks for the data that a release has written beside its code. Never rejects, because a damaged release must not block its successor. */
-  async findData(
-    release: Release,
-    places: Parameters<typeof writtenDataIn>[2],
-  ): Promise<Agent['written']> {
-    const { writableLayer: id } = release
-    if (id === undefined) return undefined
-    try {
-      const { entries } = this.trees.open(appOf(release))
-      const listing = await this.#layers.listFiles(id, this.#user())
-      const folder = `${realpathSync(this.paths.layer(id))}/files`
-      return { folder, ...writtenDataIn(listing, entries, places) }
-    } catch (failure) {
-      return { problem: messageOf(failure) }
-    }
+  /** Moves written files into volumes, and sets the others aside. The services must have stopped. */
+  async vacate(wanted: Leaving): Promise<void> {
+    await killAll(this.#application, this.#user())
+    const moves: Move[] = []
+    for (const move of wanted.moves)
+      try {
+        await this.data.move(move, wanted.onLine)
+        moves.push(move)
+      } catch (cause) {
+        if (!move.mayFail)
+          throw new Error(
+            `${messageOf(cause)}\nNo file is lost. To go on WITHOUT these files, add --set-aside`,
+            { cause },
+          )
+        wanted.onLine(`warning: ${move.path} is not moved: ${messageOf(cause)}`)
+      }
+    const leaving = { ...wanted, moves }
+    const layer = lastLayerOf(this.data)
+    if (layer !== undefined) await this.#setLayerAside(layer, leaving)
+    if (this.#hasContainers()) await this.data.setContainersAside([], leaving)
   }
 
   /** Ends the application's processes, and deletes its temporary files and sessions. Its services must have stopped. */
@@ -208,19 +225,36 @@ export class HostFiles {
     if (this.#isPrepared) await this.#disk.fillBallast()
   }
 
-  /** Deletes the releases, layers, trees and images that the agent no longer names. */
-  async prune(): Promise<void> {
+  /** Deletes the releases, layers, trees and images that the agent no longer names. Their written files are set aside. */
+  async prune(onLine: Leaving['onLine'] = () => {}): Promise<void> {
     this.#mustPrune = false
     const { complete, offers, ids } = this.#saved()
     // Without the file of the active release, nobody knows which tree and layer are in use.
     if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
+    await this.data.remember()
+    const running = readRunning(this.#stateDir, this.#application)
+    const leaving = { named: namedPathsIn(running), moves: [], onLine }
+    // After a stop or a removal, the next deploy must still find the written files.
+    const last = lastLayerOf(this.data)
+    const setAside = async (layer: string) =>
+      basename(layer) !== basename(last ?? '') && (await this.#setLayerAside(layer, leaving))
+    if (running?.origin && this.#hasContainers()) {
+      const wanted = [running, ...offers.flatMap(({ release }) => this.#read(release) ?? [])]
+      await this.data
+        .setContainersAside(wanted, leaving)
+        .catch(failure => onLine(`warning: old containers stay: ${messageOf(failure)}`))
+    }
     const { releases } = this.paths
     const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
     for (const [index, file] of unnamed.entries())
       if (index >= UNNAMED_MAX || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
     const layersOf = (deploys: typeof complete) =>
       deploys.flatMap(({ release }) => this.#read(release)?.writableLayer ?? [])
-    await this.#layers.prune(layersOf([...complete.slice(0, 1), ...offers]), layersOf(complete))
+    await this.#layers.prune(
+      layersOf([...complete.slice(0, 1), ...offers]),
+      layersOf(complete),
+      setAside,
+    )
     for (const tree of this.trees.unused(this.#namedTrees())) {
       const image = imageNameOf(this.#application, tree)
       // This fails if the image is gone, or if a container still uses it.
@@ -228,6 +262,23 @@ export class HostFiles {
       await this.trees.delete(tree)
     }
     await pruneRuntimes(dirname(this.paths.folder))
+  }
+
+  #setLayerAside(layer: string, leaving: Leaving): Promise<boolean> {
+    const release = this.#stored().find(({ writableLayer }) =>
+      basename(layer).startsWith(`${writableLayer}.`),
+    )
+    return this.data.setLayerAside(layer, release, leaving)
+  }
+
+  #hasContainers(): boolean {
+    return this.#stored().some(({ settings }) =>
+      Object.values(settings.services).some(({ image }) => image),
+    )
+  }
+
+  #stored(): Release[] {
+    return newestFirst(this.paths.releases).flatMap(file => this.#read(file.replace('.json', '')) ?? [])
   }
 
   /** Pauses the application until `clean`. Otherwise an intruder would at once take the space and the tasks that the build needs. */
@@ -296,10 +347,14 @@ export class HostFiles {
 
   /** Returns the agent's deploys, and the ids of all releases that it names. */
   #saved() {
-    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+    const { complete, offers, databases, upgraded = {} } = readSaved(this.#stateDir, this.#application)
     const ids = [...complete, ...offers]
       .map(({ release }) => release)
-      .concat(databases ?? [], releasesOfRuns(this.#stateDir, this.#application))
+      .concat(
+        databases ?? [],
+        Object.values(upgraded),
+        releasesOfRuns(this.#stateDir, this.#application),
+      )
     return { complete, offers, ids }
   }
 
@@ -333,19 +388,6 @@ export class HostFiles {
     if (account === undefined || account.uid === 0)
       throw new Error(`${name} is no user for an application`)
     return account
-  }
-}
-
-/** A release whose file is damaged must not block the next one. */
-export function readReleaseIfAny(
-  stateDir: string,
-  application: string,
-  id: string,
-): Release | undefined {
-  try {
-    return readRelease(stateDir, application, id)
-  } catch {
-    return undefined
   }
 }
 

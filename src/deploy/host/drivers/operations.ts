@@ -29,14 +29,22 @@ import {
   waitForStart,
 } from '../../../init/index.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
-import { applicationOf, isBalancer } from '../../../cluster/tags/tags.ts'
-import { applicationsIn, readRelease, readSaved } from '../../../replicas/applications/index.ts'
+import { applicationOf, isBalancer, shortNameOf } from '../../../cluster/tags/tags.ts'
+import {
+  applicationsIn,
+  findWrittenFiles,
+  readRelease,
+  readReleaseIfAny,
+  readRunning,
+  readSaved,
+  readVolumes,
+} from '../../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, isPartial, type Release } from '../../../replicas/applications/schema.ts'
 import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summaryOf, type Survey } from '../../protocol/survey.ts'
-import { HostFiles, readReleaseIfAny } from './host-files.ts'
+import { HostFiles } from './host-files.ts'
 import {
   awaitHandshakes,
   configureTunnel,
@@ -74,9 +82,9 @@ export class HostState {
 
   async files(): Promise<HostFiles> {
     const [application, socket] = [this.#application, this.#socket]
-    const known =
-      this.#files ?? new HostFiles((await hostOf({ application, socket })).stateDir, application)
-    return (this.#files ??= known)
+    if (this.#files !== undefined) return this.#files
+    const { stateDir, dockerSocket } = await hostOf({ application, socket })
+    return (this.#files ??= new HostFiles(stateDir, application, dockerSocket))
   }
 
   async close(): Promise<void> {
@@ -142,11 +150,21 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
     return { outcomes: await Promise.all(waits) }
   },
-  clean: (_, context) => clean(context),
-  prune: async (_, { host }) => (await host.files()).prune(),
+  vacate,
+  async prune(_, { host, application, onLine }) {
+    const files = await host.files()
+    await files.prune(onLine)
+    return {
+      upgraded: Object.keys(readSaved(files.data.stateDir, application).upgraded ?? {}).map(
+        shortNameOf,
+      ),
+    }
+  },
   certificates: async ({ hosts, awaitsDns }, { socket, onLine }) => ({
     areValid: await waitForCertificates(socket, onLine, hosts, awaitsDns),
   }),
+  volumes: (_, { application, socket }) =>
+    apiRequest(socket, 'GET /internal/volumes', { application, isQuick: true }),
   singlePoints: (_, { application, socket }) =>
     apiRequest(socket, 'GET /internal/single-points', { application }),
 }
@@ -157,7 +175,7 @@ async function alone<T>({ signal }: OperationContext, work: () => Promise<T>): P
   return await work()
 }
 
-async function survey({ data }: RequestFor<'survey'>, context: OperationContext): Promise<Survey> {
+async function survey({ next }: RequestFor<'survey'>, context: OperationContext): Promise<Survey> {
   const { application, socket } = context
   const own = { version: VERSION, digest: ownDigest(), network: await observeNetwork() }
   const host = await hostOf(context).catch((failure: unknown) => {
@@ -176,11 +194,14 @@ async function survey({ data }: RequestFor<'survey'>, context: OperationContext)
     wallMs: Date.now(),
     salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
     trees: files.trees.names(),
-    hasDatabase: applicationsIn(stateDir).some(name => databasesOf(stateDir, name)?.databases.length),
+    hasDatabase: applicationsIn(stateDir).some(name => readRunning(stateDir, name)?.databases.length),
     applications: applicationsIn(stateDir).flatMap(name => readSummary(name, stateDir)),
     releases: releases.map(release => release ?? null),
-    databases: databasesOf(stateDir, application),
-    written: data && releases[0] && (await files.findData(releases[0], data)),
+    running: readRunning(stateDir, application),
+    volumes: readVolumes(stateDir, application),
+    otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
+    found: next ? await files.data.findVolumes(next.volumes) : {},
+    written: next ? await findWrittenFiles(files.data, next.named) : [],
     joinList: readJoinList(),
     members: members.map(({ name, address, status, tags }) => ({
       name,
@@ -215,7 +236,7 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
 
 async function store(request: RequestFor<'store'>, context: OperationContext): Promise<void> {
   const { application, socket } = context
-  const { id, release, assets, keepsDatabases } = request
+  const { id, release, keepsDatabases } = request
   const files = await context.host.files()
   const host = await hostOf(context)
   const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
@@ -233,27 +254,33 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     if (stored !== undefined && isReplaced) await write(stored)
     throw failure
   }
-  await files.activate(release, assets, host.application, context)
+  await files.data.prepare(request)
+  await files.activate(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
 }
 
-async function clean(context: OperationContext): Promise<void> {
-  const { application, socket, signal } = context
+async function vacate(
+  { isClean, moves, named }: RequestFor<'vacate'>,
+  context: OperationContext,
+): Promise<void> {
+  const { application, socket, signal, onLine } = context
   const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
-  const { databases = [] } = databasesOf(stateDir, application) ?? {}
   const hasStopped = async () => {
     const { services } = await apiRequest(socket, 'GET /v1/status')
     return (
       releasesOfRuns(stateDir, application).length === 0 &&
-      services.every(({ name }) => applicationOf(name) !== application || databases.includes(name))
+      services.every(({ name }) => applicationOf(name) !== application)
     )
   }
-  await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS, signal })
-  signal.throwIfAborted()
-  await files.clean()
-  context.onLine('waiting until its containers have stopped')
-  await poll(hasStopped, { pauseMs: 200, signal })
-  signal.throwIfAborted()
+  const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
+    const result = await poll(hasStopped, { pauseMs: 200, timeoutMs, signal })
+    signal.throwIfAborted()
+    return result
+  }
+  if (!(await waitForStop(CLEAN_STOP_MS))) onLine('waiting until all its services have stopped')
+  if (isClean) await files.clean()
+  await waitForStop()
+  await files.vacate({ moves, named, onLine })
 }
 
 async function follow({ id, node }: RequestFor<'follow'>, context: OperationContext) {
@@ -322,12 +349,10 @@ function readSummary(name: string, stateDir: string) {
   }
 }
 
-/** Returns the release whose databases run. */
-function databasesOf(stateDir: string, application: string): Release | undefined {
-  try {
-    const { databases } = readSaved(stateDir, application)
-    return databases === undefined ? undefined : readRelease(stateDir, application, databases)
-  } catch {
-    return undefined // a damaged file must not stop the next deploy
-  }
+function readUsedVolumes(application: string, stateDir: string) {
+  const table = readVolumes(stateDir, application)
+  const volumes = table.volumes.filter(({ deploy }) => deploy === table.deploy)
+  return volumes.length === 0
+    ? []
+    : { ...table, volumes, application, isRemoved: !readRunning(stateDir, application)?.origin }
 }

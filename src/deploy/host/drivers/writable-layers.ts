@@ -13,7 +13,13 @@ import {
 } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { type Account, sumOf, systemProgram } from '../../../base/tools/index.ts'
-import { commandFor, LAYER_GIDS, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
+import {
+  commandFor,
+  LAYER_GIDS,
+  makeServiceSpec,
+  mountLayer,
+  plainPath,
+} from '../../../host/supervisor/index.ts'
 import { gidsInUse } from '../../../replicas/applications/index.ts'
 import type { pathsOf } from '../../../replicas/applications/schema.ts'
 import { scriptCommand } from '../../protocol/drivers/own-files.ts'
@@ -62,10 +68,24 @@ export class WritableLayers {
     }
   }
 
-  /** Leads the paths of the setting `data` into `DATA_DIR`. @throws ProgramError */
-  async linkData(id: string, paths: readonly string[], { name: user }: Account): Promise<void> {
+  /** Leads the paths of the setting `data` into `DATA_DIR`. The `moved` ones get their files later. @throws ProgramError */
+  async linkData(
+    id: string,
+    paths: readonly string[],
+    moved: readonly string[],
+    { name: user }: Account,
+  ): Promise<void> {
     const { data, current, layer } = this.#paths
-    const command = ['env', '-C', `${current}/app`, ...scriptCommand('link-data.sh', data, ...paths)]
+    const command = [
+      'env',
+      '-C',
+      `${current}/app`,
+      ...scriptCommand(
+        'link-data.sh',
+        data,
+        ...paths.map(path => `${moved.includes(plainPath(path)) ? 'moved' : 'new'}:${path}`),
+      ),
+    ]
     await runInLayer(command, { layer: layer(id), user }, { failure: 'data:' })
     await run(['sync', '-f', layer(id), data])
   }
@@ -76,19 +96,17 @@ export class WritableLayers {
     if (existsSync(layer)) mkdirSync(`${layer}/complete`, { recursive: true })
   }
 
-  /** Lets the application's user list the files of a layer. See `list-files.sh`. @throws ProgramError */
-  listFiles(id: string, { name: user }: Account): Promise<string> {
-    const { current, layer } = this.#paths
-    const command = ['env', '-C', `${current}/app`, ...scriptCommand('list-files.sh')]
-    return runInLayer(command, { layer: layer(id), user }, { failure: 'its files cannot be listed' })
-  }
-
   /**
    * Unmounts the layers in which nothing runs, empties their /tmp, and deletes the oldest.
    * @param active the ids of the layers that run, or may run soon
    * @param kept the ids of the layers of earlier releases
+   * @param setAside saves the data in a layer. It returns false if the layer must stay
    */
-  async prune(active: readonly string[], kept: readonly string[]): Promise<void> {
+  async prune(
+    active: readonly string[],
+    kept: readonly string[],
+    setAside: (layer: string) => Promise<boolean>,
+  ): Promise<void> {
     const gids = gidsInUse()
     const counts = new Map<string, number>()
     for (const name of newestFirst(this.#paths.layers)) {
@@ -99,7 +117,8 @@ export class WritableLayers {
       const group = kept.includes(id) && existsSync(`${layer}/complete`) ? id : ''
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
       counts.set(group, (counts.get(group) ?? 0) + 1)
-      if ((counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))) {
+      const isKept = (counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))
+      if (!(await setAside(layer)) || isKept) {
         // A recent layer stays mounted, because another deploy may be about to use it.
         if (group !== '') await unmount(layer)
         await emptyTmp(layer)
@@ -135,7 +154,7 @@ export class WritableLayers {
 
   async #copy(tree: LocalTree, layer: string): Promise<void> {
     this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
-    await remove(...['current/app', 'work', 'files', 'lower'].map(name => `${layer}/${name}`))
+    await remove(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
     await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
     symlinkSync('current/app', `${layer}/files`)
   }

@@ -19,9 +19,9 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
-import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
+import { applicationsIn, noteWorkers, readRelease, savedOrNothing, upgradedBy } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
-import { domainsOf, type ReleaseSet, servicesOf } from '../release-set.ts'
+import { domainsOf, type ReleaseSet, releasesOf, servicesOf } from '../release-set.ts'
 import {
   APPLICATION_NAME,
   type Deploy,
@@ -170,8 +170,8 @@ export class Applications {
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
   ): ReleaseSet {
-    const databases = keepsDatabases === true ? this.#get(name).saved.databases : release
-    return { complete: release, databases, hasWorkers: true }
+    const { databases, upgraded } = this.#get(name).saved
+    return { complete: release, ...(keepsDatabases && { databases, upgraded }), hasWorkers: true }
   }
 
   /** @throws the errors of `Application.offer` */
@@ -217,11 +217,19 @@ export class Applications {
     const isWorking = !(await application.follow(request))
     this.#changes.notify()
     if (stage !== 'open') return { isWorking, services: [] }
-    const [old] = application.saved.complete
+    const { saved } = application
+    const tried = {
+      release,
+      stage,
+      tries: [],
+      keepsDatabases: this.findOffer(name, request.number)?.keepsDatabases,
+    }
+    const { old, next } = releasesOf({ ...saved, complete: saved.complete[0]?.release, tried }, id =>
+      this.#read(name, id),
+    )
     const replicasOf = (service: string) =>
       this.#deps.supervisor.replicasOf(service).filter(({ isSurplus }) => !isSurplus).length
-    const releases = [this.#read(name, release), old && this.#read(name, old.release)] as const
-    return { isWorking, services: servicesOf(...releases, replicasOf), domains: domainsOf(...releases) }
+    return { isWorking, services: servicesOf(next, old, replicasOf), domains: domainsOf(next, old) }
   }
 
   /** Waits until only the wanted instances run, because an old one may need its children until its end. */
@@ -272,6 +280,7 @@ export class Applications {
           .some(({ spec, endpoint, difference, state: now }) =>
             Boolean(spec.application === name && endpoint && difference && now === 'ready'),
           ),
+      upgradedBy: (offer, saved) => upgradedBy(stateDir, name, offer.release, saved),
       save: saved => file.write(saved),
       apply: async (releaseSet, user) => {
         await this.#apply(name, releaseSet, user)
@@ -289,14 +298,5 @@ export class Applications {
         eventLog.append({ kind: 'command', actor, command: `deploy ${name}`, outcome })
       },
     })
-  }
-}
-
-/** With a damaged file, the application waits for its next deploy. The configuration warns of that. */
-function savedOrNothing(stateDir: string, name: string): SavedApplication {
-  try {
-    return readSaved(stateDir, name)
-  } catch {
-    return NOTHING_SAVED
   }
 }

@@ -1,17 +1,20 @@
 /** Reads the files of applications. The configuration needs them at once, so nothing here is asynchronous. */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
-import type { ReleaseSet } from '../release-set.ts'
+import { readDatabaseState, sharesVolume, volumesOf } from '../../../host/supervisor/index.ts'
+import { databasesOf, type ReleaseSet, releasesOf } from '../release-set.ts'
+import { NO_VOLUMES, withDeploy } from '../volumes.ts'
 import {
   APPLICATION_NAME,
   applicationsFolderOf,
   pathsOf,
   Release,
   SavedApplication,
+  VolumeTable,
   workersFileOf,
 } from '../schema.ts'
 
-export const NOTHING_SAVED: SavedApplication = { complete: [], offers: [] }
+const NOTHING_SAVED: SavedApplication = { complete: [], offers: [] }
 
 /** Returns the names of the applications that have a folder on this host. */
 export function applicationsIn(stateDir: string): string[] {
@@ -32,15 +35,97 @@ export function readRelease(stateDir: string, application: string, id: string): 
   return release
 }
 
+/** With a damaged file, the application waits for its next deploy. The configuration warns of that. */
+export function savedOrNothing(stateDir: string, name: string): SavedApplication {
+  try {
+    return readSaved(stateDir, name)
+  } catch {
+    return NOTHING_SAVED
+  }
+}
+
+/** A release whose file is damaged must not block the next one. */
+export function readReleaseIfAny(
+  stateDir: string,
+  application: string,
+  id: string,
+): Release | undefined {
+  try {
+    return readRelease(stateDir, application, id)
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the complete release, with the databases that run. Undefined if there is none, or if a file is damaged. */
+export function readRunning(stateDir: string, application: string): Release | undefined {
+  try {
+    const saved = readSaved(stateDir, application)
+    const complete = saved.complete[0]?.release
+    return complete
+      ? releasesOf({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
+      : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the volumes that this host remembers. If the file is damaged, the releases and the other hosts still tell them. */
+export function readVolumes(stateDir: string, application: string): VolumeTable {
+  let saved: VolumeTable | undefined
+  try {
+    saved = readJson(pathsOf(stateDir, application).volumes, VolumeTable)
+  } catch {
+    // the next deploy writes it anew
+  }
+  return savedOrNothing(stateDir, application).complete.reduceRight(
+    (table, { number, release }) =>
+      number > table.deploy
+        ? withDeploy(table, number, readReleaseIfAny(stateDir, application, release))
+        : table,
+    saved ?? NO_VOLUMES,
+  )
+}
+
+/** Returns the databases of a release whose image has replaced another one on a volume. */
+export function upgradedBy(
+  stateDir: string,
+  application: string,
+  id: string,
+  saved: SavedApplication,
+): string[] {
+  const read = (each: string) =>
+    readReleaseIfAny(stateDir, application, each) ?? { databases: [], settings: { services: {} } }
+  const { databases, settings }: Release = read(id)
+  return databases.filter(name => {
+    const [service = {}, { services }] = [settings.services[name], databasesOf(saved, read).settings]
+    const before = (name in services ? [services[name] ?? {}] : Object.values(services)).filter(old =>
+      sharesVolume(old, service),
+    )
+    const hasRunOn = (source: string) =>
+      before.some(old => old.image !== service.image && volumesOf(old).includes(source)) &&
+      readDatabaseState(pathsOf(stateDir, application).folder, source).images[0]?.name === service.image
+    return volumesOf(service).some(hasRunOn)
+  })
+}
+
 /** Returns the release set with which an agent starts. @throws the errors of `readSaved` */
 export function savedReleaseSetOf(
   stateDir: string,
   runDir: string,
   application: string,
 ): ReleaseSet | undefined {
-  const { complete, databases } = readSaved(stateDir, application)
+  const { complete, databases, upgraded } = readSaved(stateDir, application)
   const hasWorkers = existsSync(workersFileOf(runDir, application))
-  return complete[0] && { complete: complete[0].release, tried: undefined, databases, hasWorkers }
+  return (
+    complete[0] && {
+      complete: complete[0].release,
+      tried: undefined,
+      databases,
+      ...(upgraded && { upgraded }),
+      hasWorkers,
+    }
+  )
 }
 
 /** @throws the system's error */

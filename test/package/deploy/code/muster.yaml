@@ -21,5 +21,5 @@ services:
     hosts: [web-1]
     port: 5432
     ports: ["5432:5432"]
-    volumes: [data:/var/lib/postgresql]
+    volumes: [data:/var/lib/postgresql/data]
     env: { POSTGRES_PASSWORD: "${DB_PASSWORD}" }

@@ -1,19 +1,18 @@
 /** Warns of a disk that is nearly full, and finds out who has its space. */
-import { execFile } from 'node:child_process'
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
-import type { DockerClient } from '../../base/docker/index.ts'
-import { type Clock, groupBy, sumOf, systemProgram } from '../../base/tools/index.ts'
-import { applicationOf } from '../../cluster/tags/index.ts'
-import type { DiskUser, ServiceAlert } from '../../host/supervisor/sentences.ts'
-import { applicationsIn } from '../../replicas/applications/index.ts'
-import { pathsOf } from '../../replicas/applications/schema.ts'
+import type { DockerClient } from '../../../base/docker/index.ts'
+import { type Clock, groupBy, sumOf } from '../../../base/tools/index.ts'
+import { applicationOf } from '../../../cluster/tags/index.ts'
+import { sizeOf } from '../../../host/supervisor/index.ts'
+import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
+import { applicationsIn } from './files.ts'
+import { pathsOf } from '../schema.ts'
 
 /** The warning begins and ends at these shares of the disk. A large disk has room for long even then. */
 const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
 /** Counting is slow. It is repeated after this time, or if the used share has changed by this much. */
 const RECOUNT = { ms: 1_800_000, share: 0.02 }
-const COUNT_MS_MAX = 30_000
 const USERS_MAX = 3
 const OTHER_FOLDERS = ['/var/log', '/var/cache', '/var/tmp', '/tmp', '/home', '/root', '/srv', '/opt']
 const DOCKER_FOLDER = '/var/lib/docker'
@@ -107,16 +106,6 @@ function usageOf(path: string): { unit: Unit; used: number; share: number; isFul
   } catch {
     return { unit: 'bytes', used: 0, share: 0, isFull: false } // whoever writes there reports the error
   }
-}
-
-/** Returns Infinity if the folder has too many files to count. `du` also prints a sum if files vanish meanwhile. */
-function sizeOf(path: string, unit: Unit, signal: AbortSignal): Promise<number> {
-  const du = [systemProgram('du'), '-sx', unit === 'bytes' ? '--block-size=1' : '--inodes', `${path}/`]
-  return new Promise(resolve => {
-    execFile(systemProgram('nice'), du, { timeout: COUNT_MS_MAX, signal }, (error, output) =>
-      resolve(Number.parseInt(output, 10) || (error?.killed ? Infinity : 0)),
-    )
-  })
 }
 
 function largestOf(parts: readonly DiskUser[], used: number): DiskUser[] {

@@ -1,0 +1,59 @@
+/** Gives an earlier release the volumes of today. Pure. */
+import { posix } from 'node:path'
+import { isWithin, plainPath } from '../../host/supervisor/index.ts'
+import { DATA_DIR, dataPathsOf, isContainer, usesOf } from '../../replicas/applications/index.ts'
+import type { DeclaredService, Volume } from '../../replicas/applications/schema.ts'
+import type { ApplicationSpec } from '../file/file.ts'
+
+/** Returns the volumes that a service has today. One that was renamed since is known by the volumes that it names. */
+export function volumesToday(service: DeclaredService, volumes: readonly Volume[]): Volume[] {
+  const fitting = volumes.filter(({ name }) => (name === DATA_DIR) !== isContainer(service))
+  const own = fitting.filter(({ users }) => users.some(user => user.service === service.name))
+  const names = usesOf([{ ...service, hosts: [''] }]).map(({ name }) => name)
+  return own.length > 0 ? own : fitting.filter(({ name }) => names.includes(name))
+}
+
+export function withVolumes(application: ApplicationSpec, volumes: readonly Volume[]): ApplicationSpec {
+  const services = application.services.map(service => {
+    const own = volumesToday(service, volumes)
+    if (own.length === 0) return service
+    const { scale: _, ...single } = service.settings
+    const hadVolumes = usesOf([{ ...service, hosts: [''] }]).length > 0
+    const settings = hadVolumes || service.hosts.length > 1 ? service.settings : single
+    return isContainer(service)
+      ? { ...service, settings: { ...settings, volumes: mountsFor(service, own) } }
+      : { ...service, settings, ...dataFor(service, own) }
+  })
+  return { ...application, services }
+}
+
+function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume[]): string[] {
+  const sources = new Map(
+    volumes.flatMap(volume =>
+      (volume.users.find(({ service }) => service === name)?.paths ?? []).map(path => [
+        path,
+        volume.name,
+      ]),
+    ),
+  )
+  const written = (settings.volumes ?? []).map(line => {
+    const [source, target = '', ...options] = line.split(':')
+    const today = sources.get(plainPath(target))
+    sources.delete(plainPath(target))
+    return [today ?? source, target, ...options].join(':')
+  })
+  return [...written, ...[...sources].map(([target, source]) => `${source}:${target}`)]
+}
+
+/** All processes of a host see the same links. So a service also keeps the paths of one that the release lacks. */
+function dataFor(service: DeclaredService, volumes: readonly Volume[]) {
+  const users = volumes.flatMap(volume => volume.users)
+  const own = typeof service.data === 'object' ? service.data : []
+  const added = [...new Set(users.flatMap(({ paths }) => paths))]
+    .filter(path => !dataPathsOf(service).some(kept => isWithin(kept, path)))
+    .map(path =>
+      path.startsWith('~') ? path : posix.relative(`/${service.settings.cwd ?? ''}`, `/${path}`),
+    )
+  const { publicData, executableData } = users.find(user => user.service === service.name) ?? service
+  return { data: [...own, ...added], publicData, executableData }
+}

@@ -1,0 +1,146 @@
+/** An operator edits the file at random, and the services write numbered rows to the volumes that their settings have. */
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { type ModelCommand, ModelSite } from '../../../test/support/model-site.ts'
+import { envOf, mountsOf, volumesOf } from '../../host/supervisor/index.ts'
+
+const CHOICES = {
+  name: ['shop', 'store'],
+  hosts: ['ab', 'ba', 'b'],
+  db: ['db', 'pg'],
+  dbHost: ['', 'a', 'b'],
+  volume: ['data', 'pgdata', '/srv/data'],
+  target: ['/var/lib/postgresql/data', '/var/lib/postgresql'],
+  image: ['postgres:15', 'postgres:15.1'],
+  web: ['web', 'app'],
+  webHost: ['', 'a', 'b'],
+  path: ['uploads', 'files', ''],
+}
+type File = Record<keyof typeof CHOICES, string>
+const FIRST = Object.fromEntries(Object.entries(CHOICES).map(([key, [first]]) => [key, first])) as File
+
+const edit = fc.constantFrom(
+  ...Object.entries(CHOICES).flatMap(([key, all]) => all.map(value => ({ [key]: value }))),
+)
+const act = fc.record({
+  kind: fc.constantFrom('edit', 'edit', 'edit', 'revert', 'rollback', 'remove', 'clean', 'reinstall'),
+  edits: fc.array(edit, { minLength: 1, maxLength: 2 }),
+  consents: fc.boolean(),
+})
+type Act = typeof act extends fc.Arbitrary<infer T> ? T : never
+
+function fileOf({ name, hosts, db, dbHost, volume, target, image, web, webHost, path }: File) {
+  const on = (host: string) => (host && hosts.includes(host) ? { hosts: host } : {})
+  const services = {
+    [db]: { image, port: 5432, volumes: [`${volume}:${target}`], ...on(dbHost) },
+    [web]: {
+      command: 'serve',
+      domains: 'shop.example.org',
+      env: { FOLDER: path },
+      ...(path && { data: [path] }),
+      ...on(webHost),
+    },
+  }
+  return { name, hosts: hosts.split(''), services }
+}
+
+/** Returns the rows that each running service sees. They come from its settings, and not from the table of volumes. */
+function storesOf(site: ModelSite, { name, hosts }: File) {
+  return hosts.split('').flatMap(label => {
+    const host = site.host(label)
+    return Object.values(host.running(name)?.settings.services ?? {}).map(service => {
+      const [[source], place] = [
+        volumesOf(service),
+        mountsOf(service)[0]?.target ?? envOf(service)['FOLDER'],
+      ]
+      const rows = host.volumes.get(`${source} ${place}`) ?? []
+      host.volumes.set(`${source} ${place}`, rows)
+      return {
+        kind: service.image ? 'db' : 'web',
+        rows,
+        all: host.volumes.get(source ?? ''),
+        place,
+      } as const
+    })
+  })
+}
+
+async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string>): Promise<void> {
+  const site = start.clone()
+  const files = [FIRST]
+  const ledger: Record<'db' | 'web', number[]> = { db: [], web: [] }
+  // A careless script keeps each option that it has ever needed.
+  const consents: Record<'abandon' | 'confirm', string[]> = { abandon: [], confirm: [] }
+  let count = 0
+  const checkAndWrite = () => {
+    const stores = storesOf(site, files.at(-1) as File)
+    expect(stores.filter(({ kind }) => kind === 'db').length).toBeLessThan(2)
+    for (const { kind, rows, all, place } of stores) {
+      if (all && !place) continue // this code is from before the data
+      expect(rows, kind).toEqual(expect.arrayContaining(ledger[kind]))
+      if (all) for (const list of [rows, all, ledger[kind]]) list.push(count)
+      count++
+    }
+  }
+  checkAndWrite()
+  for (const { kind, edits, consents: agrees } of acts) {
+    const last = files.at(-1) as File
+    const file: File =
+      kind === 'edit'
+        ? Object.assign({ ...last }, ...edits)
+        : kind === 'revert'
+          ? (files.at(-2) ?? last)
+          : last
+    if (kind === 'reinstall') site.reinstall('a')
+    const command: ModelCommand = {
+      kind: kind === 'rollback' || kind === 'remove' ? kind : 'deploy',
+      file: fileOf(file),
+      isClean: kind === 'clean',
+      isForced: true,
+      mayRestart: CHOICES.db,
+      consents,
+    }
+    const { refusals } = site.plan(command)
+    for (const { code } of refusals) outcomes.add(code)
+    const doubts = refusals.filter(refusal => 'consent' in refusal)
+    if (refusals.length > 0 && (!agrees || doubts.length < refusals.length)) continue
+    for (const { consent, volume } of doubts) {
+      consents[consent.option].push(consent.value)
+      ledger[volume.endsWith('DATA_DIR') ? 'web' : 'db'] = []
+    }
+    outcomes.add(`${kind} ${await site.run(command)}`)
+    files.push(file)
+    checkAndWrite()
+    if (command.kind === 'deploy')
+      expect(site.plan({ ...command, isClean: false })).toMatchObject({ steps: [], refusals: [] })
+  }
+}
+
+async function search(numRuns: number): Promise<string[]> {
+  const start = new ModelSite('lan', 'lan')
+  await start.run({ file: fileOf(FIRST) })
+  const outcomes = new Set<string>()
+  await fc.assert(
+    fc.asyncProperty(fc.array(act, { minLength: 1, maxLength: 8 }), acts =>
+      play(start, acts, outcomes),
+    ),
+    { numRuns },
+  )
+  return [...outcomes]
+}
+
+test('no sequence of edits, reverts and rollbacks loses a row without the consent for its volume', async () => {
+  expect(await search(40)).toContain('edit complete')
+})
+
+test('neither does any of 2,000 such sequences', { tags: 'slow' }, async () => {
+  expect(await search(2_000)).toEqual(
+    expect.arrayContaining([
+      'rollback complete',
+      'volume-remounted',
+      'volume-lost',
+      'volume-older',
+      'volume-of-other-name',
+    ]),
+  )
+})

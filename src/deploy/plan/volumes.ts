@@ -1,0 +1,361 @@
+/** The rules about volumes: a service stays with its data, and starts on no new or older volume unless the operator says so. */
+import { type ApplicationSpec, findHost, labelOf } from '../../application/index.ts'
+import {
+  copiedVolumesOf,
+  credentialsOf,
+  isWithin,
+  serverMountsOf,
+} from '../../host/supervisor/index.ts'
+import {
+  DATA_DIR,
+  domainNamesOf,
+  isContainer,
+  isDatabase,
+  isSameVolume,
+  joinUses,
+  namedPathsOf,
+  PROCESSES,
+  serviceOfReplica,
+  usesOf,
+  type VolumeUse,
+} from '../../replicas/applications/index.ts'
+import type { Volume } from '../../replicas/applications/schema.ts'
+import { LOOSE_FILES_FOLDER } from './data-sentences.ts'
+import { labelsOf, type Member } from './facts.ts'
+import { consentFor } from './known-volumes.ts'
+import type { Refusal } from './sentences.ts'
+import { placedOf, type Site } from './site.ts'
+import type { Findings } from './steps.ts'
+import { keepsPath } from './written-files.ts'
+
+type Service = ApplicationSpec['services'][number]
+/** A refusal that the operator can lift, by the option in `consent`. */
+type Doubt = Extract<Refusal, { consent: unknown }>
+
+/** Gives a host to each service with data whose `hosts` are not written. */
+export function* placeData(site: Site): Findings<ApplicationSpec> {
+  const { application, volumes } = site
+  const destinations = application.hosts.map(({ destination }) => destination)
+  let { floating } = application
+  const placed = application.services.filter(({ name }) => !application.floating.includes(name))
+  for (const service of application.services.filter(each => !placed.includes(each))) {
+    const found = placesOf(site, service, usesIn(placed))
+    const [hosts, isTrusted] = [
+      [...new Set(found.map(({ host }) => host))],
+      found.every(each => each.isTrusted),
+    ]
+    if (hosts.length > 1 || !isTrusted) {
+      yield { code: 'data-host-unclear', service: service.name, hosts, isTrusted }
+      floating = floating.filter(name => name !== service.name) // no later rule asks again
+    }
+    // A new service joins the application's other data.
+    const others = [
+      ...volumes.filter(each => each.isCurrent && each.isTrusted),
+      ...usesIn(placed).filter(({ name }) => name === DATA_DIR),
+    ]
+    const choices = [...hosts, ...others.map(({ host }) => host)].flatMap(
+      host => findHost(destinations, host) ?? [],
+    )
+    placed.push({ ...service, hosts: [...choices, ...destinations].slice(0, 1) })
+  }
+  return {
+    ...application,
+    floating,
+    services: application.services.flatMap(({ name }) => placed.filter(each => each.name === name)),
+  }
+}
+
+/**
+ * Checks the volumes of the next release against those that the hosts remember.
+ * @param earlier the target of a rollback, before it has got today's volumes
+ * @returns the volumes, with their generations
+ */
+export function* planVolumes(
+  site: Site,
+  { services }: ApplicationSpec,
+  earlier?: ApplicationSpec,
+): Findings<Volume[]> {
+  const { intent, volumes } = site
+  const next = intent.kind === 'rollback' ? withRunningDatabases(site, services) : usesIn(services)
+  const left = [...checkLeft(site, next, services)]
+  const doubts = [
+    ...left,
+    ...next.flatMap(use => [...checkTaken(site, use, next, left)]),
+    ...checkOtherName(site, next),
+    ...checkMovedFiles(site, earlier?.services ?? []),
+    ...(intent.kind === 'deploy'
+      ? services.filter(isDatabase).flatMap(each => [...checkDatabase(site, each)])
+      : []),
+  ]
+  for (const doubt of doubts)
+    if (!intent.consents[doubt.consent.option].includes(doubt.consent.value)) yield doubt
+    else if (doubt.code === 'volume-left')
+      yield { code: 'volume-abandoned', volume: doubt.volume, on: doubt.on }
+  for (const use of next)
+    if (intent.skipped.includes(use.host) && !volumes.some(old => isSameVolume(old, use)))
+      yield { code: 'volume-host-skipped', volume: use.name, on: use.host }
+  const placed = placedOf(site)
+  return next.map(use => {
+    const same = volumes.filter(({ name }) => name === use.name)
+    const kept = doubts.some(({ volume }) => volume === use.name)
+      ? undefined
+      : same.find(each => each.isCurrent && each.host === use.host)
+    const generation = kept?.generation ?? Math.max(0, ...same.map(each => each.generation)) + 1
+    return {
+      ...use,
+      ip: placed.find(({ destination }) => labelOf(destination) === use.host)?.ip,
+      generation,
+    }
+  })
+}
+
+/** Returns the hosts that have a service's data, by the best evidence that there is. */
+function placesOf(
+  site: Site,
+  service: Service,
+  placed: readonly VolumeUse[],
+): { host: string; isTrusted: boolean }[] {
+  const { volumes, members, history, application } = site
+  const names = usesIn([service]).map(({ name }) => name)
+  const current = volumes.filter(({ isCurrent }) => isCurrent)
+  const past = history.hostsOf(service.name)
+  const writer = isContainer(service) ? service.name : PROCESSES
+  const { kept = [] } = namedPathsOf(application.services)[writer] ?? {}
+  const holders = (has: (agent: Member['agent']) => boolean) =>
+    members.flatMap(({ label: host, agent }) =>
+      has(agent) ? { host, isTrusted: agent.isBalancer || past.includes(host) } : [],
+    )
+  const evidence = [
+    current.filter(({ users }) => users.some(user => user.service === service.name)),
+    current.filter(({ name }) => names.includes(name)),
+    placed.flatMap(({ name, host }) => (names.includes(name) ? { host, isTrusted: true } : [])),
+    holders(({ written }) =>
+      written.some(
+        ({ replica, paths }) =>
+          serviceOfReplica(replica) === writer &&
+          paths.some(path => kept.some(target => keepsPath(target, path))),
+      ),
+    ),
+    holders(({ found }) => names.some(name => found[name]?.hasFiles)),
+    past.length === 1 ? past.map(host => ({ host, isTrusted: true })) : [],
+  ]
+  return evidence.find(hosts => hosts.length > 0) ?? []
+}
+
+/** Each service must find its data where it has written it. If the service is gone, another one may take its place. */
+function* checkLeft(
+  { volumes, members }: Site,
+  next: readonly VolumeUse[],
+  services: readonly Service[],
+): Generator<Doubt> {
+  const newUsersOf = (use: VolumeUse) => {
+    const before = volumes.find(old => old.isCurrent && isSameVolume(old, use))?.users ?? []
+    return use.users.filter(user => !before.some(({ service }) => service === user.service))
+  }
+  for (const volume of volumes.filter(({ isCurrent }) => isCurrent)) {
+    const use = next.find(each => isSameVolume(each, volume)) ?? { ...volume, users: [] }
+    for (const { service, paths, pgData } of volume.users) {
+      const isGone = ![
+        ...services.map(({ name }) => name),
+        ...use.users.map(user => user.service),
+      ].includes(service)
+      const heirs = isGone ? newUsersOf(use) : use.users.filter(user => user.service === service)
+      const instead = next
+        .filter(
+          other => other !== use && newUsersOf(other).some(user => isGone || user.service === service),
+        )
+        .map(other => ({
+          volume: other.name,
+          on: other.host,
+          isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
+        }))
+      const isLeft = heirs.length === 0 && (!isGone || use.users.length === 0 || instead.length > 0)
+      const linked = use.users.flatMap(user => user.paths)
+      const dropped =
+        volume.name === DATA_DIR && use.users.length > 0
+          ? [...new Set(volume.users.flatMap(user => user.paths))].filter(
+              path => !linked.some(kept => isWithin(kept, path)),
+            )
+          : []
+      const isFound = heirs.some(
+        heir => heir.pgData === pgData && paths.every(path => heir.paths.includes(path)),
+      )
+      const [heir] = heirs
+      const isLost = members.some(
+        ({ label, agent }) => label === volume.host && agent.found[volume.name]?.isLost,
+      )
+      if (isLeft && isLost) yield { code: 'volume-lost', ...about(volume, 'abandon'), hasFiles: false }
+      else if (isLeft || dropped.length > 0)
+        yield {
+          code: 'volume-left',
+          ...about(volume, 'abandon'),
+          service,
+          paths: [...new Set([...paths, ...dropped])],
+          dropped,
+          instead,
+        }
+      else if (heir && !isFound && volume.name !== DATA_DIR)
+        yield {
+          code: 'volume-remounted',
+          ...about(volume, 'confirm'),
+          service: heir.service,
+          from: pgData ?? paths.join(),
+          to: heir.pgData ?? heir.paths.join(),
+        }
+      if (use.users.length === 0 || dropped.length > 0) break
+    }
+  }
+}
+
+/** Checks that a volume of the next release has the newest data. @param left these name what comes in their place already */
+function* checkTaken(
+  site: Site,
+  use: VolumeUse,
+  next: readonly VolumeUse[],
+  left: readonly Doubt[],
+): Generator<Doubt> {
+  const { members, volumes, intent } = site
+  const { name, host, users } = use
+  const agent = members.find(({ label }) => label === host)?.agent
+  const same = volumes.filter(old => old.name === name)
+  const known = same.find(old => old.host === host)
+  if (
+    left.some(
+      doubt =>
+        doubt.code === 'volume-left' &&
+        doubt.instead.some(({ volume, on }) => volume === name && on === host),
+    )
+  )
+    return
+  if (known?.isCurrent) {
+    const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === known.ip)
+    const paths = known.users.flatMap(user => user.paths)
+    const returns =
+      name === DATA_DIR &&
+      users.some(user => user.paths.some(path => !paths.some(kept => isWithin(kept, path))))
+    if (agent && (!isRemembered || agent.found[name]?.isLost))
+      yield {
+        code: 'volume-lost',
+        ...about(known, 'abandon'),
+        hasFiles: agent.found[name]?.hasFiles === true,
+      }
+    else if (returns && intent.kind === 'rollback')
+      yield { code: 'volume-older', ...about(known, 'confirm') }
+    return
+  }
+  const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
+  const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
+  if (known && (agent?.found[name]?.hasFiles ?? true))
+    yield { code: 'volume-older', ...about(known, 'confirm') }
+  else if (only && others.length === 0)
+    yield { code: 'volume-split', ...about(only, 'confirm'), to: host }
+  else if (
+    same.length === 0 &&
+    !name.startsWith('/') &&
+    holders[0] &&
+    !next.some(each => each.name === name && holders.includes(each.host))
+  )
+    yield {
+      code: 'volume-split',
+      ...about({ name, host: holders[0], generation: 0 }, 'confirm'),
+      to: host,
+    }
+}
+
+/** An application that takes the domain of another one is that one, under another name. */
+function* checkOtherName({ application, members }: Site, next: readonly VolumeUse[]): Generator<Doubt> {
+  const domains = domainNamesOf(application.services)
+  const own = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
+  if (next.length === 0) return
+  const other = members
+    .flatMap(({ agent }) => agent.otherVolumes)
+    .filter(({ deploy }) => deploy > own)
+    .sort((a, b) => b.deploy - a.deploy)
+    .find(
+      each =>
+        each.domains.some(domain => domains.includes(domain)) ||
+        (own === 0 && each.isRemoved && each.domains.length + domains.length === 0),
+    )
+  if (other === undefined) return
+  // This deploy cannot raise the other application's generations. So the consent has the number of its last deploy.
+  for (const volume of other.volumes)
+    yield {
+      code: 'volume-of-other-name',
+      ...about(
+        { ...volume, name: `${other.application}/${volume.name}`, generation: other.deploy },
+        'abandon',
+      ),
+      other: other.application,
+    }
+}
+
+/** The code from before the move of a single file looks for it at its former path. */
+function* checkMovedFiles({ volumes }: Site, services: readonly Service[]): Generator<Doubt> {
+  const readersOf = ({ users }: VolumeUse) =>
+    users.flatMap(({ service, paths, isDatabase }) =>
+      !isDatabase && paths.includes(LOOSE_FILES_FOLDER) ? service : [],
+    )
+  const knowing = usesIn(services).flatMap(({ users }) =>
+    users.filter(({ paths }) => paths.includes(LOOSE_FILES_FOLDER)),
+  )
+  for (const volume of volumes.filter(({ isCurrent }) => isCurrent))
+    for (const service of readersOf(volume))
+      if (
+        !knowing.some(user => user.service === service) &&
+        services.some(({ name }) => name === service)
+      )
+        yield { code: 'volume-unknown-to-release', ...about(volume, 'abandon'), service }
+}
+
+function* checkDatabase({ members, volumes }: Site, service: Service): Generator<Doubt> {
+  const { name, settings } = service
+  for (const use of usesIn([service])) {
+    const known = volumes.find(old => isSameVolume(old, use))
+    const {
+      hasFiles,
+      lacksBytes = 0,
+      credentials,
+    } = members.find(({ label }) => label === use.host)?.agent.found[use.name] ?? {}
+    const fields = { ...about(known ?? { ...use, generation: 0 }, 'confirm'), service: name }
+    if (lacksBytes > 0 && copiedVolumesOf(settings).includes(use.name))
+      yield { code: 'no-room-for-copy', ...fields, bytes: lacksBytes }
+    if (
+      !hasFiles ||
+      !credentials ||
+      !serverMountsOf(settings).some(({ source }) => source === use.name)
+    )
+      continue
+    const variables = Object.entries(credentialsOf(settings)).flatMap(([key, digest]) =>
+      credentials[key] === digest ? [] : key,
+    )
+    const running =
+      known?.users.find(user => user.service === name) ?? known?.users.find(user => user.isDatabase)
+    if (variables.length > 0)
+      yield { code: 'credentials-change', ...fields, service: running?.service ?? name, variables }
+  }
+}
+
+/** A rollback leaves the databases as they are. */
+function withRunningDatabases({ volumes }: Site, services: readonly Service[]): VolumeUse[] {
+  const running = volumes
+    .map(volume => ({ ...volume, users: volume.users.filter(user => user.isDatabase) }))
+    .filter(({ isCurrent, isTrusted, users }) => isCurrent && isTrusted && users.length > 0)
+  const isReplaced = (service: Service) =>
+    running.some(
+      volume =>
+        volume.users.some(user => user.service === service.name) ||
+        (isDatabase(service) && usesIn([service]).some(use => isSameVolume(use, volume))),
+    )
+  return joinUses([...running, ...usesIn(services.filter(service => !isReplaced(service)))])
+}
+
+function usesIn(services: readonly Service[]): VolumeUse[] {
+  return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
+}
+
+function about(
+  volume: Pick<Volume, 'name' | 'host' | 'generation'>,
+  option: Doubt['consent']['option'],
+) {
+  return { volume: volume.name, on: volume.host, consent: { option, value: consentFor(volume) } }
+}

@@ -1,0 +1,268 @@
+/** Data on two hosts; the second has a real Docker engine. The soak has a real PostgreSQL; the servers here can misbehave on demand. */
+import { execFileSync } from 'node:child_process'
+import { cpSync, readFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+import { HostEngines } from '../../../lab/harness/host-engines.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+import { folderWith } from '../../support/folder-with.ts'
+
+const PGDATA = '/var/lib/postgresql/data'
+/** `?+PATH` appends an x to a file, and `?PATH` reads it. */
+const CGI = `#!/bin/sh
+path=\${QUERY_STRING#+}
+[ "$path" = "$QUERY_STRING" ] || { mkdir -p "$(dirname "$path")" && printf x >>"$path"; }
+printf 'Content-Type: text/plain\\r\\n\\r\\n'; cat "$path"`
+const NODE = `const fs = require('fs'), { dirname } = require('path')
+if (fs.readFileSync('version', 'utf8') === 'bad') process.exit(1)
+require('http').createServer(({ url }, response) => {
+  const query = url.split('?')[1] ?? '', path = query.replace('+', '').replace('~', process.env.HOME)
+  if (query[0] === '+') fs.mkdirSync(dirname(path), { recursive: true }), fs.appendFileSync(path, 'x')
+  response.end(fs.existsSync(path) ? fs.readFileSync(path) : '')
+}).listen(process.env.PORT)`
+/** It notes its start and its slow end in the volume. */
+const DATABASE = `#!/bin/sh
+mkdir -p $PGDATA/global && cd $PGDATA && touch global/pg_control
+case $VERSION in bad | hung) rm rows; echo 'FATAL: wrong format'; [ $VERSION = bad ] && exit 1; exec sleep 600 ;; esac
+echo "start $VERSION" >>rows
+trap 'sleep 1; echo end >>rows; exit' TERM
+httpd -f -p 80 & wait`
+
+let fleet: DeployTier
+let engines: HostEngines
+
+beforeAll(async () => {
+  fleet = await DeployTier.open([1, 2])
+  engines = new HostEngines(fleet.tier)
+  await startEngine()
+  const root = `${fleet.tier.directory}/image`
+  const build = `mkdir -p "$0/bin" "$0/www/files/cgi-bin" && cd "$0" && cp /bin/busybox bin && chroot . /bin/busybox --install -s /bin
+    echo "$1" >www/files/cgi-bin/f && echo "$2" >bin/postgres && chmod +x www/files/cgi-bin/f bin/postgres && tar -cf "$0.tar" .`
+  execFileSync('sh', ['-ec', build, root, CGI, DATABASE])
+  const add = (name: string, ...lines: string[]) =>
+    engines.docker(2, 'import', ...lines.flatMap(line => ['-c', line]), `${root}.tar`, name)
+  for (const version of ['1', '2'])
+    await add(
+      `notes:${version}`,
+      'WORKDIR /www',
+      'VOLUME /data /tmp',
+      'CMD ["httpd", "-f", "-h", "/www/files"]',
+    )
+  for (const version of ['1', '2', 'bad', 'hung', 'elsewhere'])
+    await add(
+      `pg:${version}`,
+      `ENV VERSION=${version} PGDATA=${version === 'elsewhere' ? '/other' : PGDATA}`,
+      'CMD ["postgres"]',
+    )
+})
+afterAll(async () => {
+  await fleet[Symbol.asyncDispose]()
+  engines[Symbol.dispose]()
+})
+
+function startEngine(): Promise<void> {
+  return engines.start(2, ['--host=unix:///run/docker.sock'])
+}
+
+function application(name: string) {
+  const muster = async (status: number, ...args: string[]) => {
+    const ended = await fleet.muster(name, args)
+    expect(ended.status, ended.output).toBe(status)
+    return ended.output
+  }
+  fleet.commit(name, 'v1')
+  return {
+    muster,
+    /** Only one application at a time can have any host name. */
+    get domains() {
+      onTestFinished(async () => void (await muster(0, 'deploy', '--remove')))
+      return `*/cgi-bin/f/${name}`
+    },
+    deploy: (services: object, status = 0, ...args: string[]) => {
+      fleet.configure(name, [1, 2], services)
+      return muster(status, 'deploy', '--watch-for', '0', ...args)
+    },
+    ask: (query: string) => sh(`curl -sS '${fleet.tier.site}cgi-bin/f/${name}?${query}'`),
+    aside: (host: number) =>
+      sh(`cd ${fleet.tier.directory}/host-${host}/s/apps/${name}/aside && grep -r x .`),
+  }
+}
+
+const sh = (line: string) => execFileSync('sh', ['-c', line], { encoding: 'utf8' })
+const onSecond = () => ({ hosts: fleet.destination(2) })
+const containerOf = async (name: string) =>
+  (await engines.docker(2, 'ps', '-q', `--filter=name=${name}`)).trim()
+const rowsOf = (volume: string) =>
+  readFileSync(`${fleet.tier.directory}/docker-2/data-root/volumes/${volume}/_data/rows`, 'utf8')
+    .trim()
+    .replaceAll('\n', ', ')
+
+test('the files that a process has written stop a deploy, are moved, and outlast a failure and a rollback', async () => {
+  const { deploy, muster, ask, aside, domains } = application('wiki')
+  cpSync(folderWith({ 'server.js': NODE, 'conf/defaults.php': '' }), fleet.folderOf('wiki'), {
+    recursive: true,
+  })
+  fleet.commit('wiki', 'v1')
+  const web = { command: 'node server.js', domains }
+  await deploy({ web })
+  const paths = ['data/page.txt', 'conf/users.php', '~/.wiki/key']
+  for (const host of [1, 2]) {
+    const write = `mkdir data thumbs cache ~/.wiki; for f in ${paths.join(' ')} thumbs/a cache/a; do printf x${host} >$f; done`
+    await muster(0, 'run', '--host', fleet.tier.ip(host), 'web', '--', 'sh', '-c', write)
+  }
+
+  fleet.commit('wiki', 'bad')
+  expect(await deploy({ web }, 2, '--force')).toContain(
+    'data: [conf/users.php, data, thumbs, "~/.wiki"]',
+  )
+  const named = { ...web, data: ['conf/users.php', 'data', '~/.wiki'], ephemeral: ['thumbs'] }
+  expect(await deploy({ web: named }, 2)).toContain('Name the host whose files count')
+  await deploy({ web: { ...named, ...onSecond() } }, 1)
+  expect(paths.map(path => ask(`+${path}`))).toEqual(['x2x', 'x2x', 'x2x'])
+  expect(aside(1).match(/:x1/g)).toHaveLength(3)
+
+  fleet.commit('wiki', 'v2')
+  await deploy({ web: named })
+  ask('+stray.txt')
+  expect(await muster(1, 'doctor')).toMatch(
+    /wiki on host-2 has written .* as "stray.txt"\. .*"ephemeral"/,
+  )
+  expect(await muster(2, 'rollback')).toContain('stray.txt')
+  await muster(0, 'rollback', '--watch-for', '0', '--set-aside')
+  expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x'])
+  expect(aside(2)).toMatch(/^\S+\/stray.txt:x\n$/)
+
+  const status = await muster(0, 'status')
+  expect(status).toMatch(new RegExp(`^DATA_DIR +${fleet.tier.ip(2)} .* used by web$`, 'm'))
+  const [folder = ''] = /^aside\S+(?= .* set aside$)/m.exec(status) ?? []
+  await muster(0, 'volumes', '--delete', folder, '--host', fleet.tier.ip(1), '--yes')
+  expect(() => aside(1)).toThrow()
+  expect(await muster(2, 'volumes', '--delete', 'DATA_DIR', '--yes')).toContain('web uses DATA_DIR')
+  expect(await muster(0, 'deploy', '--remove')).toMatch(/DATA_DIR .* unused .*apps\/wiki\/data$/m)
+  await muster(0, 'volumes', '--delete', 'DATA_DIR', '--yes')
+  expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
+})
+
+test('a container keeps its files over a crash and a restart, and a deploy moves them into volumes', async () => {
+  const { deploy, muster, ask, aside, domains } = application('notes')
+  const web = { image: 'notes:1', port: 80, ready: { tcp: true }, domains, ...onSecond() }
+  await deploy({ web })
+  const paths = ['/data/a', '/www/var/b', '/www/c.db']
+  for (const path of [...paths, '/tmp/d']) ask(`+${path}`)
+
+  await engines.docker(2, 'kill', await containerOf('notes_web'))
+  await eventually(
+    () => ask('/tmp/d'),
+    text => text === 'x',
+  )
+  await muster(0, 'restart', 'web')
+  expect(paths.map(ask)).toEqual(['x', 'x', 'x'])
+
+  const volumes = ['web-data:/data', 'web-kept:/kept', 'web-www-var:/www/var']
+  expect(await deploy({ web: { ...web, image: 'notes:2' } }, 2)).toContain(
+    `volumes: [${volumes.join(', ')}]`,
+  )
+  await deploy({ web: { ...web, image: 'notes:2' } }, 0, '--set-aside')
+  expect(paths.map(path => ask(`+${path}`))).toEqual(['xx', 'x', 'x'])
+  expect(aside(2).match(/:x/g)).toHaveLength(2)
+
+  await deploy({ web: { ...web, volumes } })
+  expect(['/data/a', '/www/var/b', '/kept/c.db'].map(ask)).toEqual(['xx', 'x', 'x'])
+  ask('+/www/shell.php')
+  await deploy({ web: { ...web, volumes } }, 0, '--clean')
+  expect(['/data/a', '/www/shell.php'].map(ask)).toEqual(['xx', ''])
+  expect(aside(2)).toContain('shell.php')
+})
+
+test('a renamed database waits for the old one, and a new image that fails leaves the data as it was', async () => {
+  const { deploy } = application('shop')
+  const db = {
+    image: 'pg:1',
+    port: 80,
+    volumes: [`data:${PGDATA}`],
+    env: { POSTGRES_PASSWORD: 'first' },
+    ...onSecond(),
+  }
+  await deploy({ db })
+  await deploy({ pg: db }, 0, '--restart', 'db')
+  expect(rowsOf('shop_data')).toBe('start 1, end, start 1')
+
+  const failed = await deploy({ pg: { ...db, image: 'pg:bad' } }, 1, '--restart', 'pg')
+  expect(failed).toMatch(/FATAL: wrong format[^]*as before/)
+  expect(rowsOf('shop_data')).toBe('start 1, end, start 1, end, start 1')
+  expect(
+    await deploy({ pg: { ...db, env: { POSTGRES_PASSWORD: 'next' } } }, 2, '--restart', 'pg'),
+  ).toContain('\\password')
+})
+
+test('a database keeps a new image that has had clients, until a revert; one that starts empty is refused', {
+  tags: 'slow',
+}, async () => {
+  const { deploy } = application('blog')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  await deploy({ db })
+  const failed = await deploy(
+    { db: { ...db, image: 'pg:2' }, jobs: { command: 'false' } },
+    1,
+    '--restart',
+    'db',
+  )
+  expect(failed).toContain('db keeps the new image')
+  expect((await fleet.muster('blog', ['doctor'])).output).toContain('runs the image of a failed deploy')
+  expect(rowsOf('blog_data')).toMatch(/start 2$/)
+  expect(await deploy({ db }, 2)).toContain('--restart db')
+  await deploy({ db }, 0, '--restart', 'db')
+  expect(rowsOf('blog_data')).toMatch(/start 2.*start 1$/)
+  expect(await deploy({ db: { ...db, image: 'pg:elsewhere' } }, 1, '--restart', 'db')).toContain(
+    'new, empty database',
+  )
+})
+
+test('a power loss during the trial of an image loses nothing, and neither does a container that cannot start again', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, ask, domains } = application('news')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  const command = ['sh', '-c', 'mkdir /tmp/pid && exec httpd -f -h /www/files']
+  const web = { image: 'notes:1', command, port: 80, ready: { tcp: true }, domains, ...onSecond() }
+  await deploy({ db, web })
+  const paths = ['/data/a', '/www/var/b', '/www/c.db']
+  for (const path of paths) ask(`+${path}`)
+  const failed = deploy({ db: { ...db, image: 'pg:hung' }, web }, 1, '--restart', 'db')
+  await eventually(
+    () => sh(`cat ${fleet.tier.directory}/host-2/s/services/news_db.log`),
+    log => log.includes('FATAL'),
+  )
+  await fleet.machines.cutPower(2)
+  await failed
+  expect((await fleet.muster('news', ['volumes'])).output).toMatch(
+    /^data .* used by db .*\nNo answer from/m,
+  )
+  await fleet.boot(2)
+  await startEngine()
+  await eventually(
+    () => rowsOf('news_data'),
+    rows => rows === 'start 1, end, start 1',
+  )
+  await eventually(
+    () => paths.map(ask).join(),
+    text => text === 'x,x,x',
+  )
+})
+
+test('a volume outlasts a removal, and only the command for that deletes it', async () => {
+  const { deploy, muster } = application('mail')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  await deploy({ db })
+  await engines.docker(2, 'volume', 'create', 'mail_unknown')
+  await muster(0, 'deploy', '--remove')
+  await eventually(
+    () => containerOf('mail_db'),
+    id => id === '',
+  )
+  expect(await muster(2, 'volumes', '--delete', 'data')).toMatch(/size \d.*\n.*--yes/)
+  expect(await muster(0, 'volumes')).toMatch(/^data .*B +unused +1 .*mail_data\/_data\nunknown /m)
+  await muster(0, 'volumes', '--delete', 'data', '--yes')
+  expect(await muster(0, 'volumes')).not.toMatch(/^data /m)
+  expect(await deploy({ db }, 2)).toContain('is gone')
+})
