@@ -6,6 +6,7 @@ import { afterEach, expect, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
 import { loadConfig } from '../../src/config/index.ts'
 import { temporaryDirectory } from '../support/drivers/site.ts'
+import { folderWith } from '../support/folder-with.ts'
 import { endAll } from '../support/index.ts'
 
 const PACKAGING = resolve(import.meta.dirname, '../../packaging')
@@ -44,4 +45,54 @@ test("no other user can change the installer while it runs, whatever the laptop'
   const env = { PATH: `${programs}:${process.env['PATH']}` }
   const install = `sh ${folder}/packaging/install.sh 1.0.0 3>&1 >/dev/null`
   expect(execFileSync('sh', ['-c', install], { env, encoding: 'utf8' })).toBe('')
+})
+
+/** Purges a host that has these files in /var/lib/muster, and a tunnel. @returns the output, and all that is left */
+function purge(files: readonly string[], setup = ''): string[] {
+  const root = folderWith({
+    ...Object.fromEntries(files.map(path => [`lib/muster/${path}`, 'x'])),
+    'etc/muster/muster.yaml': '',
+    'etc/wireguard/muster.key': '',
+    'etc/wireguard/muster.conf':
+      '# muster deploy writes this file.\nPostUp = ip route replace unreachable 10.213.213.0/24 metric 4096\n',
+  })
+  const script = `mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /var/lib; cp -r lib /var; mount --bind etc /etc
+    ip link add muster type bridge; ip route add unreachable 10.213.213.0/24 metric 4096
+    (cd /var/lib/muster; ${setup})
+    sh "$0" purge 2>&1 | grep -v deb-systemd-helper || :
+    find /var/lib /etc -path '*muster*' '(' -type f -o -empty ')' | LC_ALL=C sort
+    ip route; ip link show type bridge`
+  const args = ['--mount', '--net', 'sh', '-ec', script, `${PACKAGING}/postrm`]
+  const output = execFileSync('unshare', args, { cwd: root, encoding: 'utf8' })
+  return output.replaceAll('/var/lib/muster/apps/shop/', '').split('\n').filter(Boolean)
+}
+
+test('a purge keeps all data, says where it is, and leaves nothing else', { tags: 'root' }, () => {
+  const others = [
+    'keyring',
+    'apps/.ballast/large',
+    'apps/shop/releases/a.json',
+    'apps/shop/trees/a/code',
+  ]
+  expect(purge(others, 'mkdir apps/shop/data')).toEqual([])
+
+  const kept = ['data/notes.db', 'databases/shop_data.json', 'volumes.json']
+  const layers = [
+    'a.1/current/home/key',
+    'b.2/current/app/copied',
+    'c.3/files/old',
+    'c.3/aside',
+    'build/files/cache',
+  ]
+  const files = [...kept, 'aside/old/file', ...layers.map(path => `layers/${path}`)]
+  const setup = `cd apps/shop/layers; ln -s a.1 a; ln -s current/app b.2/files; cd a.1; mkdir files work current/app
+    mount -t overlay -o lowerdir=../../trees/a,upperdir=files,workdir=work overlay current/app; echo x >current/app/page`
+  expect(purge([...others, ...files.map(path => `apps/shop/${path}`)], setup)).toEqual([
+    ...['aside', 'data', 'databases', 'volumes.json'].map(path => `muster: kept data: ${path}`),
+    'aside/old/file',
+    'aside/processes.a.1/files/page',
+    'aside/processes.a.1/home/key',
+    'aside/processes.b.2/files/copied',
+    ...kept,
+  ])
 })
