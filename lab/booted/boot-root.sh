@@ -6,6 +6,7 @@
 # it can run Docker. At the end, also when this is killed, its processes are gone, and ROOT is as it was. Needs to be root.
 # BOOT_KEEP names a directory that keeps what the system writes, for its next boot. BOOT_MEMORY limits its memory, such as 1G,
 # and BOOT_TASKS its processes and threads. With cgroups of version 1, a system that can run Docker has no controllers.
+# BOOT_PLAIN names a directory of the system that is on its disk, but outside of its overlay.
 set -eu
 
 if [ -z "${BOOT_DISK:-}" ]; then
@@ -45,7 +46,7 @@ fi
 
 mount -t tmpfs -o size=$size tmpfs "$BOOT_DISK"
 written=${BOOT_KEEP:-$BOOT_DISK}
-mkdir -p "$written/upper" "$written/work" "$BOOT_DISK/root"
+mkdir -p "$written/upper" "$written/work" "$written/plain" "$BOOT_DISK/root"
 # With xino, files have the device of their folder, as `du -x` expects.
 mount -t overlay -o "xino=on,lowerdir=$root,upperdir=$written/upper,workdir=$written/work" overlay "$BOOT_DISK/root"
 # In a control group that is also another system's, systemd would count that one's processes as its own.
@@ -73,7 +74,7 @@ done; exec /sbin/init'
 ip link set lo up
 # As on a machine, `ip` and `sysctl` can change the settings of the network.
 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --kill-signal=SIGRTMIN+3 --register=no --keep-unit \
-  --capability=CAP_NET_ADMIN --system-call-filter="$calls" --bind-ro="$files:/mnt" sh -c "$start" \
+  --capability=CAP_NET_ADMIN --system-call-filter="$calls" --bind-ro="$files:/mnt" ${BOOT_PLAIN:+"--bind=$written/plain:$BOOT_PLAIN"} sh -c "$start" \
   </dev/null >"$BOOT_DISK/console" 2>&1 &
 nspawn=$!
 

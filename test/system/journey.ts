@@ -1,6 +1,7 @@
 /**
  * Muster's main job, on two rented servers that have only sshd. Both become balancers, they talk through WireGuard, and
- * a hook moves the visitors' address. Each step is judged by what visitors get. journey.sh makes the network.
+ * a hook moves the visitors' address. Each step is judged by what visitors get, and by the rows of a database.
+ * journey.sh makes the network.
  */
 import assert from 'node:assert/strict'
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -11,6 +12,7 @@ import { FILES, sh } from '../../lab/booted/shell.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { findObjections, type Load, type LoadStats, startLoad } from '../../lab/load/index.ts'
 import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { ROWS_DOMAIN, RowWriter } from './journey-rows.ts'
 
 const DOMAIN = 'shop.example.org'
 const VISITORS = {
@@ -30,6 +32,8 @@ const LINES_MAX = 10
 const JOURNAL_LINES_SHOWN = 60
 
 const hosts = [1, 2].map(number => new Host(`host-${number}`, 10 + number, { network: PUBLIC_NETWORK }))
+/** A service with data begins on the first host. */
+const [dataHost] = hosts as [Host]
 using provider = await Provider.start(hosts)
 try {
   await travel()
@@ -49,6 +53,9 @@ async function travel(): Promise<void> {
   await runAsPlanned('deploy')
   for (const host of hosts) await untilBalances(host)
   await expectVersion('1')
+  using writer = new RowWriter()
+  const expectRows = async () => say(`the database has all ${await writer.check()} confirmed rows`)
+  await expectRows()
 
   await withoutLoss('a second deploy', async () => {
     await change('2')
@@ -56,26 +63,31 @@ async function travel(): Promise<void> {
     assert(lines.length < LINES_MAX, 'the output is too LONG') // without JSON, the address is one more line
     await expectVersion('2')
   })
+  await expectRows()
 
   await withoutLoss('a replica crashes, and comes back', async load => {
     load.killBegins()
-    await hostsByRole().backup.sh(
-      'pid=$(pgrep -fx "/mnt/node app.cjs"); kill -KILL $pid; while [ -e /proc/$pid ]; do sleep 0.05; done',
-    )
+    await crash(hostsByRole().backup, 'app.cjs')
     load.killEnds()
     await expectVersion('2')
   })
+
+  say('the database crashes, and comes back')
+  await crash(dataHost, 'database.cjs')
+  await expectRows()
 
   await withoutLoss('a bad deploy changes nothing', async () => {
     await change('bad')
     assert.match(await type('deploy', 1), /cannot log in with/)
     await expectVersion('2')
   })
+  await expectRows()
 
   await withoutLoss('a rollback', async () => {
     await runAsPlanned('rollback')
     await expectVersion('1')
   })
+  await expectRows()
 
   const { active, backup } = hostsByRole()
   // Until the address has moved, nobody can answer. But no POST may run twice.
@@ -96,17 +108,32 @@ async function travel(): Promise<void> {
     await expectVersion('1')
   })
   assert.equal(provider.holder, backup.name, 'the address has moved BACK')
+  // Either balancer can have got the visitors first.
+  if (active !== dataHost) {
+    say(`${dataHost.name} has the database, and loses its power`)
+    await dataHost.cutPower()
+    await dataHost.boot()
+  }
+  await expectRows()
+}
+
+async function crash(host: Host, script: string): Promise<void> {
+  await host.sh(
+    `pid=$(pgrep -fx "/mnt/node ${script}"); kill -KILL $pid; while [ -e /proc/$pid ]; do sleep 0.05; done`,
+  )
 }
 
 async function writeShop(): Promise<void> {
   const folder = folderOf('shop')
-  await sh(`git init -q ${folder}; cp test/system/journey-app.cjs ${folder}/app.cjs`)
+  await sh(`git init -q ${folder}; cp test/system/journey-app.cjs ${folder}/app.cjs
+    cp test/system/journey-database.cjs ${folder}/database.cjs`)
   writeFileSync(`${folder}/hook.cjs`, HOOK, { mode: 0o755 })
   const web = { command: '/mnt/node app.cjs', domains: [DOMAIN], env: { SECRET: '${SHOP_SECRET}' } }
+  const orders = { ...web, command: '/mnt/node database.cjs', domains: [ROWS_DOMAIN], data: ['db'] }
   const file = {
     name: 'shop',
     hosts: hosts.map(({ ip }) => `root@${ip}`),
-    services: { web },
+    services: { web, orders },
     balancer: { address: ADDRESS, failover: { hook: './hook.cjs' } },
   }
   writeFileSync(`${folder}/muster.yaml`, JSON.stringify(file))

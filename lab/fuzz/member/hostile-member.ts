@@ -279,6 +279,7 @@ export class HostileMember implements AsyncDisposable {
     const small = () =>
       recordWith({
         pools: { web: chosen(['', '1-65535', '7946?'], random) },
+        coming: { web: true },
         replicas: { web: local },
         deploys: { web: { complete: number(), tried: number() } },
         wanted: { web: number() },

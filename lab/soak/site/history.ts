@@ -70,7 +70,7 @@ export interface Usage {
   /** Of the agent. */
   readonly memoryMib: number
   readonly descriptors: number
-  /** Muster's folders and the temporary ones, without logs, which grow up to their limits. */
+  /** Muster's folders and the temporary ones, without logs, which grow up to their limits, and the database's one copy. */
   readonly diskMib: number
 }
 
@@ -81,8 +81,42 @@ export interface HostState {
   readonly replicas: readonly { application: string; service: string; version: string }[]
   /** The output of `muster doctor`, if it has failed. */
   readonly doctor: string | undefined
-  /** The other processes of Muster's unit, the nft tables, and the temporary files. */
+  /** The other processes of Muster's unit, the running containers, the nft tables, and the temporary files. */
   readonly inventory: readonly string[]
+}
+
+export const STORES = ['postgres', 'sqlite', 'files'] as const
+export type Store = (typeof STORES)[number]
+
+export const EDITS = [
+  'rename-database',
+  'rename-process',
+  'rename-volume',
+  'rename-path',
+  'reorder-hosts',
+  'good-image',
+  'damaging-image',
+  'revert',
+  'rollback',
+] as const
+
+/** A change of the application with data, and the end of its command. */
+export interface Edit extends Span {
+  readonly kind: (typeof EDITS)[number]
+  readonly status: number
+  /** Their codes. */
+  readonly refusals: readonly string[]
+  /** True if the damaging image has deleted the database's tables. */
+  readonly hasDamaged?: boolean
+}
+
+/** The history of the application with data. It is apart from the requests and acts, so that it raises no budget. */
+export interface Ledger {
+  /** A write is confirmed if its visitor has got the status 200. */
+  readonly writes: { store: Store; number: number; atMs: number; isConfirmed: boolean }[]
+  readonly edits: Edit[]
+  /** The numbers that each store has after the last write. */
+  rows?: Partial<Record<Store, readonly number[]>> | undefined
 }
 
 export interface History {
@@ -94,6 +128,7 @@ export interface History {
   readonly monotonicZeroMs?: number | undefined
   readonly requests: Request[]
   readonly acts: Act[]
+  readonly ledger: Ledger
   /** The times at which the visitors have learned of a new holder of the shared address. */
   readonly moves: { atMs: number; balancer: string }[]
   readonly statuses: { atMs: number; balancer: string; status: string }[]

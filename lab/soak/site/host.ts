@@ -46,7 +46,7 @@ export class Host extends BootedHost {
   async usage(): Promise<Usage> {
     const output =
       await this.sh(`cd /proc/$(systemctl show -P MainPID muster); grep VmRSS status; ls fd | wc -l
-      du -smc --exclude '*.log' --exclude '*.events' /var/lib/muster /run/muster /tmp /var/tmp | tail -n 1`)
+      du -smc --exclude '*.log' --exclude '*.events' --exclude orders_data.previous --exclude orders_data.copy /var/lib/muster /run/muster /tmp /var/tmp | tail -n 1`)
     const [kib = 0, descriptors = 0, diskMib = 0] = (output.match(/\d+/g) ?? []).map(Number)
     return { host: this.name, memoryMib: Math.round(kib / 1024), descriptors, diskMib }
   }
@@ -70,7 +70,8 @@ export class Host extends BootedHost {
     const doctor = await this.run('muster doctor')
     const inventory =
       await this.sh(`for process in $(grep -lE '/muster.(service|slice)' /proc/[0-9]*/cgroup 2>/dev/null); do
-      grep -qs 'app.cjs\\|check-haproxy' \${process%/*}/cmdline || cat \${process%/*}/comm; done
+      grep -qs /docker- $process || grep -qs 'app.cjs\\|check-haproxy' \${process%/*}/cmdline || cat \${process%/*}/comm; done
+      [ ! -S /run/docker.sock ] || docker ps --format 'a container'
       nft list tables; find /tmp /var/tmp -mindepth 1 -maxdepth 1 ! -name '.*' ! -name 'systemd-*'`)
     return {
       name: this.name,

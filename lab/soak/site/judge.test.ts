@@ -1,5 +1,14 @@
 import { expect, test } from 'vitest'
-import type { Act, History, HostState, Request } from './history.ts'
+import {
+  type Act,
+  EDITS,
+  type Edit,
+  type History,
+  type HostState,
+  type Ledger,
+  type Request,
+  STORES,
+} from './history.ts'
 import { judge } from './judge.ts'
 
 const REQUEST: Request = {
@@ -39,6 +48,20 @@ const usageOf = (...sizes: number[]) =>
   HOSTS.flatMap(({ name }) =>
     sizes.map(memoryMib => ({ host: name, memoryMib, descriptors: 30, diskMib: 1 })),
   )
+const EDIT: Edit = { kind: 'rename-database', startMs: 0, endMs: 1, status: 0, refusals: [] }
+const ROWS = Array.from({ length: 1_200 }, (_, index) => index)
+/** Enough for 20 minutes. */
+const LEDGER: Ledger = {
+  writes: STORES.flatMap(store =>
+    ROWS.map(number => ({ store, number, atMs: 60_050, isConfirmed: true })),
+  ),
+  edits: EDITS.map(kind => ({
+    ...EDIT,
+    kind,
+    ...(kind === 'damaging-image' && { status: 1, hasDamaged: true }),
+  })),
+  rows: { postgres: ROWS, sqlite: ROWS, files: ROWS },
+}
 const GOOD: History = {
   minutes: 0.002,
   balancers: ['lb-1'],
@@ -53,6 +76,7 @@ const GOOD: History = {
     server: undefined,
   })),
   acts: WORK,
+  ledger: LEDGER,
   moves: [],
   statuses: [],
   usage: usageOf(70, 90, 90),
@@ -205,4 +229,58 @@ test('the judge refuses a soak in which each later deploy fails, even if a fault
     'too few good deploys: 0 of at least 3',
     'too few good upgrades: 0 of at least 1',
   ])
+})
+
+const withRows = (rows: Ledger['rows']) => ({ rows: { ...LEDGER.rows, ...rows } })
+const withEdit = (kind: Edit['kind'], change: Partial<Edit>) => ({
+  edits: LEDGER.edits.map(edit => (edit.kind === kind ? { ...edit, ...change } : edit)),
+})
+const REFUSED = { status: 2, refusals: ['volume-left'] }
+
+/** Judges 20 minutes. The data's host has lost its power at the time of each write. */
+function violationsOf(change: Partial<Ledger>): string[] {
+  const acts = [...(failure({}).acts ?? []), { ...DEPLOY }, { ...DEPLOY }]
+  const requests = Array(12_000).fill(REQUEST)
+  return judge({ ...GOOD, minutes: 20, requests, acts, ledger: { ...LEDGER, ...change } }).violations
+}
+
+test.each<[string, Partial<Ledger>]>([
+  ['a refused edit', withEdit('rename-volume', REFUSED)],
+  [
+    'a missing row that nobody has confirmed',
+    { writes: [...LEDGER.writes, { store: 'files', number: 5_000, atMs: 0, isConfirmed: false }] },
+  ],
+])('the judge accepts a ledger with %s', (_, change) => {
+  expect(violationsOf(change)).toEqual([])
+})
+
+test.each<[string, Partial<Ledger>, string]>([
+  ['a row that PostgreSQL has lost', withRows({ postgres: ROWS.slice(1) }), 'lost: 0 in postgres'],
+  ['a row that SQLite has lost', withRows({ sqlite: ROWS.slice(0, -1) }), 'lost: 1199 in sqlite'],
+  [
+    'another row in the place of a lost one',
+    withRows({ files: ROWS.with(7, 5_000) }),
+    'lost: 7 in files',
+  ],
+  ['a doubled row', withRows({ files: [...ROWS, 7] }), 'twice'],
+  ['stores that nobody has read', { rows: undefined }, 'not read'],
+  [
+    'a store that was always down',
+    { writes: LEDGER.writes.map(write => ({ ...write, isConfirmed: write.store !== 'sqlite' })) },
+    'too few confirmed rows in sqlite',
+  ],
+  [
+    'only refused edits',
+    { edits: LEDGER.edits.map(edit => ({ ...edit, ...REFUSED })) },
+    'too few complete edits',
+  ],
+  [
+    'an edit that only a full disk has stopped',
+    withEdit('rename-path', { status: 2, refusals: ['disk-full'] }),
+    'never run: rename-path',
+  ],
+  ['a damaging image that has not run', withEdit('damaging-image', { hasDamaged: false }), 'never run'],
+  ['a damaging image whose deploy has worked', withEdit('damaging-image', { status: 0 }), 'accepted'],
+])('the judge refuses a ledger with %s', (_, change, words) => {
+  expect(violationsOf(change)).toEqual([expect.stringContaining(words)])
 })

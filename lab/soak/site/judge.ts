@@ -1,6 +1,7 @@
 /** Checks a recorded history against Muster's promises, as Jepsen's checkers do. Pure. It shares no code with the agent. */
 import { answersErrors, BUDGETS, CUTS, type Excuse, mustSucceed } from './excuses.ts'
 import type { Act, Execution, History, Request, Span } from './history.ts'
+import { checkLedger } from './judge-ledger.ts'
 
 /** The cluster needs up to this time to notice that a host is lost, or that it is back. */
 export const DETECTION_MS = 15_000
@@ -49,7 +50,7 @@ export function judge(history: History): Verdict {
     ...excuses.flatMap(({ excuse, used, budget }) =>
       used > budget ? `an excuse is over its budget: ${excuse}, ${used} of ${budget}` : [],
     ),
-    ...[checkMoves, checkEnd, checkUsage, checkWork].flatMap(check => check(history)),
+    ...[checkMoves, checkEnd, checkUsage, checkWork, checkLedger].flatMap(check => check(history)),
   ]
   return { violations, goodDeploys: goodDeploysOf(history).length, excuses }
 }

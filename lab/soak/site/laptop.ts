@@ -1,4 +1,4 @@
-/** The two applications on the operator's computer. */
+/** The two applications without data, on the operator's computer. */
 import { writeFileSync } from 'node:fs'
 import { ADDRESS } from '../../booted/host.ts'
 import { folderOf } from '../../booted/laptop.ts'
@@ -33,10 +33,18 @@ export async function writeApplications(site: Site): Promise<void> {
   }
 }
 
-function applicationFile(
-  name: string,
-  { balancers, servers, logUrl, retriesPosts, isRented }: Site,
-): object {
+/** Returns the settings that are the same in each application's file. */
+export function siteSettingsOf({ balancers, logUrl, isRented }: Site) {
+  return {
+    balancers: balancers.map(({ ip }) => ip),
+    balancer: isRented ? {} : { address: ADDRESS },
+    log: { ship: { syslog: logUrl } },
+  }
+}
+
+function applicationFile(name: string, site: Site): object {
+  const { balancers, servers, retriesPosts, isRented } = site
+  const settings = siteSettingsOf(site)
   const hasHook = isRented && name === 'shop'
   const ipsOf = (hosts: readonly Host[]) => hosts.map(({ ip }) => ip)
   const services = SERVICES.filter(({ application }) => application === name).map(
@@ -57,7 +65,7 @@ function applicationFile(
   return {
     name,
     hosts: ipsOf([...balancers, ...servers]),
-    balancers: ipsOf(balancers),
+    ...settings,
     services: {
       ...Object.fromEntries(services),
       ...(hasHook && {
@@ -65,10 +73,9 @@ function applicationFile(
       }),
     },
     balancer: {
-      ...((hasHook || !isRented) && { address: ADDRESS }),
-      ...(hasHook && { failover: { hook: './hook.cjs' } }),
+      ...settings.balancer,
+      ...(hasHook && { address: ADDRESS, failover: { hook: './hook.cjs' } }),
       ...(retriesPosts && { pools: { web: { retries: { unsafe: true } } } }),
     },
-    log: { ship: { syslog: logUrl } },
   }
 }

@@ -1,9 +1,11 @@
 import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
-import type { Act, History } from './history.ts'
+import { JobQueue, type Random, seededRandom } from '../../../src/base/tools/index.ts'
+import { type Act, EDITS, type Edit, type History } from './history.ts'
 import type { Host } from './host.ts'
 import { DETECTION_MS } from './judge.ts'
+import { hasRun, missingEdits } from './judge-ledger.ts'
+import type { Orders } from './orders.ts'
 import { APPLICATIONS, type Site } from './laptop.ts'
 import { commit, muster, upgradeMuster } from '../../booted/laptop.ts'
 import { sh } from '../../booted/shell.ts'
@@ -26,6 +28,8 @@ export class Nemesis {
   readonly #disturbing = new Set<Promise<unknown>>()
   /** Resolves when a command has been repeated. Until then, no fault begins that could make it fail. */
   #repeated: Promise<unknown> = Promise.resolve()
+  /** An edit runs beside the other deploys, but not beside an upgrade or a change of the key. */
+  readonly #turns = new JobQueue()
   #count = 0
 
   constructor(site: Site, history: History, say: (line: string) => void) {
@@ -36,7 +40,7 @@ export class Nemesis {
   }
 
   /** Resolves after the signal, when all faults have ended. The seed gives the acts of each lane, but not their exact overlap. */
-  async run(seed: number, visitors: Visitors, signal: AbortSignal): Promise<void> {
+  async run(seed: number, visitors: Visitors, orders: Orders, signal: AbortSignal): Promise<void> {
     const good: Step = random => {
       const application = chosen(APPLICATIONS, random)
       return this.#insist(() => this.deploy(application))
@@ -54,10 +58,27 @@ export class Nemesis {
         random => this.#losePackets(random),
       ],
       [random => this.#disturb(() => this.#fillDisk(random)), random => this.#jumpClock(random)],
-      [good, good, good, bad('-crash'), bad('-errors'), () => this.#changeKey(), () => this.#upgrade()],
+      [
+        good,
+        good,
+        good,
+        bad('-crash'),
+        bad('-errors'),
+        () => this.#turns.run(() => this.#changeKey()),
+        () => this.#turns.run(() => this.#upgrade()),
+      ],
     ]
-    await Promise.all(lanes.map((steps, lane) => runLane(steps, seededRandom(seed + lane), signal)))
+    await Promise.all([
+      ...lanes.map((steps, lane) => runLane(steps, seededRandom(seed + lane), signal)),
+      this.#runEdits(orders, seededRandom(seed + lanes.length), signal),
+    ])
     await this.#upgrade() // a short run may have had none
+    await this.#insist(() => orders.deploy())
+    // The faults can have hit each attempt at an edit.
+    for (const kind of missingEdits(this.#history)) {
+      await orders.edit(kind)
+      await orders.deploy()
+    }
     // The guide says that a skipped host needs one more deploy. Nothing else may need an operator.
     for (const application of APPLICATIONS) {
       const deploys = this.#history.acts.filter(
@@ -75,6 +96,21 @@ export class Nemesis {
     const skips = [...this.away].flatMap(({ ip }) => ['--skip', ip])
     const hosts = [...this.away].map(({ name }) => name)
     return await this.#command({ kind, hosts, application, version }, 'deploy', ...skips)
+  }
+
+  /** Runs all edits in a random order, again and again. A command begins while all hosts work, and no fault waits for its end. */
+  async #runEdits(orders: Orders, random: Random, signal: AbortSignal): Promise<void> {
+    const begin = async <T>(command: () => Promise<T>) => {
+      do await pause(5_000)
+      while (this.#disturbing.size > 0)
+      return await this.#turns.run(command)
+    }
+    for (let left: Edit['kind'][] = []; !signal.aborted; ) {
+      if (left.length === 0) left = [...EDITS]
+      const edit = await begin(() => orders.edit(chosen(left, random)))
+      if (hasRun(edit)) left = left.filter(kind => kind !== edit.kind)
+      if (edit.status !== 0) await begin(() => orders.deploy())
+    }
   }
 
   async #upgrade(): Promise<void> {

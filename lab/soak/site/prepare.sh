@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/../../.."
 
-script=soak downloads='openssh-server libfaketime wireguard-tools wireguard-go'
+script=soak downloads='openssh-server libfaketime wireguard-tools wireguard-go docker.io postgresql python3-psycopg2'
 . lab/booted/site.sh
 
 serve_authority

@@ -4,18 +4,22 @@ import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Alert, Summary } from '../../../src/cluster/api/index.ts'
 import { setUpLaptop } from '../../booted/laptop.ts'
 import { Provider, PUBLIC_NETWORK } from '../../booted/provider.ts'
 import { FILES } from '../../booted/shell.ts'
 import { Rsyslog } from '../../harness/rsyslog.ts'
 import { linesOf } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import type { Execution, History, LogRecord } from './history.ts'
+import type { Execution, History, Ledger, LogRecord } from './history.ts'
 import { Host } from './host.ts'
 import { checkEnd, judge } from './judge.ts'
+import { checkRows } from './judge-ledger.ts'
 import { APPLICATIONS, SERVICES, writeApplications } from './laptop.ts'
 import { Nemesis } from './nemesis.ts'
+import { DATA_HOST, Orders } from './orders.ts'
 import { Visitors } from './visitors.ts'
+import { readRows, whileWriting } from './writers.ts'
 
 /** Muster remembers some faults for ten minutes, and moves no replica to such a host. */
 const SETTLE_MS_MAX = 12 * 60_000
@@ -40,11 +44,15 @@ export async function soakSite({
 }: SoakConfig): Promise<number> {
   const place = isRented ? { network: PUBLIC_NETWORK } : {}
   const balancers = [1, 2].map(number => new Host(`lb-${number}`, 10 + number, place))
-  const servers = [1, 2, 3].map(number => new Host(`web-${number}`, 20 + number, place))
+  const servers = [1, 2, 3].map(
+    number => new Host(`web-${number}`, 20 + number, { ...place, ...(number === 1 && DATA_HOST) }),
+  )
   const hosts = [...balancers, ...servers]
   await using logServer = await new Rsyslog('10.0.0.100').start()
   using provider = isRented ? await Provider.start(balancers) : undefined
   const site = { balancers, servers, logUrl: logServer.url('relp'), retriesPosts, isRented }
+  const ledger: Ledger = { writes: [], edits: [] }
+  const orders = new Orders(site, ledger, say)
   const history: History = {
     minutes,
     balancers: balancers.map(({ name }) => name),
@@ -52,6 +60,7 @@ export async function soakSite({
     monotonicZeroMs: isRented ? Date.now() - Number(process.hrtime.bigint() / 1_000_000n) : undefined,
     requests: [],
     acts: [],
+    ledger,
     moves: [],
     statuses: [],
     usage: [],
@@ -78,8 +87,11 @@ export async function soakSite({
     await setUpLaptop()
     await writeApplications(site)
     await Promise.all(hosts.map(host => host.setUp().then(() => host.fakeClock())))
+    await orders.setUp()
     for (const application of APPLICATIONS)
       if ((await nemesis.deploy(application)) !== 0) throw new Error('the first deploy has failed')
+    if ((await orders.deploy()) !== 0) throw new Error('the first deploy has failed')
+    await assertRows(ledger)
     await settle(hosts, history, say)
     history.before = history.after
     const watchers = Promise.all([
@@ -90,10 +102,16 @@ export async function soakSite({
       ),
       repeat(async () => save(), 60_000, ending.signal),
     ])
+    await whileWriting(ledger, () => orders.edit('rename-database'))
+    await assertRows(ledger).finally(save)
+    if (ledger.edits[0]?.status !== 0) throw new Error('the first edit has failed, without a fault')
     if (retriesPosts) await nemesis.crashReplicas()
-    await nemesis.run(seed, visitors, AbortSignal.timeout(minutes * 60_000))
-    say('the faults are over')
-    await settle(hosts, history, say)
+    await whileWriting(ledger, async () => {
+      await nemesis.run(seed, visitors, orders, AbortSignal.timeout(minutes * 60_000))
+      say('the faults are over')
+      await settle(hosts, history, say)
+    })
+    for (const problem of await readRows(ledger)) say(problem)
     ending.abort()
     await watchers
     await pause(SHIPPING_MS)
@@ -120,12 +138,23 @@ export function report(history: History, say: SoakConfig['say']): number {
     for (const text of all.slice(0, SHOWN_OF_EACH_KIND)) say(text)
     if (all.length > SHOWN_OF_EACH_KIND) say(`${kind}: ${all.length} times in all`)
   }
-  const counts = `${history.acts.length} acts, ${history.requests.length} requests, ${goodDeploys} good deploys, ${violations.length} violations`
+  const { writes, edits } = history.ledger
+  const rows = writes.filter(({ isConfirmed }) => isConfirmed).length
+  const counts = `${history.acts.length} acts, ${history.requests.length} requests, ${goodDeploys} good deploys, ${edits.length} edits, ${rows} confirmed rows, ${violations.length} violations`
   const budgets = excuses.map(({ excuse, used, budget }) => `${excuse} ${used}/${budget}`)
   say(
     `${violations.length === 0 ? 'passed' : 'FAILED'}: ${counts}. Excused/budget: ${budgets.join(', ')}`,
   )
   return violations.length === 0 ? 0 : 1
+}
+
+/** Ends a soak before its faults, if it cannot pass any more. */
+async function assertRows(ledger: Ledger): Promise<void> {
+  const problems = [...(await readRows(ledger)), ...checkRows(ledger)]
+  if (problems.length > 0)
+    throw new Error(
+      `FAILED: ${problems.length} violations\n${problems.slice(0, SHOWN_OF_EACH_KIND).join('\n')}`,
+    )
 }
 
 /** Records the state of the hosts, until it is right or the time is over. */
@@ -147,8 +176,16 @@ async function noteStatus({ name, root }: Host, { statuses }: History): Promise<
     signal: AbortSignal.timeout(2_000),
   }
   const [response] = (await once(get(options), 'response')) as [IncomingMessage]
-  const { summary } = (await json(response)) as { summary: { status: string } }
-  statuses.push({ atMs: Date.now(), balancer: name, status: summary.status })
+  const { summary, alerts } = (await json(response)) as { summary: Summary; alerts: Alert[] }
+  const faults = alerts.filter(({ severity }) => severity !== 'info')
+  const isOnlyOrders = faults.length > 0 && faults.every(isAboutOrders)
+  statuses.push({ atMs: Date.now(), balancer: name, status: isOnlyOrders ? 'ok' : summary.status })
+}
+
+/** `orders` is often down. Its alerts must not hide that the failures of another application have none. */
+function isAboutOrders({ labels }: Alert): boolean {
+  const names = [...labels.applications, ...labels.pools]
+  return names.length > 0 && names.every(name => name.startsWith('orders'))
 }
 
 /** A look can fail, because its host is away. */

@@ -1,0 +1,46 @@
+/** The visitors of `orders`. They write numbered rows, and read them back through the site. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { eventually } from '../../harness/wait.ts'
+import { type Ledger, STORES, type Store } from './history.ts'
+
+export const DOMAINS = { client: 'orders.example.org', process: 'notes.example.org' }
+const PAUSE_MS = 250
+const PATIENCE_MS = 15_000
+
+/** Writes to each store meanwhile, one row at a time. No number is sent twice. */
+export async function whileWriting(ledger: Ledger, work: () => Promise<unknown>): Promise<void> {
+  const [{ writes }, ending] = [ledger, new AbortController()]
+  ledger.rows = undefined
+  const write = async (store: Store) => {
+    let number = writes.length
+    for (; !ending.signal.aborted; await pause(PAUSE_MS)) {
+      const response = await ask(store, 'POST', `/${++number}`).catch(() => undefined)
+      writes.push({ store, number, atMs: Date.now(), isConfirmed: response?.status === 200 })
+      await response?.text().catch(() => undefined)
+    }
+  }
+  await Promise.all([...STORES.map(write), work().finally(() => ending.abort())])
+}
+
+/** Records the rows of each store. One that does not answer has none. @returns the problems */
+export async function readRows(ledger: Ledger): Promise<string[]> {
+  const problems: string[] = []
+  const read = async (store: Store) => {
+    const list = async () => (await (await ask(store, 'GET')).json()) as number[]
+    const rows = await eventually(list, Array.isArray).catch(failure => {
+      problems.push(`cannot read the rows of ${store}: ${String(failure)}`)
+      return []
+    })
+    return [store, rows] as const
+  }
+  ledger.rows = Object.fromEntries(await Promise.all(STORES.map(read)))
+  return problems
+}
+
+function ask(store: Store, method: string, path = ''): Promise<Response> {
+  const domain = DOMAINS[store === 'postgres' ? 'client' : 'process']
+  return fetch(`https://${domain}/${store}${path}`, {
+    method,
+    signal: AbortSignal.timeout(PATIENCE_MS),
+  })
+}
