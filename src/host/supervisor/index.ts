@@ -72,6 +72,7 @@ export {
 export { groupData, isData, type NamedPaths, type WrittenPath } from './written-files.ts'
 export { findFiles, hasFiles, sizeOf } from './drivers/folders.ts'
 export {
+  anonymousVolumesOf,
   ASIDE_PREFIX,
   dataInLayer,
   dataInVolumes,

@@ -5,6 +5,7 @@ import { DockerClient, type InspectedContainer } from '../../../base/docker/inde
 import { messageOf, writeFileAtomic } from '../../../base/tools/index.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
 import {
+  anonymousVolumesOf,
   ASIDE_PREFIX,
   changeDatabaseState,
   findVolume,
@@ -30,7 +31,7 @@ import {
   serviceOfReplica,
   sourceOf,
 } from '../../../replicas/applications/index.ts'
-import { pathsOf, type Release } from '../../../replicas/applications/schema.ts'
+import { pathsOf, type Release, type ReleasedService } from '../../../replicas/applications/schema.ts'
 import { scriptText } from '../../protocol/drivers/own-files.ts'
 import { run, succeeds } from '../../protocol/drivers/programs.ts'
 import type { Move, RequestFor } from '../../protocol/operations.ts'
@@ -185,7 +186,7 @@ export class HostData implements DataPlace {
       const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
       for (const [index, container] of containers.entries()) {
         if (only?.includes(container.Id) === false) continue
-        if (container.State.Running || (index === 0 && services.length > 0 && !isAside(container)))
+        if (container.State.Running || (index === 0 && services.some(service => isNeededBy(service, container))))
           continue
         await this.#setContainerAside(
           replica,
@@ -286,6 +287,12 @@ export class HostData implements DataPlace {
   #sourceOf(volume: string): string {
     return sourceOf(this.stateDir, this.application, volume)
   }
+}
+
+/** True if the last container of a replica can start again, or has a volume for its successor. */
+function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
+  const hasImage = [image, container.Image].includes(container.Config.Image)
+  return image !== undefined && !isAside(container) && (hasImage || anonymousVolumesOf(container).length > 0)
 }
 
 function pathsToSave(

@@ -1182,20 +1182,20 @@ test('an instance that a killed agent has left is removed, also a container with
     Id: 'a1',
     Image: 'i1',
     State: { Running: false, Pid: 0, ExitCode: 0, OOMKilled: false },
-    Config: {},
+    Config: { Labels: { 'muster.service': 'gone' } },
     HostConfig: { NetworkMode: '', PublishAllPorts: false },
   }
   const engine = createHttpServer(({ method, url = '' }, response) => {
     if (method === 'DELETE') removed.push(url.replace(/.*\/|\?.*/g, ''))
     const isList = url.includes('/containers/json')
-    response.end(JSON.stringify(isList ? [container] : container))
+    response.end(JSON.stringify(isList ? [container].filter(() => !url.includes('gone.b')) : container))
   }).listen(config().dockerSocket)
   mkdirSync(stateDir())
   for (const name of ['gone.log.engine-time', 'web.json', 'web.b.json'])
     writeFileSync(join(stateDir(), name), '')
   const supervisor = await supervise(sleeper)
-  expect(removed).toEqual(['a1'])
   await supervisor.waitUntil(() => supervisor.services().length === 1)
+  expect(removed).toEqual(['a1'])
   expect(supervisor.services()).toMatchObject([{ name: 'web', state: 'ready' }])
   engine.close()
 })
