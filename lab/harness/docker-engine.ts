@@ -1,6 +1,6 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { eventually } from './wait.ts'
@@ -28,6 +28,8 @@ export class TestEngine implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'docker-'))
   readonly socket = join(this.directory, 'socket')
   #pid = 0
+  /** The open mount namespace of the first `dockerd`. Without it, the next one gives the addresses of running containers away. */
+  #mounts: number | undefined
   #exited: Promise<unknown> = Promise.resolve()
 
   static async start(): Promise<TestEngine> {
@@ -45,7 +47,13 @@ export class TestEngine implements AsyncDisposable {
   /** Starts `dockerd`, also again after `kill`. */
   async start(): Promise<void> {
     await this.#exited // Docker 28 does not start while the killed one is a zombie
-    const [program = '', ...argv] = dockerdCommand(this.directory, '--live-restore')
+    const first = dockerdCommand(this.directory, '--live-restore')
+    const again = [
+      'nsenter',
+      `--mount=/proc/${process.pid}/fd/${this.#mounts}`,
+      ...first.slice(first.indexOf('dockerd')),
+    ]
+    const [program = '', ...argv] = this.#mounts === undefined ? first : again
     const log = openSync(join(this.directory, 'log'), 'a')
     const child = spawn(program, argv, {
       cwd: this.directory,
@@ -66,6 +74,7 @@ export class TestEngine implements AsyncDisposable {
       },
       output => output !== '',
     )
+    this.#mounts ??= openSync(`/proc/${this.#pid}/ns/mnt`, 'r')
   }
 
   /** Runs the command `docker` by a shell. @returns its output */
@@ -91,6 +100,7 @@ export class TestEngine implements AsyncDisposable {
     this.removeContainers()
     this.kill('SIGTERM')
     await this.#exited
+    if (this.#mounts !== undefined) closeSync(this.#mounts)
     rmSync(this.directory, { recursive: true, force: true })
   }
 }

@@ -186,7 +186,10 @@ export class HostData implements DataPlace {
       const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
       for (const [index, container] of containers.entries()) {
         if (only?.includes(container.Id) === false) continue
-        if (container.State.Running || (index === 0 && services.some(service => isNeededBy(service, container))))
+        if (
+          container.State.Running ||
+          (index === 0 && services.some(service => isNeededBy(service, container)))
+        )
           continue
         await this.#setContainerAside(
           replica,
@@ -292,7 +295,9 @@ export class HostData implements DataPlace {
 /** True if the last container of a replica can start again, or has a volume for its successor. */
 function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
   const hasImage = [image, container.Image].includes(container.Config.Image)
-  return image !== undefined && !isAside(container) && (hasImage || anonymousVolumesOf(container).length > 0)
+  return (
+    image !== undefined && !isAside(container) && (hasImage || anonymousVolumesOf(container).length > 0)
+  )
 }
 
 function pathsToSave(
