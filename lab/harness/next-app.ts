@@ -45,7 +45,7 @@ export function copyNextApp(folder: string, npmCache: string): void {
 export function nextService(npmCache: string) {
   return {
     // npm must be able to write into its cache.
-    build: `cp -ruT ${npmCache} ~/.npm && ${INSTALL} && npm run build`,
+    build: `cp -ru ${npmCache}/_cacache/. ~/.npm/_cacache/ && ${INSTALL} && npm run build`,
     command: 'npm start',
     ready: { http: '/' },
     assets: '.next/static',
