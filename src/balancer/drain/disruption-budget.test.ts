@@ -40,3 +40,9 @@ test('the old instance of a service waits for the new one on the same host', () 
   expect(budget.ask('web', 'web-1', [absent('web-1')], 1, 0)).toBe('web-1')
   expect(budget.ask('web', 'web-1', [serving('web-1')], 1, 1)).toBeUndefined()
 })
+
+test('no server waits for one that has stopped while its pool needed none', () => {
+  const budget = new DisruptionBudget()
+  budget.ask('web', 'a', [], 0, 0)
+  expect(budget.ask('web', 'b', [], 1, 10_000)).toBeUndefined()
+})

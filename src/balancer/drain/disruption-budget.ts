@@ -34,6 +34,8 @@ export class DisruptionBudget {
     min: number,
     nowMs: number,
   ): string | undefined {
+    // A deploy has stopped the whole pool. Its next release may run on other hosts.
+    if (min === 0) return void this.#grantedMs.delete(pool)
     const granted = new Map(
       [...(this.#grantedMs.get(pool) ?? [])].filter(([, atMs]) => nowMs - atMs < ABSENCE_MS),
     )
