@@ -110,6 +110,14 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
     }
     outcomes.add(`${kind} ${await site.run(command)}`)
     files.push(file)
+    // With that consent, a removed database returns beside today's one. The ledger cannot follow two.
+    const databases = storesOf(site, file).filter(store => store.kind === 'db')
+    if (
+      kind === 'rollback' &&
+      databases.length > 1 &&
+      doubts.some(({ code }) => code === 'volume-older')
+    )
+      return expect(databases[0]?.all).not.toBe(databases[1]?.all)
     checkAndWrite()
     if (command.kind === 'deploy')
       expect(site.plan({ ...command, isClean: false })).toMatchObject({ steps: [], refusals: [] })
