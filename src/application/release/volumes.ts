@@ -42,7 +42,12 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
     sources.delete(plainPath(target))
     return [today ?? source, target, ...options].join(':')
   })
-  return [...written, ...[...sources].map(([target, source]) => `${source}:${target}`)]
+  // A second path would hide from the planner that a database looks at its former one.
+  const added = [...sources].filter(
+    ([, source]) =>
+      settings.image === undefined || !written.some(line => line.startsWith(`${source}:`)),
+  )
+  return [...written, ...added.map(([target, source]) => `${source}:${target}`)]
 }
 
 /** All processes of a host see the same links. So a service also keeps the paths of one that the release lacks. */

@@ -661,6 +661,20 @@ const ROWS: Record<string, Row> = {
     refusals: ['volume-left'],
     says: 'the older data of the volume DATA_DIR on a',
   },
+  'a rollback after a removal does not start a database at its former path': {
+    before: [
+      db(),
+      {
+        ...db({ volumes: ['data:/other'] }),
+        ...RESTART,
+        ...V2,
+        consents: { abandon: [], confirm: ['data@1'] },
+      },
+      { kind: 'remove' },
+    ],
+    command: { ...ROLLBACK, to: 'c1' },
+    refusals: ['volume-remounted'],
+  },
   'a new PGDATA stops the deploy': {
     before: [db()],
     command: { ...db({ env: { PGDATA: '/data/main' } }), ...RESTART },

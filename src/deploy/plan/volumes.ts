@@ -19,13 +19,14 @@ import {
   usesOf,
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
-import type { Volume } from '../../replicas/applications/schema.ts'
+import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { LOOSE_FILES_FOLDER } from './data-sentences.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { consentFor } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
 import { placedOf, type Site } from './site.ts'
 import type { Findings } from './steps.ts'
+import { activeDeployOn } from './switch.ts'
 import { keepsPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
@@ -76,7 +77,10 @@ export function* planVolumes(
   earlier?: ApplicationSpec,
 ): Findings<Volume[]> {
   const { intent, volumes } = site
-  const next = intent.kind === 'rollback' ? withRunningDatabases(site, services) : usesIn(services)
+  // After a removal, a rollback starts the databases of its own release.
+  const keepsDatabases =
+    intent.kind === 'rollback' && activeDeployOn(site.members)?.release !== EMPTY_RELEASE
+  const next = keepsDatabases ? withRunningDatabases(site, services) : usesIn(services)
   const left = [...checkLeft(site, next, services)]
   const doubts = [
     ...left,
