@@ -69,8 +69,8 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
   const site = start.clone()
   const files = [FIRST]
   const ledger: Record<'db' | 'web', number[]> = { db: [], web: [] }
-  // A careless script keeps each option that it has ever needed.
-  const consents: Record<'abandon' | 'confirm', string[]> = { abandon: [], confirm: [] }
+  // Each application has a careless script, which keeps each option that it has ever needed.
+  const scripts: Record<string, Record<'abandon' | 'confirm', string[]>> = {}
   let count = 0
   const checkAndWrite = () => {
     const stores = storesOf(site, files.at(-1) as File)
@@ -91,6 +91,7 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
         : kind === 'revert'
           ? (files.at(-2) ?? last)
           : last
+    const consents = (scripts[file.name] ??= { abandon: [], confirm: [] })
     if (kind === 'reinstall') site.reinstall('a')
     const command: ModelCommand = {
       kind: kind === 'rollback' || kind === 'remove' ? kind : 'deploy',
