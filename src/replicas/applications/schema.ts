@@ -139,7 +139,7 @@ export const Volume = z.object({
   name: z.string().regex(/^(\w[\w.-]*|\/[^:]*)$/),
   /** The label of its host. */
   host: z.string(),
-  /** That host's address in the cluster, which outlasts a new label. */
+  /** The host's address in the cluster. It stays if the label changes. */
   ip: z.string().optional(),
   /** Rises when a volume with this name begins anew or elsewhere, and with each consent of the operator. */
   generation: z

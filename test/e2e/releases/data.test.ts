@@ -250,6 +250,17 @@ test('a power loss during the trial of an image loses nothing, and neither does 
   )
 })
 
+test('a copy stays if a failed image has damaged a volume that another service shares', {
+  tags: 'slow',
+}, async () => {
+  const { deploy } = application('chat')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  const reader = { image: 'pg:1', command: ['sleep', '600'], volumes: ['data:/in'], ...onSecond() }
+  await deploy({ db, reader })
+  await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
+  expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/chat/aside/*/rows`)).toContain('start 1\nend\n')
+})
+
 test('a volume outlasts a removal, and only the command for that deletes it', async () => {
   const { deploy, muster } = application('mail')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }

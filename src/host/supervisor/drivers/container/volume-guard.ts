@@ -26,6 +26,8 @@ export const DatabaseState = z.object({
   hadFiles: z.boolean().optional(),
   /** True while a new image may have changed the files. The next start brings the copy back. */
   mustRestore: z.boolean().optional(),
+  /** The end of the name under which the copy is set aside after a failure, if it cannot come back. */
+  asideSuffix: z.string().optional(),
   /** The image that may start without a copy. */
   withoutCopy: z.string().optional(),
 })
@@ -40,6 +42,8 @@ const COPY = 'rm -rf "$1" && cp -a --reflink=auto "$0/." "$1" && sync -f "$1"'
 const RESTORE =
   '[ -d "$1" ] && find -H "$0" -xdev -mindepth 1 -delete && cp -a --reflink=auto "$1/." "$0" && sync -f "$0"'
 const SET_ASIDE = 'install -d -m 700 "${0%/*}" && rm -rf "$0" && mv -T "$1" "$0"'
+/** A later attempt has copied damaged files, so the first copy stays. */
+const KEEP_FIRST = `[ -e "$0" ] || { ${SET_ASIDE}; }`
 const DELETE = 'rm -rf "$1"'
 
 export class VolumeGuard {
@@ -116,7 +120,7 @@ export class VolumeGuard {
     }
     const copied = [...changed].filter(([source]) => copiedVolumesOf(spec).includes(source))
     try {
-      for (const [source, folder] of copied) await this.#copy(spec, source, folder)
+      for (const [source, folder] of copied) await this.#copy(spec, image, source, folder)
       if (changed.size > 0) await trial(copied.map(([, folder]) => folder))
       await this.#note(spec, image)
     } catch (failure) {
@@ -129,7 +133,7 @@ export class VolumeGuard {
     }
   }
 
-  async #copy(spec: ServiceSpec, source: string, folder: string): Promise<void> {
+  async #copy(spec: ServiceSpec, image: Image, source: string, folder: string): Promise<void> {
     const lacks = await missingRoomFor(folder, folderOf(spec))
     if (lacks > 0 && stateOf(spec, source).withoutCopy === spec.image) return
     if (lacks > 0)
@@ -139,8 +143,12 @@ export class VolumeGuard {
     // The copy lacks what another service writes meanwhile, and the jobs that a worker has done.
     const takesClients = readinessOf(spec) !== undefined || serverMountsOf(spec).length > 0
     const mustRestore = takesClients && (await this.#writersOf(source)).length === 0
+    await changeDatabaseState(folderOf(spec), source, { asideSuffix: undefined }) // half a copy is none
     await runScript(COPY, folder, databasePathsOf(folderOf(spec), source).copy)
-    await changeDatabaseState(folderOf(spec), source, { mustRestore })
+    const asideSuffix = mustRestore
+      ? undefined
+      : `${image.id.slice(-12)}.${new Date().toISOString().slice(0, 10)}`
+    await changeDatabaseState(folderOf(spec), source, { mustRestore, asideSuffix })
   }
 
   /** Also completes what a killed agent or a power loss has interrupted. */
@@ -150,7 +158,7 @@ export class VolumeGuard {
       for (const { Id, Mounts } of await listContainers(this.#engine, { label: [LABELS.trial] }))
         if (Mounts.some(mount => isMountOf(source, mount)))
           await this.#engine.tell('DELETE', `/containers/${Id}`, { query: { force: 1, v: 1 } })
-      const { copy } = databasePathsOf(folderOf(spec), source)
+      const { copy, previous } = databasePathsOf(folderOf(spec), source)
       if (stateOf(spec, source).mustRestore) {
         const [{ folder }, [writer]] = [
           await findVolume(this.#engine, source),
@@ -163,6 +171,9 @@ export class VolumeGuard {
         await runScript(RESTORE, folder, copy)
         await changeDatabaseState(folderOf(spec), source, { mustRestore: false })
       }
+      const { asideSuffix } = stateOf(spec, source)
+      if (asideSuffix && existsSync(copy))
+        await runScript(KEEP_FIRST, `${previous}.${asideSuffix}`, copy)
       if (existsSync(copy)) await runScript(DELETE, '', copy)
     }
   }
