@@ -33,8 +33,9 @@ async function runDoctor(options: ApiOptions): Promise<void> {
     {}
   if (publicMembers.length > 0)
     sentences.push(`warning: this host reaches ${joinNames(publicMembers)} ${IN_CLEAR}`)
-  const { findings = [] } =
-    (await apiRequest(socketOf(options), 'GET /internal/data-findings').catch(() => undefined)) ?? {}
+  const { findings } = await apiRequest(socketOf(options), 'GET /internal/data-findings').catch(() => ({
+    findings: [{ code: 'written-files-unknown', node: 'this host' } as const],
+  }))
   const hasWrittenFiles = findings.some(({ code }) => code === 'written-files')
   if (sentences.length === 0 && !hasWrittenFiles) sentences.push('The agent has found no problems')
   sentences.push(...new Set(findings.map(findingText)))
