@@ -213,6 +213,7 @@ test('a database keeps a new image that has had clients, until a revert; one tha
   expect(await deploy({ db }, 2)).toContain('--restart db')
   await deploy({ db }, 0, '--restart', 'db')
   expect(rowsOf('blog_data')).toMatch(/start 2.*start 1$/)
+  expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/blog/aside/*.2/rows`)).toBe('start 1\nend\n')
   expect(await deploy({ db: { ...db, image: 'pg:elsewhere' } }, 1, '--restart', 'db')).toContain(
     'new, empty database',
   )
@@ -257,7 +258,8 @@ test('a copy stays if a failed image has damaged a volume that another service s
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   const reader = { image: 'pg:1', command: ['sleep', '600'], volumes: ['data:/in'], ...onSecond() }
   await deploy({ db, reader })
-  await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
+  const failed = await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
+  expect(failed).toMatch(/CHECK THE DATA.*aside\/chat_data/)
   expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/chat/aside/*/rows`)).toContain('start 1\nend\n')
 })
 

@@ -8,7 +8,7 @@ import { dirname } from 'node:path'
 import { isDeepStrictEqual, promisify } from 'node:util'
 import * as z from 'zod'
 import { type DockerClient, InspectedVolume } from '../../../../base/docker/index.ts'
-import { formatBytes, hasCode, JobQueue, writeFileAtomic } from '../../../../base/tools/index.ts'
+import { formatBytes, hasCode, JobQueue, messageOf, writeFileAtomic } from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
 import { readinessOf, type ServiceSpec } from '../../spec.ts'
 import { copiedVolumesOf, credentialsOf, plainPath, serverMountsOf, volumesOf } from '../../volumes.ts'
@@ -41,9 +41,11 @@ const RESERVE_BYTES = 256 * 2 ** 20
 const COPY = 'rm -rf "$1" && cp -a --reflink=auto "$0/." "$1" && sync -f "$1"'
 const RESTORE =
   '[ -d "$1" ] && find -H "$0" -xdev -mindepth 1 -delete && cp -a --reflink=auto "$1/." "$0" && sync -f "$0"'
-const SET_ASIDE = 'install -d -m 700 "${0%/*}" && rm -rf "$0" && mv -T "$1" "$0"'
+const SET_ASIDE = 'install -d -m 700 "${0%/*}" && mv -T "$1" "$0"'
 /** A later attempt has copied damaged files, so the first copy stays. */
 const KEEP_FIRST = `[ -e "$0" ] || { ${SET_ASIDE}; }`
+/** The revert of a harmful image copies the damaged files, so the copy before stays, too. */
+const KEEP_TWO = `{ [ ! -e "$0" ] || { rm -rf "$0.2" && mv -T "$0" "$0.2"; }; } && ${SET_ASIDE}`
 const DELETE = 'rm -rf "$1"'
 
 export class VolumeGuard {
@@ -57,7 +59,7 @@ export class VolumeGuard {
   /**
    * Calls `start` when the volumes are ready for it. No other container starts on them meanwhile.
    * @param trial runs the image where no client can reach it. It gets the folders of the volumes, and throws if it fails
-   * @throws LaunchError, or the error of `trial`. The files are then as before
+   * @throws LaunchError, or the error of `trial`. The files are then as before, unless it says otherwise
    */
   start<T>(
     spec: ServiceSpec,
@@ -124,12 +126,16 @@ export class VolumeGuard {
       if (changed.size > 0) await trial(copied.map(([, folder]) => folder))
       await this.#note(spec, image)
     } catch (failure) {
-      await this.#undoTrial(spec)
-      throw failure
+      const aside = await this.#undoTrial(spec)
+      if (aside.length === 0) throw failure
+      throw new LaunchError(
+        `CHECK THE DATA, because its copy cannot come back by itself. That is in ${aside.join(' and ')}. ${messageOf(failure)}`,
+        { cause: failure },
+      )
     }
     for (const [source] of copied) {
       const { copy, previous } = databasePathsOf(folderOf(spec), source)
-      if (existsSync(copy)) await runScript(SET_ASIDE, previous, copy)
+      if (existsSync(copy)) await runScript(KEEP_TWO, previous, copy)
     }
   }
 
@@ -151,9 +157,10 @@ export class VolumeGuard {
     await changeDatabaseState(folderOf(spec), source, { mustRestore, asideSuffix })
   }
 
-  /** Also completes what a killed agent or a power loss has interrupted. */
-  async #undoTrial(spec: ServiceSpec): Promise<void> {
-    if (spec.applicationFolder === undefined) return
+  /** Also completes what a killed agent or a power loss has interrupted. @returns the copies that it has set aside */
+  async #undoTrial(spec: ServiceSpec): Promise<string[]> {
+    if (spec.applicationFolder === undefined) return []
+    const aside: string[] = []
     for (const source of volumesOf(spec)) {
       for (const { Id, Mounts } of await listContainers(this.#engine, { label: [LABELS.trial] }))
         if (Mounts.some(mount => isMountOf(source, mount)))
@@ -172,10 +179,13 @@ export class VolumeGuard {
         await changeDatabaseState(folderOf(spec), source, { mustRestore: false })
       }
       const { asideSuffix } = stateOf(spec, source)
-      if (asideSuffix && existsSync(copy))
+      if (asideSuffix && existsSync(copy)) {
         await runScript(KEEP_FIRST, `${previous}.${asideSuffix}`, copy)
+        aside.push(`${previous}.${asideSuffix}`)
+      }
       if (existsSync(copy)) await runScript(DELETE, '', copy)
     }
+    return aside
   }
 
   async #note(spec: ServiceSpec, image: Image): Promise<void> {
