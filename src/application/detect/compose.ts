@@ -425,7 +425,7 @@ function withoutVariables<T>(value: T, key: string, { name, draft, expand }: Rea
   if (!textsIn(value).some(text => /(?<!\$)\$\{?\w*(PASS|SECRET|TOKEN|KEY)/.test(text)))
     return expand(value)
   draft.problems.add(
-    `The ${key} of ${name} has a secret. Put that into env, and let a shell read it: [sh, -c, 'program "$NAME"']`,
+    `The ${key} of ${name} has a secret. Put that into env, and let a shell read it: [sh, -c, 'exec program "$NAME"']`,
   )
   return value
 }

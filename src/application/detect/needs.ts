@@ -113,7 +113,7 @@ export function needsOf(
   const hasData = paths.length > 0 || kind === 'sqlite'
   if (written?.length === 0 && !hasData)
     draft.notes.add(
-      'The code writes files, but Muster has not found where. A deploy drops them, unless "data" names them.',
+      'The code writes files, but Muster has not found where. If no volume keeps them, the next deploy names them.',
     )
   return {
     env,

@@ -239,7 +239,7 @@ async function printEnd(
   const sentences: Record<Outcome, string> = {
     unchanged: options.remove ? `${application} is removed already` : `nothing to do: ${before}`,
     complete: options.remove
-      ? `${application} is removed. Its data stays on the hosts. To find or delete it: muster volumes${fileOption}`
+      ? `${application} is removed. Its data stays on the hosts, also in its stopped containers. So DO NOT PRUNE Docker's containers or volumes there. To find or delete its volumes: muster volumes${fileOption}`
       : runs,
     incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
     failed: hasRun

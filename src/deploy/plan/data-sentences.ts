@@ -65,7 +65,7 @@ export const DATA_REFUSALS = {
   'volume-split': (doubt: Doubt<{ to: string }>) =>
     `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep it for all visitors, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} shall have other data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string }>) =>
-    `${volumeText(doubt)} has the data of this site, and under this name it would start without it. To keep the data, keep: name: ${doubt.other}\nTo go on WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
+    `${volumeText(doubt)} has the data of ${doubt.other}. If you have renamed that application, it would start without it. To keep the data, keep: name: ${doubt.other}\nIf this is another application, or to go on WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
   'volume-not-empty': (doubt: Doubt) =>
     `this deploy would move written files into ${volumeText(doubt)}, which has files already. Give them a volume of their own\nTo mix both, or to complete an interrupted move, ${consentText(doubt)}. A file that is replaced is set aside`,
   'no-room-for-copy': (doubt: Doubt<{ service: string; bytes: number }>) =>
@@ -140,7 +140,12 @@ function passwordCommandOf(variable: string, service: string): string | undefine
   if (product === undefined) return undefined
   if (product === 'POSTGRES')
     return `PGPASSWORD=$${variable} psql -h ${service} -U "\${POSTGRES_USER:-postgres}" -d postgres -c "\\password"`
-  return `MYSQL_PWD=$${variable} $(command -v mariadb-admin || echo mysqladmin) -h ${service} -u ${root ? 'root' : `"$${product}_USER"`} password`
+  // `mysqladmin` needs more rights than an ordinary user has. Only MariaDB reads `/*M! */`, and the images make two roots.
+  const read = String.raw`printf "New password: "; p=$(head -n 1 | sed "s/[\\\"]/\\\\&/g")`
+  const sql = ['', ...(root ? [' FOR root@localhost'] : [])].map(
+    account => String.raw`SET PASSWORD${account} = /*M! PASSWORD( */ \"$p\" /*M! ) */`,
+  )
+  return `${read}; MYSQL_PWD=$${variable} $(command -v mariadb || echo mysql) -h ${service} -u ${root ? 'root' : `"$${product}_USER"`} -e "${sql.join('; ')}"`
 }
 
 function volumeText({ volume, on }: Named): string {

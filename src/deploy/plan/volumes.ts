@@ -185,9 +185,16 @@ function* checkLeft(
         heir => heir.pgData === pgData && paths.every(path => heir.paths.includes(path)),
       )
       const [heir] = heirs
-      const isLost = members.some(
-        ({ label, agent }) => label === volume.host && agent.found[volume.name]?.isLost,
-      )
+      const { found, written = [] } = members.find(({ label }) => label === volume.host)?.agent ?? {}
+      const { isLost, hasFiles } = found?.[volume.name] ?? {}
+      // The volume was at the wrong path, and this deploy moves the files from the right one.
+      const isCorrected =
+        hasFiles === false &&
+        written.some(
+          each =>
+            serviceOfReplica(each.replica) === service &&
+            each.paths.some(path => heir?.paths.some(target => keepsPath(target, path))),
+        )
       if (isLeft && isLost) yield { code: 'volume-lost', ...about(volume, 'abandon'), hasFiles: false }
       else if (isLeft || dropped.length > 0)
         yield {
@@ -198,7 +205,7 @@ function* checkLeft(
           dropped,
           instead,
         }
-      else if (heir && !isFound && volume.name !== DATA_DIR)
+      else if (heir && !isFound && !isCorrected && volume.name !== DATA_DIR)
         yield {
           code: 'volume-remounted',
           ...about(volume, 'confirm'),
@@ -271,6 +278,8 @@ function* checkOtherName({ application, members }: Site, next: readonly VolumeUs
   const domains = domainNamesOf(application.services)
   const own = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
   if (next.length === 0) return
+  const marksOf = ({ name, users }: VolumeUse) => [name, ...users.flatMap(({ paths }) => paths)]
+  const isAlike = (old: VolumeUse) => next.flatMap(marksOf).some(mark => marksOf(old).includes(mark))
   const other = members
     .flatMap(({ agent }) => agent.otherVolumes)
     .filter(({ deploy }) => deploy > own)
@@ -278,7 +287,10 @@ function* checkOtherName({ application, members }: Site, next: readonly VolumeUs
     .find(
       each =>
         each.domains.some(domain => domains.includes(domain)) ||
-        (own === 0 && each.isRemoved && each.domains.length + domains.length === 0),
+        (own === 0 &&
+          each.isRemoved &&
+          each.domains.length + domains.length === 0 &&
+          each.volumes.some(isAlike)),
     )
   if (other === undefined) return
   // This deploy cannot raise the other application's generations. So the consent has the number of its last deploy.

@@ -189,7 +189,14 @@ function movesFor(
   return paths.flatMap(written => {
     const fitting = places.filter(({ target }) => keepsPath(target, written))
     const place = fitting.find(({ target }) => isWithin(target, written.path))
-    if (place) return { replica, volume: place.volume, path: place.target, isFile: false }
+    if (place)
+      return {
+        replica,
+        volume: place.volume,
+        path: place.target,
+        isFile: false,
+        ...(written.kind === 'volume' && written.example === written.path && { mayBeEmpty: true }),
+      }
     return fitting[0] && !isGone
       ? { replica, volume: fitting[0].volume, path: written.path, isFile: true }
       : []

@@ -24,6 +24,8 @@ const Move = z.object({
   volume: text,
   isFile: flag,
   mayFail: flag.optional(),
+  /** True if the path had no file yet when the deploy was planned. */
+  mayBeEmpty: flag.optional(),
 })
 export type Move = z.output<typeof Move>
 

@@ -25,6 +25,8 @@ const SERVER_FOLDER =
   /^\/(var\/lib\/(postgresql(\/data|\/\d+\/\w+)?|mysql)|data\/db|bitnami\/(postgresql|mysql|mariadb|mongodb|redis)(\/data)?)$/
 const SERVER_COMMAND =
   /^$|^-|(^|(-c|exec|&&|;|\.sh) +["']?)(\S*\/)?(postgres|mysqld|mariadbd|mongod|(redis|valkey)-server)\b/
+const SERVER_AT_END =
+  /(?<=(?:^|&&|;|(?<!\\)\n)\s*)(?=(?:\S*\/)?(?:postgres|mysqld|mariadbd|mongod|(?:redis|valkey)-server)(?: (?:\\\n|[^;&|\n])*)?\s*$)/
 /** The usual images read these variables only when they make a new database. */
 const CREDENTIAL =
   /^(POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(ROOT_)?(PASSWORD|USER|USERNAME|DB|DATABASE)$/
@@ -66,6 +68,13 @@ export function serverMountsOf(service: Writer): Mount[] {
       isWithin(target, PGDATA) ||
       (target === '/data' && /(^|\/)(redis|valkey|postgres)([:@]|$)/.test(image)),
   )
+}
+
+/** Lets a database server replace the shell that starts it. A shell passes no stop signal on, and Redis would lose all that it has not saved. */
+export function withExec(words: readonly string[]): readonly string[] {
+  const [shell = '', option = '', script = '', ...others] = words
+  if (!/(^|\/)(ba|da|a)?sh$/.test(shell) || !/^-\w*c$/.test(option)) return words
+  return [shell, option, script.replace(SERVER_AT_END, 'exec '), ...others]
 }
 
 /** Returns the volumes that are copied before a new image starts. A path of the host can be a whole disk of films. */

@@ -27,6 +27,10 @@ case $VERSION in bad | hung) rm rows; echo 'FATAL: wrong format'; [ $VERSION = b
 echo "start $VERSION" >>rows
 trap 'sleep 1; echo end >>rows; exit' TERM
 httpd -f -p 80 & wait`
+/** It saves only when it stops. */
+const REDIS = `#!/bin/sh
+trap 'echo saved >/data/rows; exit' TERM
+httpd -f -p 80 & wait`
 
 let fleet: DeployTier
 let engines: HostEngines
@@ -37,8 +41,8 @@ beforeAll(async () => {
   await startEngine()
   const root = `${fleet.tier.directory}/image`
   const build = `mkdir -p "$0/bin" "$0/www/files/cgi-bin" && cd "$0" && cp /bin/busybox bin && chroot . /bin/busybox --install -s /bin
-    echo "$1" >www/files/cgi-bin/f && echo "$2" >bin/postgres && chmod +x www/files/cgi-bin/f bin/postgres && tar -cf "$0.tar" .`
-  execFileSync('sh', ['-ec', build, root, CGI, DATABASE])
+    echo "$1" >www/files/cgi-bin/f && echo "$2" >bin/postgres && echo "$3" >bin/redis-server && chmod +x www/files/cgi-bin/f bin/postgres bin/redis-server && tar -cf "$0.tar" .`
+  execFileSync('sh', ['-ec', build, root, CGI, DATABASE, REDIS])
   const add = (name: string, ...lines: string[]) =>
     engines.docker(2, 'import', ...lines.flatMap(line => ['-c', line]), `${root}.tar`, name)
   for (const version of ['1', '2'])
@@ -48,6 +52,7 @@ beforeAll(async () => {
       'VOLUME /data /tmp',
       'CMD ["httpd", "-f", "-h", "/www/files"]',
     )
+  await add('redis:1', 'VOLUME /data', 'CMD ["redis-server"]')
   for (const version of ['1', '2', 'bad', 'hung', 'elsewhere'])
     await add(
       `pg:${version}`,
@@ -278,4 +283,12 @@ test('a volume outlasts a removal, and only the command for that deletes it', as
   await muster(0, 'volumes', '--delete', 'data', '--yes')
   expect(await muster(0, 'volumes')).not.toMatch(/^data /m)
   expect(await deploy({ db }, 2)).toContain('is gone')
+})
+
+test('a volume that gets the right path also gets what its server has had only in memory', async () => {
+  const { deploy } = application('queue')
+  const db = { image: 'redis:1', port: 80, volumes: ['data:/var/lib/redis'], ...onSecond() }
+  await deploy({ db })
+  await deploy({ db: { ...db, volumes: ['data:/data'] } }, 0, '--restart', 'db')
+  expect(rowsOf('queue_data')).toBe('saved')
 })

@@ -120,6 +120,8 @@ export class HostData implements DataPlace {
 
   /** Copies written files into a volume. Nothing of the application may run. @throws if it fails; the files are then where they were */
   async move(move: Move, onLine: Leaving['onLine']): Promise<void> {
+    // The agent removes only a container that has ended without data.
+    if (move.mayBeEmpty && !(await containersOf(this)).has(move.replica)) return
     const source = this.#sourceOf(move.volume)
     const { folder } = await findVolume(this.engine, source)
     if (folder === undefined) throw new Error(`the volume ${move.volume} has no folder on this host`)

@@ -7,7 +7,7 @@ import {
   EngineError,
   InspectedContainer,
 } from '../../../../base/docker/index.ts'
-import { isWithin, mountsOf } from '../../volumes.ts'
+import { isWithin, mountsOf, serverMountsOf } from '../../volumes.ts'
 import {
   foldersAbove,
   groupData,
@@ -119,8 +119,11 @@ export async function dataInVolumes(container: InspectedContainer, given: NamedP
         isWanted: each => isOwn(`${path}/${each}`) && isData(`${path}/${each}`, named),
         countMax: 1,
       }).catch(() => [''])
-      if (file !== undefined)
-        found.push({ path: part, example: posix.join(path, file), kind: 'volume', volume })
+      // Redis has its data in memory, and may write it only when it stops.
+      const willSave =
+        container.State.Running && named.kept.includes(path) && runsServerAt(container, part)
+      if (file !== undefined || willSave)
+        found.push({ path: part, example: posix.join(path, file ?? ''), kind: 'volume', volume })
     }
   }
   return found
@@ -173,6 +176,12 @@ export async function removeContainer(
   await engine.tell('DELETE', `/containers/${container.Id}`).catch(ignoreMissing)
   for (const { Name } of anonymousVolumesOf(container))
     if (!kept.includes(Name)) await engine.tell('DELETE', `/volumes/${Name}`).catch(() => undefined)
+}
+
+export function runsServerAt({ Config }: InspectedContainer, target: string): boolean {
+  const env = Object.fromEntries((Config.Env ?? []).map(pair => pair.split('=')))
+  const command = Config.Cmd ?? Config.Entrypoint ?? []
+  return serverMountsOf({ image: Config.Image, command, env, volumes: [`any:${target}`] }).length > 0
 }
 
 export function isMissing(failure: unknown): boolean {

@@ -1,5 +1,6 @@
 import { isWildcard } from '../../../../base/tools/index.ts'
 import { oomScoreOf, type ServiceSpec, variablesOf } from '../../spec.ts'
+import { withExec } from '../../volumes.ts'
 import { wordsOf } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
@@ -18,7 +19,7 @@ export function createOptions(
   inherited: readonly { readonly volume: string; readonly path: string }[] = [],
 ) {
   const { image, entrypoint, user, cwd, healthcheck, networks = [], containerPort } = spec
-  const command = wordsOf(spec.command)
+  const command = withExec(wordsOf(spec.command))
   const variables = {
     ...(containerPort !== undefined && { PORT: String(containerPort) }),
     ...variablesOf(spec),
@@ -28,7 +29,7 @@ export function createOptions(
   return {
     Image: image,
     ...(command.length > 0 && { Cmd: command }),
-    ...(entrypoint !== undefined && { Entrypoint: wordsOf(entrypoint) }),
+    ...(entrypoint !== undefined && { Entrypoint: withExec(wordsOf(entrypoint)) }),
     ...(user !== undefined && { User: user }),
     ...(cwd !== undefined && { WorkingDir: cwd }),
     ...(healthcheck !== undefined && { Healthcheck: healthcheckOf(healthcheck) }),

@@ -8,12 +8,18 @@ import { dirname } from 'node:path'
 import { isDeepStrictEqual, promisify } from 'node:util'
 import * as z from 'zod'
 import { type DockerClient, InspectedVolume } from '../../../../base/docker/index.ts'
-import { formatBytes, hasCode, JobQueue, messageOf, writeFileAtomic } from '../../../../base/tools/index.ts'
+import {
+  formatBytes,
+  hasCode,
+  JobQueue,
+  messageOf,
+  writeFileAtomic,
+} from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
 import { readinessOf, type ServiceSpec } from '../../spec.ts'
 import { copiedVolumesOf, credentialsOf, plainPath, serverMountsOf, volumesOf } from '../../volumes.ts'
 import { hasFiles, sizeOf } from '../folders.ts'
-import { ignoreMissing, LABELS, listContainers } from './containers.ts'
+import { ignoreMissing, LABELS, listContainers, runsServerAt } from './containers.ts'
 
 /** A host's notes about one volume of a database. */
 export const DatabaseState = z.object({
@@ -95,17 +101,11 @@ export class VolumeGuard {
   /** Asks the engine, which also knows the containers of a killed agent, and those of other programs. */
   async #assertOnlyServer(spec: ServiceSpec): Promise<void> {
     for (const { source } of serverMountsOf(spec))
-      for (const { Name, Config, target } of await this.#writersOf(source)) {
-        const env = Object.fromEntries((Config.Env ?? []).map(pair => pair.split('=')))
-        const command = Config.Cmd ?? Config.Entrypoint ?? []
-        if (
-          serverMountsOf({ image: Config.Image, command, env, volumes: [`${source}:${target}`] })
-            .length > 0
-        )
+      for (const writer of await this.#writersOf(source))
+        if (runsServerAt(writer, writer.target))
           throw new LaunchError(
-            `the container ${Name.replace('/', '')} runs a database server on ${source}, and a second one would destroy the data. Stop that container, or use another volume`,
+            `the container ${writer.Name.replace('/', '')} runs a database server on ${source}, and a second one would destroy the data. Stop that container, or use another volume`,
           )
-      }
   }
 
   async #prepareDatabase(spec: ServiceSpec, image: Image, trial: (folders: string[]) => Promise<void>) {
