@@ -125,14 +125,16 @@ function commonSection(): string[] {
 }
 
 function applicationSection(): string[] {
-  const shared = Object.keys(ApplicationFileSchema.shape).filter(key => !(key in head.shape))
+  const shared = Object.keys(ApplicationFileSchema.shape).filter(
+    key => !(key in head.shape) && key !== 'backup',
+  )
   const links = shared.map(key => `[\`${key}\`](#${key})`)
   return [
     "## The application's file\n",
     `It takes these sections of a host's file: ${links.join(', ')}.`,
     'The following keys exist only here ([deploying.md](../guides/deploying.md)).\n',
     ...TABLE_HEAD,
-    ...rowsOf('', jsonSchema(head)),
+    ...rowsOf('', jsonSchema(head.extend({ backup: ApplicationFileSchema.shape.backup }))),
     ...rowsOf('services.<name>', jsonSchema(z.object(APPLICATION_KEYS))),
     '',
     `A service also takes these [settings of its pool](#balancer): ${Object.keys(POOL_KEYS)

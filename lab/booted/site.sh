@@ -31,7 +31,7 @@ if [ -z "${SITE_FILES:-}" ]; then
   need_root bookworm
   # The machines have no network outside, so apt gets here what it will install there. Another run may use apt in this root.
   needed=$(sed -En 's/ \([^)]*\)|,//g; s/^(Depends|Recommends): //p' packaging/control | xargs)
-  for packages in "$needed" "${downloads:?}"; do
+  for packages in "$needed" 'restic sqlite3' "${downloads:?}"; do
     fetch="apt-get -qq -y --download-only install $packages"
     flock "$cache/lock" chroot "$cache/bookworm" sh -c "$fetch || { apt-get -qq update && $fetch; }" >"$SITE_FILES/log" 2>&1 ||
       { cat "$SITE_FILES/log" >&2 && exit 1; }

@@ -26,7 +26,7 @@ echo "muster $(dpkg-query -W -f '${db:Status-Status} ${Version}' muster)"
 [ ! -d /run/systemd/system ] || echo has systemd
 [ ! -e /etc/muster/muster.yaml ] || echo has configuration
 if [ -d /sys/module/wireguard ] || modprobe -qn wireguard; then echo has wireguard; fi
-for name in muster haproxy keepalived docker nft; do ! command -v $name >/dev/null || echo "programs $name"; done
+for name in muster haproxy keepalived docker nft restic sqlite3; do ! command -v $name >/dev/null || echo "programs $name"; done
 cat /proc/net/tcp /proc/net/tcp6 | awk '$4 == "0A" { sub(/.*:/, "0x", $2); print "ports", $2 }'
 ss -Hltnp | sed -n 's/^[^ ]* *[^ ]* *[^ ]* *[^ ]*:\([0-9]*\) .*(("\([^"]*\)".*/port:\1 \2/p'
 dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\n' | sed -n 's/([^)]*)//g; s/,//g; s/^installed/packages/p'

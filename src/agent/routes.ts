@@ -10,6 +10,7 @@ import { STATE_ROUTES } from '../cluster/state/routes.ts'
 import { DIAGNOSTICS_ROUTES } from '../operator/diagnostics/routes.ts'
 import { APPLICATION_ROUTES } from '../replicas/applications/routes.ts'
 import { AUTOSCALER_ROUTES } from '../replicas/autoscaler/routes.ts'
+import { BACKUP_ROUTES } from '../replicas/backups/routes.ts'
 import { DEPLOY_ROUTES } from '../replicas/rollout/routes.ts'
 import { SCHEDULER_ROUTES } from '../replicas/scheduler/routes.ts'
 import { SCHEDULE_ROUTES } from '../replicas/cron/routes.ts'
@@ -26,6 +27,7 @@ const INTERNAL_ROUTES = {
   ...AUTOSCALER_ROUTES,
   ...DEPLOY_ROUTES,
   ...SCHEDULE_ROUTES,
+  ...BACKUP_ROUTES,
   ...DIAGNOSTICS_ROUTES,
 }
 type Internal = typeof INTERNAL_ROUTES

@@ -5,6 +5,7 @@ import { Components } from './component.ts'
 import { shareAddresses } from './components/address.ts'
 import { manageAddresses } from './components/address-commands.ts'
 import { followReleases, openApplications } from './components/applications.ts'
+import { keepBackups } from './components/backups.ts'
 import {
   checkBalancer,
   renewCertificates,
@@ -116,7 +117,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   watchLimits(node)
   const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)
-  followReleases(node, applications, { configuring, balancing, firewall })
+  const backups = keepBackups(node, applications)
+  followReleases(node, applications, { configuring, balancing, firewall, backups })
   const deploys = await manageDeploys(node, applications, configuring)
   const schedules = await runSchedules(node, applications)
   const scaling = scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
@@ -129,6 +131,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     containers,
     addresses,
     applications,
+    backups,
     configuring,
     drains,
     deploys,

@@ -40,6 +40,16 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       description: "list an application's volumes and the files that are set aside, or delete one",
       load: () => import('./commands/volumes.ts'),
     },
+    {
+      usage: 'backup [application]',
+      description: 'make a snapshot of each volume now, or list the snapshots',
+      load: () => import('./commands/backup.ts'),
+    },
+    {
+      usage: 'restore [application]',
+      description: 'bring the data of a snapshot back, on the same host or on another',
+      load: () => import('./commands/restore.ts'),
+    },
   ],
   'Every day': [
     {

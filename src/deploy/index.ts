@@ -4,12 +4,12 @@
  * `protocol/`. See docs/decisions/0071.
  */
 export { Deployment } from './drivers/deployment.ts'
-export { execute, type Outcome } from './drivers/execute.ts'
+export { execute, type Outcome, WentBackError } from './drivers/execute.ts'
 export { Session } from './drivers/session.ts'
 export { projectIn } from './drivers/source.ts'
 export { Connection, ConnectionError, hostnameOf } from './drivers/ssh.ts'
 export { cacheFolder, type Output } from './drivers/work.ts'
-export type { Intent } from './plan/facts.ts'
+export type { Intent, Restore } from './plan/facts.ts'
 export { planFor } from './plan/plan.ts'
 export {
   DeployRefusedError,
@@ -24,4 +24,3 @@ export {
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
 export { manualFolder, readServerFiles } from './protocol/drivers/own-files.ts'
-export { succeeds } from './protocol/drivers/programs.ts'

@@ -10,7 +10,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
   host: ['logs', 'supervisor', 'announce', 'firewall'],
   balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'routes', 'providers', 'drain'],
-  replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron'],
+  replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron', 'backups'],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
 /** These modules join the levels into one program. */
@@ -44,6 +44,7 @@ const order: Record<string, readonly string[]> = {
   routes: ['.', 'labels'],
   applications: ['.', 'drivers'],
   cron: ['.', 'drivers'],
+  backups: ['.', 'drivers'],
   announce: ['drivers', '.'],
   providers: [
     'drivers',

@@ -8,6 +8,7 @@ import {
   type Outcome,
   type Plan,
   planFor,
+  type Restore,
   type Step,
 } from '../../src/deploy/index.ts'
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
@@ -15,7 +16,7 @@ import { neighboursToAsk } from '../../src/deploy/plan/neighbours.ts'
 import { hostsToDial } from '../../src/deploy/plan/network.ts'
 import { newAgent } from '../../src/deploy/plan/setup.ts'
 import { siteOf } from '../../src/deploy/plan/site.ts'
-import type { Delivery, Switch } from '../../src/deploy/plan/steps.ts'
+import type { Delivery, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
 import { bringsDatabases, historyBefore } from '../../src/replicas/applications/application.ts'
@@ -45,6 +46,7 @@ export interface ModelCommand
   readonly version?: number
   readonly source?: Partial<Source>
   readonly to?: string
+  readonly restore?: Partial<Restore>
   readonly isClean?: boolean
   readonly isFirst?: boolean
 }
@@ -57,6 +59,7 @@ interface ModelApplication {
   databases?: string
   volumes: VolumeTable
   written: WrittenFiles[]
+  backups: Agent['backups']
 }
 
 export class ModelHost {
@@ -104,6 +107,7 @@ export class ModelHost {
       trees: [],
       volumes: NO_VOLUMES,
       written: [],
+      backups: { snapshots: [], replaced: [] },
     }
     this.applications.set(name, own)
     return own
@@ -123,8 +127,11 @@ export class ModelSite {
   readonly hosts: ModelHost[]
   /** The steps that have run. */
   readonly ran: Step[] = []
-  /** The facts that come from DNS and from git. */
-  others: Pick<Facts, 'dns' | 'runningCommit'> = { dns: {}, runningCommit: 'included' }
+  /** The facts that come from DNS, from git, and for a restore. */
+  others: Pick<Facts, 'dns' | 'runningCommit' | 'offsite' | 'skipped'> = {
+    dns: {},
+    runningCommit: 'included',
+  }
   /** The laptop dies after so many further steps. */
   stepsLeft = Number.POSITIVE_INFINITY
   /** Each host that has ever joined, by its name. */
@@ -183,6 +190,8 @@ export class ModelSite {
         observe: async intent => this.#factsOf(intent, fresh, built),
         run,
         note() {},
+        async confirm() {},
+        ignoreInterrupt() {},
       })
     ).outcome
   }
@@ -191,7 +200,11 @@ export class ModelSite {
     const key = createHash('sha256')
       .update(String(this.#count++))
       .digest()
-    return { salt: key.toString('hex'), balancerKey: key.toString('base64') }
+    return {
+      salt: key.toString('hex'),
+      balancerKey: key.toString('base64'),
+      backupSeed: key.toString('hex'),
+    }
   }
 
   #intentOf({
@@ -200,6 +213,7 @@ export class ModelSite {
     version = 1,
     source: given,
     to,
+    restore,
     isClean = false,
     isFirst = false,
     ...options
@@ -233,7 +247,17 @@ export class ModelSite {
       setsAside: false,
       moveFrom: [],
     }
-    return { kind: 'deploy', ...defaults, ...read, source, to, isClean, isFirst, ...options }
+    return {
+      kind: 'deploy',
+      ...defaults,
+      ...read,
+      source,
+      to,
+      isClean,
+      isFirst,
+      restore: restore && { volumes: [], undoes: false, ...restore },
+      ...options,
+    }
   }
 
   #factsOf(intent: Intent, fresh: Facts['fresh'], built: string[]): Facts {
@@ -343,9 +367,11 @@ export class ModelSite {
   #apply(step: Step, name: string, built: string[]): void {
     const newTree = (prefix: string) => `${prefix}.${this.#fresh().salt.slice(0, 32)}`
     if (step.kind === 'build-image') return void built.push(newTree(step.input.prefix))
-    if (step.kind === 'stop')
+    if (step.kind === 'stage') return
+    if (step.kind === 'swap') for (const transfer of step.transfers) this.#transfer(name, transfer)
+    if (step.kind === 'stop' || step.kind === 'swap')
       for (const each of step.input.deliveries) this.#store(each.host, name, each, built)
-    if (step.kind === 'stop' || step.kind === 'switch')
+    if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch')
       return step.input.behind.forEach(label => this.#complete(label, name, step.input.offer))
     const host = this.host(step.host)
     switch (step.kind) {
@@ -385,9 +411,22 @@ export class ModelSite {
         built.push(newTree(step.input.prefix))
         host.application(name).salt = step.input.salt
         return void host.application(name).trees.push(...built.slice(-1))
+      case 'backups':
+        return void Object.assign(host.application(name).backups, {
+          settings: step.input,
+          password: step.input.password,
+        })
       case 'store':
         return this.#store(step.host, name, step.input, built)
     }
+  }
+
+  #transfer(name: string, { volume, to, source }: Transfer): void {
+    const { volumes, agent } = this.host(to)
+    const isIn = (key: string) => key.split(' ')[0] === sourceOf(agent.stateDir, name, volume)
+    if (source.kind !== 'files') return
+    for (const key of volumes.keys()) if (isIn(key)) volumes.delete(key)
+    for (const [key, rows] of this.host(source.from).volumes) if (isIn(key)) volumes.set(key, [...rows])
   }
 
   #join(
@@ -429,7 +468,7 @@ export class ModelSite {
     const [deploy, release] = [{ ...offer, atMs: 0 }, own.stored.get(offer.release)]
     assert(release, `${label} lacks the release`)
     own.complete = [deploy, ...historyBefore(deploy, own.complete)]
-    if (bringsDatabases(deploy, own)) own.databases = offer.release
+    if (bringsDatabases(deploy, own)) own.databases = offer.databases ?? offer.release
     own.volumes = withDeploy(own.volumes, offer.number, release)
     own.written = []
   }

@@ -10,6 +10,7 @@ const SILENT: Output = {
   say() {},
   progress() {},
   remark() {},
+  async confirm() {},
 }
 
 export class Laptop {

@@ -4,6 +4,7 @@ import { memberOf } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
 import { completeNumberIn } from '../../cluster/tags/index.ts'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
+import type { Backups } from '../../replicas/backups/index.ts'
 import { visitsIn } from '../../replicas/rollout/index.ts'
 import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
@@ -31,7 +32,13 @@ export function followReleases(
     configuring,
     balancing,
     firewall,
-  }: { configuring: Configuring; balancing: Balancing | undefined; firewall: Firewall },
+    backups,
+  }: {
+    configuring: Configuring
+    balancing: Balancing | undefined
+    firewall: Firewall
+    backups: Backups
+  },
 ): void {
   const { config, serf, keyring, scope, components } = node
   const ending = new AbortController()
@@ -45,7 +52,13 @@ export function followReleases(
   )
   const base64 = (key: Uint8Array | undefined) => key && Buffer.from(key).toString('base64')
   const engine = new DockerClient(config.docker.socket)
-  const data = new DataReports({ stateDir: config.state_dir, engine, serf, peers: node.peers })
+  const data = new DataReports({
+    stateDir: config.state_dir,
+    engine,
+    serf,
+    peers: node.peers,
+    isFenced: name => applications.reportOf(name).isFenced === true,
+  })
   components.add({
     api: {
       'GET /internal/application': ({ application }) => ({
@@ -95,7 +108,10 @@ export function followReleases(
           .members()
           .filter(({ name, status }) => name !== node.node && status === 'alive')
         return {
-          lines: singlePointsOf(new Map(all), hasFailover),
+          lines: singlePointsOf(new Map(all), hasFailover, {
+            volumes: backups.volumes(),
+            nowMs: node.clock.wallMs(),
+          }),
           publicMembers: others.filter(isPublic).map(({ name }) => name),
         }
       },

@@ -3,6 +3,7 @@ import { metricsText } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { type Applications, readRelease } from '../../replicas/applications/index.ts'
+import type { Backups } from '../../replicas/backups/index.ts'
 import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import type { Cron } from '../../replicas/cron/index.ts'
 import {
@@ -34,6 +35,7 @@ import type { Shipping } from './shipping.ts'
 interface DiagnosedParts extends BalancerParts {
   readonly addresses: SharedAddresses | undefined
   readonly applications: Applications
+  readonly backups: Backups
   readonly configuring: Configuring
   readonly containers: ContainerWatcher | undefined
   readonly drains: OperatorDrains
@@ -146,6 +148,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     eventLog,
     reports: () => parts.applications.reports(),
     schedules: () => parts.schedules.reports(),
+    volumes: () => parts.backups.volumes(),
     readRelease: (name, id) => readRelease(node.config.state_dir, name, id),
     ports: () => portsOf(balancing),
   })
@@ -181,6 +184,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
           reporter.report(),
           pool => balancing.metrics.totalsOf(pool),
           parts.schedules.reports(),
+          parts.backups.volumes(),
         ),
     },
     alerts: () => reporter.raised(),

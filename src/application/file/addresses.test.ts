@@ -70,9 +70,14 @@ test("a plain host gets none of the balancer's settings and secrets", () => {
 
 test('each single point of failure has one line', () => {
   const release = releaseOn(A, { web: { ...WEB, domains: ['shop.example.org'] }, db: DB })
+  const volumes = [{ name: 'data', host: 'b', generation: 1, users: [{ service: 'db', paths: [] }] }]
   const linesOf = (balancers: string[], hasFailover: boolean) =>
-    singlePointsOf(new Map([['shop', { ...release, balancers }]]), hasFailover)
-  const data = 'if b dies, db of shop is down until you restore a backup'
+    singlePointsOf(new Map([['shop', { ...release, balancers, volumes }]]), hasFailover, {
+      volumes: [{ application: 'shop', name: 'data', host: 'b', copyMs: 1 }],
+      nowMs: 400_000,
+    })
+  const data =
+    'if b dies, db of shop is down until you restore a backup, which lacks the last 7 minutes now'
   expect(linesOf([A.ip], true)).toEqual([
     'if a dies, shop.example.org is down, because no other host is a balancer',
     data,

@@ -24,6 +24,7 @@ import {
 } from '../../replicas/applications/schema.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
+import { backup, type Backup } from '../../replicas/backups/schema.ts'
 
 export const APPLICATION_FILE = 'muster.yaml'
 /** Has values for the `${NAME}` in an application's file. It never leaves the laptop. */
@@ -152,6 +153,7 @@ export const POOL_KEYS = {
 export const ApplicationFileSchema = z.strictObject({
   ...head.shape,
   services: mapOf(service.in.extend({ ...APPLICATION_KEYS, ...POOL_KEYS })),
+  backup,
   // Each host's settings are checked later, when the names have their prefix.
   ...Object.fromEntries(
     (['balancer', 'acme', 'providers', 'firewall', 'log', 'notify'] as const).map(key => [
@@ -187,6 +189,7 @@ export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
   readonly services: readonly ApplicationService[]
   /** The services with data whose `hosts` are not written. They have the first host until `withDataHosts` has asked the hosts. */
   readonly floating: readonly string[]
+  readonly backup: Backup
   /** The commit that has first brought this code. Undefined until the hosts were asked. */
   readonly commit?: string | undefined
   /** The sections that a host's file also has, except `services`, as they were written. */
@@ -248,7 +251,7 @@ export function readApplication(
         report(path, `${name} is not one of the application's hosts${hintFor(name, all)}`)
       return found ?? []
     })
-  const { services: writtenServices, ...sections } = keysOf(written, key => !isHeadKey(key))
+  const { services: writtenServices, backup: _, ...sections } = keysOf(written, key => !isHeadKey(key))
   const floating: string[] = []
   const poolSettings: Record<string, WrittenPool> = {}
   const services = Object.entries(checked.services).map(([name, given]): ApplicationService => {
@@ -291,6 +294,7 @@ export function readApplication(
     include,
     services,
     floating,
+    backup: checked.backup,
     sections,
     poolSettings,
     secrets: [],

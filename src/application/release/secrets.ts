@@ -1,6 +1,6 @@
 /** Puts the secrets into an application's settings, and checks them. Pure. */
 import { isDeepStrictEqual } from 'node:util'
-import { messageOf, parseEnvFile } from '../../base/tools/index.ts'
+import { hintFor, messageOf, parseEnvFile } from '../../base/tools/index.ts'
 import { applicationOf, shortNameOf } from '../../cluster/tags/tags.ts'
 import {
   assertNoProblems,
@@ -13,13 +13,14 @@ import {
 } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
-import { isWithin, mountsOf, pairs, serverMountsOf } from '../../host/supervisor/index.ts'
+import { isWithin, mountsOf, pairs, plainPath, serverMountsOf } from '../../host/supervisor/index.ts'
 import {
   DATA_DIR,
   dataPathsOf,
   isContainer,
   isDatabase,
   splitWritableLayers,
+  usesOf,
 } from '../../replicas/applications/index.ts'
 import type { Release, Sections } from '../../replicas/applications/schema.ts'
 import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
@@ -47,7 +48,7 @@ export interface UnsetVariable {
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
 
 /**
- * Replaces the variables in `env`, `domains`, `basic_auth`, `redirect_from`, `failover.env` and `notify`, reads each `env_file`,
+ * Replaces the variables in `env`, `domains`, `basic_auth`, `redirect_from`, `failover.env`, `backup` and `notify`, reads each `env_file`,
  * and checks all settings.
  * @param readText reads a file beside the application's file
  * @returns the application with its secrets, and those that are not set. With any of those, it is not checked, and must not be deployed
@@ -148,8 +149,21 @@ export function withSecrets(
       secrets.push(value),
     )
   }
+  const withAll = (values: object, ...path: string[]) =>
+    Object.assign(
+      {},
+      ...Object.entries(values).map(([name, text]) => text && withValues({ [name]: text }, path, name)),
+    )
+  const { repository, password, env } = application.backup
+  const backup = {
+    ...application.backup,
+    ...withAll({ repository, password }, 'backup'),
+    env: withAll(env, 'backup', 'env'),
+  }
+  if (unset.length === 0)
+    checkBackup({ ...application, backup }, (key, message) => report(['backup', key], message))
   assertNoProblems(problems)
-  const complete = { ...application, sections, services, secrets }
+  const complete = { ...application, backup, sections, services, secrets }
   if (unset.length > 0) return { application: complete, unset }
   const hosts = application.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
   for (const host of hosts)
@@ -239,6 +253,25 @@ function checkService(
     report('domains', 'a service with a "schedule" takes no requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
     report('hosts', 'a service with data runs on one host; name it in "hosts"')
+}
+
+function checkBackup(
+  { backup, services }: ApplicationSpec,
+  report: (key: string, message: string) => void,
+): void {
+  const { repository, password } = backup
+  const known = usesOf(services).map(({ name }) => name)
+  for (const key of ['exclude', 'include'] as const)
+    for (const name of backup[key])
+      if (!known.includes(plainPath(name)))
+        report(key, `no service has the volume ${name}${hintFor(name, known)}`)
+  if (repository === undefined ? password !== undefined : !/^\w+:./.test(repository))
+    report('repository', 'takes a place outside of the hosts, such as s3:s3.example.com/shop')
+  else if (repository !== undefined && !password)
+    report(
+      'repository',
+      'needs "password", such as ${BACKUP_PASSWORD}. Choose a long one, and keep it outside of this computer, too',
+    )
 }
 
 function checkVolumes(services: readonly ApplicationService[], report: Report): void {

@@ -168,3 +168,5 @@ export {
   signalProcess,
 } from './drivers/process-identity.ts'
 export { ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
+export { ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
+export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'

@@ -1,4 +1,4 @@
-/** The options and the output of `muster deploy` and `muster rollback`. */
+/** The options and the output of `muster deploy`, `rollback` and `restore`. */
 import { readFileSync } from 'node:fs'
 import { ifKnown, parseDuration, UsageError } from '../../base/tools/index.ts'
 import {
@@ -16,8 +16,10 @@ import {
   releaseText,
   type Remark,
   remarkText,
+  type Restore,
   type Step,
   stepText,
+  WentBackError,
   withoutInput,
 } from '../../deploy/index.ts'
 import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
@@ -38,7 +40,7 @@ import { formatOf, interruptSignal, type OutputOptions, print, printJson } from 
 import { filesOf, loadApplication, variables } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
 
-/** The options that `muster deploy` and `muster rollback` share. */
+/** The options that `muster deploy`, `rollback` and `restore` share. */
 export const DEPLOY_OPTIONS = [
   fileOption(),
   option('--dry-run', 'print the plan, and change nothing'),
@@ -63,6 +65,8 @@ interface DeployOptions extends OutputOptions {
   readonly rollbackTo?: string | true
   readonly skip?: readonly string[]
   readonly remove?: boolean
+  readonly restore?: Restore
+  readonly yes?: boolean
   /** True if this command has written the file. Its name is then only that of the folder. */
   readonly isFirst?: boolean
   readonly dirty?: boolean
@@ -80,9 +84,9 @@ interface DeployOptions extends OutputOptions {
 }
 
 /** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
-export async function deploy(options: DeployOptions): Promise<void> {
+export async function deploy(options: DeployOptions, file = loadApplication(options)): Promise<void> {
   const { rollbackTo, remove, clean: isClean = false, isFirst = false } = options
-  const written = { ...loadApplication(options), serverFiles: readServerFiles() }
+  const written = { ...file, serverFiles: readServerFiles() }
   const { application, unset } =
     rollbackTo || remove
       ? { application: written, unset: [] }
@@ -101,7 +105,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
       [...filesOf(options), VARIABLES_FILE],
       options.dirty === true,
     )
-    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst }
+    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, restore: options.restore }
   }
   let result: Awaited<ReturnType<typeof execute>>
   try {
@@ -110,6 +114,9 @@ export async function deploy(options: DeployOptions): Promise<void> {
       return printPlan(planFor(intent, await deployment.observe(intent)), options, terminal)
     result = await execute(intent, deployment)
   } catch (failure) {
+    printSwaps(deployment, terminal)
+    if (failure instanceof WentBackError && failure.cause instanceof DeployRefusedError)
+      for (const refusal of failure.cause.refusals) terminal.remark(refusal)
     if (failure instanceof DeployRefusedError)
       printRefusals(failure.refusals, deployment.begun, options, terminal)
     else printFailure(failure, signal.aborted, deployment.begun, terminal)
@@ -201,7 +208,9 @@ function printFailure(
 ): void {
   terminal.say(isInterrupted ? 'interrupted' : `muster: ${errorText(failure)}`)
   terminal.say(
-    stateText(steps, terminal) +
+    (failure instanceof WentBackError
+      ? 'The former release was started again.'
+      : stateText(steps, terminal)) +
       (isLostConnection(failure) ? ' A repeat of this command goes on from here.' : ''),
   )
   if (terminal.logPath !== undefined && steps.length > 0)
@@ -214,7 +223,16 @@ function stateText(steps: readonly Step[], { wording: { application } }: Termina
   const stop = steps.find(step => step.kind === 'stop')
   if (stop !== undefined)
     return `${application} may be stopped${stop.isClean ? ', and is not clean yet' : ''}. Run this command again.`
+  if (steps.some(step => step.kind === 'stage' && step.fences.length > 0))
+    return `No data was replaced, but ${application} may be stopped. Run this command again.`
   return steps.length === 0 ? 'Nothing was changed.' : 'No release was switched, so all runs as before.'
+}
+
+function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
+  for (const { volume, to, formerHost } of swapped) {
+    const undo = `. To go back to the former one: muster restore${terminal.wording.fileOption} --undo`
+    terminal.say(`the volume ${volume} has its new data here${formerHost === to ? undo : ''}`, to)
+  }
 }
 
 function isLostConnection(failure: unknown): boolean {
@@ -237,16 +255,19 @@ async function printEnd(
   const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'does not run'}`
   const upgraded = [...new Set(deployment.upgraded)].join(' and ')
   const sentences: Record<Outcome, string> = {
-    unchanged: options.remove ? `${application} is removed already` : `nothing to do: ${before}`,
+    unchanged: options.remove
+      ? `${application} is removed already`
+      : `${deployment.begun.some(({ kind }) => kind === 'backups') ? 'only the backups have changed' : 'nothing to do'}: ${before}`,
     complete: options.remove
       ? `${application} is removed. Its data stays on the hosts, also in its stopped containers. So DO NOT PRUNE Docker's containers or volumes there. To find or delete its volumes: muster volumes${fileOption}`
       : runs,
     incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
     failed: hasRun
-      ? `${before}, ${upgraded ? `but ${upgraded} keeps the new image, because that may have taken writes` : 'as before'}`
+      ? `${before}, ${upgraded ? `but ${upgraded} keeps the new image, because that may have taken writes` : deployment.swapped.length > 0 ? 'on that data' : 'as before'}`
       : before,
     unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOption}`,
   }
+  printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
   const kept = options.remove && isActive ? await deployment.volumes() : undefined

@@ -19,10 +19,11 @@ import {
   parseEnvFile,
   printableLines,
   splitDomain,
+  succeeds,
   systemRandom,
   UsageError,
 } from '../../base/tools/index.ts'
-import { hostnameOf, manualFolder, projectIn, succeeds } from '../../deploy/index.ts'
+import { hostnameOf, manualFolder, projectIn } from '../../deploy/index.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { print, printMessage } from '../output/output.ts'
 

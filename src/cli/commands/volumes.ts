@@ -1,8 +1,8 @@
-import { createInterface } from 'node:readline/promises'
 import { printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
+import { agrees } from '../output/agrees.ts'
 import { sizeText, volumesText } from '../output/data-text.ts'
 import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
 
@@ -39,17 +39,9 @@ async function runDelete(application: string, name: string, options: VolumesOpti
     onLine,
     async confirm({ bytes }, node) {
       onLine(`${name} of ${application} on ${node}, size ${sizeText(bytes)}`)
-      if (!options.yes && !(await agrees()))
+      if (!options.yes && !(await agrees('Delete it for ever?')))
         throw new UsageError('nothing was deleted. To delete it without a question, add --yes')
     },
   })
   report(options, `${printable(name)} is deleted`, { deleted: name })
-}
-
-async function agrees(): Promise<boolean> {
-  if (!process.stdin.isTTY) return false
-  const lines = createInterface({ input: process.stdin, output: process.stderr })
-  return /^y(es)?$/i.test(
-    await lines.question('Delete it for ever? [y/N] ').finally(() => lines.close()),
-  )
 }

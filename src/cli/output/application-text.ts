@@ -23,7 +23,7 @@ export function applicationText(
   nowMs: number,
   list?: VolumeList,
 ): string {
-  const { summary, alerts, domains, active, recent, services, deploys } = application
+  const { summary, alerts, domains, active, recent, services, deploys, backups = [] } = application
   const variables = [...new Set(services.flatMap(service => service.variables))]
   const lasting = services.filter(({ schedule }) => schedule === undefined)
   const schedules = services.flatMap(({ name, schedule }) =>
@@ -42,7 +42,7 @@ export function applicationText(
     lasting.length > 0 &&
       formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...lasting.flatMap(serviceRows)]),
     schedules.length > 0 && schedulesText(schedules, nowMs),
-    list?.volumes.length && volumesText(list, true),
+    list?.volumes.length && volumesText(list, { backups, nowMs }),
     deploysText(deploys.slice(0, DEPLOYS_SHOWN), nowMs),
   ]
   return parts.filter(Boolean).join('\n\n')

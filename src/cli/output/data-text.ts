@@ -1,23 +1,42 @@
 /** Formats the volumes of an application, and the findings of `muster doctor` about data. */
 import { formatBytes, ifKnown, joinNames, printable } from '../../base/tools/index.ts'
+import { backupText, type VolumeReport } from '../../cluster/api/index.ts'
 import type { DataFinding, VolumeList } from '../../replicas/applications/responses.ts'
 import { formatTable } from './table.ts'
 
-const STATES = { used: 'used by ', missing: 'MISSING, used by ', unused: 'unused', aside: 'set aside' }
+const STATES = {
+  used: 'used by ',
+  missing: 'MISSING, used by ',
+  unused: 'unused',
+  aside: 'set aside',
+  backups: 'backups',
+}
 
-/** Empty if there is nothing to say. @param isShort leaves the generation and the folder out */
-export function volumesText({ volumes, silentHosts }: VolumeList, isShort = false): string {
+/** Empty if there is nothing to say. @param status its backups take the place of the generation and the folder */
+export function volumesText(
+  { volumes, silentHosts }: VolumeList,
+  status?: { backups: readonly VolumeReport[]; nowMs: number },
+): string {
+  const backupOf = (name: string, host: string) =>
+    status && [
+      status.backups
+        .flatMap(each =>
+          each.name === name && each.host === host ? backupText(each, status.nowMs) : [],
+        )
+        .join(),
+    ]
   const rows = volumes.map(({ name, host, bytes, state, usedBy, generation, folder }) => [
     name,
     host,
     sizeText(bytes),
     STATES[state] + usedBy.join(', '),
-    String(generation ?? '-'),
-    folder ?? '?',
+    ...(backupOf(name, host) ?? [String(generation ?? '-'), folder ?? '?']),
   ])
-  const table = [['VOLUME', 'HOST', 'SIZE', 'STATE', 'GENERATION', 'FOLDER'], ...rows]
-  const lines =
-    rows.length > 0 ? [formatTable(isShort ? table.map(row => row.slice(0, 4)) : table)] : []
+  const table = [
+    ['VOLUME', 'HOST', 'SIZE', 'STATE', ...(status ? ['LAST BACKUP'] : ['GENERATION', 'FOLDER'])],
+    ...rows,
+  ]
+  const lines = rows.length > 0 ? [formatTable(table)] : []
   if (silentHosts.length > 0)
     lines.push(
       printable(`No answer from ${joinNames(silentHosts)}. Only remembered volumes are listed there.`),

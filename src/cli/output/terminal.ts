@@ -7,7 +7,13 @@ import {
   fileOptionOf,
   labelOf,
 } from '../../application/index.ts'
-import { formatDuration, hideValues, printableLines, shorten } from '../../base/tools/index.ts'
+import {
+  formatDuration,
+  hideValues,
+  printableLines,
+  shorten,
+  UsageError,
+} from '../../base/tools/index.ts'
 import {
   cacheFolder,
   isLater,
@@ -18,6 +24,7 @@ import {
   remarkText,
   type Wording,
 } from '../../deploy/index.ts'
+import { agrees } from './agrees.ts'
 
 /** Without a terminal, a command that has said nothing for so long says what it does now. */
 const HEARTBEAT_MS = 30_000
@@ -27,6 +34,7 @@ export class Terminal implements Output, Disposable {
   /** The file with the whole output of the last deploy. Undefined if it cannot be written. */
   logPath: string | undefined
   readonly #isVerbose: boolean
+  readonly #agrees: boolean
   readonly #width: number
   readonly #secrets: readonly string[]
   readonly #heartbeat = setInterval(() => this.#beat(), HEARTBEAT_MS).unref()
@@ -34,7 +42,10 @@ export class Terminal implements Output, Disposable {
   #progress = ''
 
   /** It hides the application's secrets, also where a build prints them. */
-  constructor(application: ApplicationSpec, options: { readonly verbose?: boolean }) {
+  constructor(
+    application: ApplicationSpec,
+    options: { readonly verbose?: boolean; readonly yes?: boolean },
+  ) {
     const { name, secondFile = APPLICATION_FILE, hosts, secrets } = application
     this.wording = {
       application: name,
@@ -44,6 +55,7 @@ export class Terminal implements Output, Disposable {
     }
     this.#secrets = secrets
     this.#isVerbose = options.verbose === true
+    this.#agrees = options.yes === true
     this.#width = Math.max(...hosts.map(({ destination }) => labelOf(destination).length))
     try {
       const path = join(cacheFolder(), `deploy-${name}.log`)
@@ -72,6 +84,11 @@ export class Terminal implements Output, Disposable {
   progress(text: string, label?: string): void {
     if (this.#isVerbose) this.say(text, label)
     else this.#showProgress(this.#log(text, label))
+  }
+
+  async confirm(question: string): Promise<void> {
+    if (!this.#agrees && !(await agrees(this.safe(question))))
+      throw new UsageError(`${question} That needs a yes. To give it beforehand, add --yes`)
   }
 
   safe(text: string): string {

@@ -1,6 +1,12 @@
 /** Describes an application in the same way for the dashboard and for `muster status`. */
 import { formatAge, formatDuration } from '../../base/tools/format.ts'
-import type { RecentCounts, ReportDeploy, RequestCounts, ScheduleReport } from './responses/index.ts'
+import type {
+  RecentCounts,
+  ReportDeploy,
+  RequestCounts,
+  ScheduleReport,
+  VolumeReport,
+} from './responses/index.ts'
 
 /**
  * Adds up the recent requests of some pools. Percentiles cannot be added, so the times are those of the slowest pool.
@@ -46,4 +52,12 @@ export function nextRunText({ nextMs }: ScheduleReport, nowMs: number): string {
   if (nextMs === undefined) return 'none'
   const time = new Date(nextMs).toISOString().slice(0, 19).replace('T', ' ').replace(/:00$/, '')
   return `${time} UTC, ${nextMs < nowMs ? `${formatAge(nowMs - nextMs)} late` : `in ${formatAge(nextMs - nowMs)}`}`
+}
+
+/** Says how old the copies of a volume are, such as `3 min ago on another host`. */
+export function backupText({ snapshotMs, copyMs, offsiteMs }: VolumeReport, nowMs: number): string {
+  const textOf = (ms: number | undefined, place: string) =>
+    ms ? [`${formatAge(Math.max(0, nowMs - ms))} ago ${place}`] : []
+  const copies = [...textOf(copyMs, 'on another host'), ...textOf(offsiteMs, 'in backup.repository')]
+  return (copies.length > 0 ? copies : textOf(snapshotMs, 'on its own host only')).join(', ') || 'none'
 }

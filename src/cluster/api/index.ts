@@ -51,7 +51,14 @@ export {
   unknownSummary,
   whyLines,
 } from './summary.ts'
-export { countsOf, deployOrigin, deployTitle, lastRunText, nextRunText } from './application-text.ts'
+export {
+  backupText,
+  countsOf,
+  deployOrigin,
+  deployTitle,
+  lastRunText,
+  nextRunText,
+} from './application-text.ts'
 export { columnsOf } from './history-text.ts'
 export type { PoolMetrics } from './metrics.ts'
 export { toRawRequest } from './raw-request.ts'

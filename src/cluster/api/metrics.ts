@@ -1,12 +1,13 @@
 /** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
 import { groupBy } from '../../base/tools/index.ts'
 import type {
-  Status,
-  ReportAddress,
   HealthReport,
+  ReportAddress,
   ScaleReport,
   ScheduleReport,
   SinkReport,
+  Status,
+  VolumeReport,
 } from './responses/index.ts'
 
 /**
@@ -45,6 +46,7 @@ export function metricsText(
   report: HealthReport,
   metricsOf: (pool: string) => PoolMetrics | undefined,
   schedules: readonly ScheduleReport[] = [],
+  volumes: readonly VolumeReport[] = [],
 ): string {
   // The empty name stands for what has reached no pool.
   const pools = [...report.pools.map(({ name }) => name), '']
@@ -92,6 +94,7 @@ export function metricsText(
     ...addressMetrics(report),
     ...sinkMetrics(report),
     ...scheduleMetrics(schedules),
+    ...backupMetrics(volumes),
     metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
     metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
     metric(
@@ -244,6 +247,23 @@ function scheduleMetrics(schedules: readonly ScheduleReport[]): string[] {
       'run_last_success_timestamp_seconds',
       'The Unix time at which a scheduled service has last ended well. 0: never.',
       schedules.map(({ service, last }) => [{ service }, toSeconds(last?.successMs ?? 0)]),
+    ),
+  ]
+}
+
+function backupMetrics(volumes: readonly VolumeReport[]): string[] {
+  if (volumes.length === 0) return []
+  const samples = volumes.flatMap(
+    ({ application, name: volume, host, snapshotMs, copyMs, offsiteMs }) =>
+      Object.entries({ own: snapshotMs, other: copyMs, repository: offsiteMs }).map(
+        ([place, ms = 0]): Sample => [{ application, volume, host, place }, toSeconds(ms)],
+      ),
+  )
+  return [
+    metric(
+      'backup_timestamp_seconds',
+      'The Unix time before which a backup has all writes. 0: there is none.',
+      samples,
     ),
   ]
 }

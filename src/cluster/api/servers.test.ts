@@ -145,6 +145,9 @@ const FOR_AGENTS = [
   'GET /v1/application',
   'GET /v1/rollout',
   'GET /internal/record',
+  'GET /internal/backup-file',
+  'GET /internal/backups',
+  'POST /internal/backups',
   'GET /internal/run',
   'GET /v1/status',
   'GET /v1/version',
@@ -161,13 +164,18 @@ const FOR_AGENTS = [
   'POST /v1/restart',
 ]
 
-test('the unix socket answers all requests, except a login and those for other balancers', async () => {
+test('the unix socket answers all requests, except a login and those for other agents', async () => {
   const allowed = await allowedBy(raw => statusOn(socketPath, raw))
   expect(
     Object.keys(ALL_ROUTES)
       .filter(endpoint => !allowed.includes(endpoint))
       .sort(),
-  ).toEqual(['GET /internal/address-report', 'POST /internal/certificates', 'POST /v1/login'])
+  ).toEqual([
+    'GET /internal/address-report',
+    'GET /internal/backup-file',
+    'POST /internal/certificates',
+    'POST /v1/login',
+  ])
 })
 
 test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {

@@ -1,10 +1,12 @@
 /** One command on the real hosts. It owns the connections, and executes each kind of step. */
 import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
-import { assert, messageOf } from '../../base/tools/index.ts'
+import { assert, groupBy, ifKnown, joinNames, messageOf } from '../../base/tools/index.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type Facts, type Intent, membersOf } from '../plan/facts.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
-import type { Entrance, Step, StepOf } from '../plan/steps.ts'
+import { transferText } from '../plan/step-text.ts'
+import type { Entrance, Goal, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
 import type { Outcome, World } from './execute.ts'
 import { changeAgent, connectTunnels, installAll, installWireGuard, joinCluster } from './install.ts'
 import { firstFacts, observe } from './observe.ts'
@@ -13,23 +15,37 @@ import { Session } from './session.ts'
 import { collectSource, projectIn } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type Pace, runSwitch } from './switch.ts'
+import { needsStop, stage, stageAll } from './transfers.ts'
 import { Trees } from './trees.ts'
 import { visitSite } from './visit.ts'
 import { call, onEach, type Output, type Work } from './work.ts'
 
 /** These steps leave a host's system as it is. */
-const OF_RELEASE: readonly Step['kind'][] = ['build', 'build-image', 'store', 'stop', 'switch']
+const OF_RELEASE: readonly Step['kind'][] = [
+  'build',
+  'build-image',
+  'store',
+  'backups',
+  'stage',
+  'stop',
+  'swap',
+  'switch',
+]
 
 export class Deployment implements World, Disposable {
   /** The steps that have begun. */
   readonly begun: Step[] = []
   /** The databases that keep the image of a failed deploy. */
   readonly upgraded: string[] = []
+  /** The transfers that are complete. No failure takes them back. */
+  readonly swapped: Transfer[] = []
   readonly #session = new Session()
-  readonly #work: Work
+  readonly #work: Omit<Work, 'signal'> & { signal: AbortSignal }
   readonly #pace: Pace
   readonly #trees: Trees
   #connections: Map<string, Connection | Error> | undefined
+  /** The number of the deploy that has stopped the application. */
+  #stopNumber = 0
   #facts = firstFacts()
 
   constructor(application: string, pace: Pace, output: Output, signal: AbortSignal) {
@@ -67,7 +83,9 @@ export class Deployment implements World, Disposable {
     this.#work.output.progress('asking the hosts')
     const wanted = intent.application.hosts.map(({ destination }) => destination)
     this.#connections ??= await this.#session.connectAll(
-      wanted.filter(host => !intent.skipped.includes(labelOf(host))),
+      wanted.filter(
+        host => ('restore' in intent && intent.restore) || !intent.skipped.includes(labelOf(host)),
+      ),
     )
     const hosts = OF_RELEASE.includes(this.begun.at(-1)?.kind ?? 'install') ? this.#facts.hosts : []
     this.#facts = await observe(
@@ -80,6 +98,39 @@ export class Deployment implements World, Disposable {
 
   note(note: Note): void {
     this.#work.output.remark(note)
+  }
+
+  async confirm(
+    { transfers, fences, silent }: StepOf<'stage'>,
+    { id, commit, former }: Goal,
+  ): Promise<void> {
+    const { output, application } = this.#work
+    const lines = [
+      ...fences.map(host => `stop ${application} on ${host}, which SSH still reaches`),
+      ...transfers.map(transfer => transferText(transfer, Date.now())),
+      `stop ${application}, and start it on that data. The data that is replaced is kept`,
+      ...(former?.release.startsWith(releaseNameOf(id))
+        ? []
+        : [
+            `deploy commit ${commit}${ifKnown`, in place of ${former?.commit}`}, with today's settings`,
+          ]),
+    ]
+    output.say(['This will:', ...lines].join('\n  '))
+    if (silent.length > 0)
+      output.say(
+        `${joinNames(silent)} MUST BE OFF. If it still runs, it may take writes that the restored data will lack. Switch it off at your provider first.`,
+      )
+    await output.confirm(
+      silent.length > 0 ? `Is ${joinNames(silent)} off, and shall the restore begin?` : 'Restore?',
+    )
+  }
+
+  ignoreInterrupt(): void {
+    const { signal, output } = this.#work
+    signal.addEventListener('abort', () =>
+      output.say('the application must start first. A second Ctrl-C may leave it stopped'),
+    )
+    this.#work.signal = new AbortController().signal
   }
 
   async run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined> {
@@ -100,7 +151,12 @@ export class Deployment implements World, Disposable {
     await onEach(all('build'), step => trees.build(step, holders))
     for (const step of all('build-image')) await trees.buildImage(step)
     await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
+    // Two hosts must not both make the repository.
+    for (const { host, checks, input: settings } of all('backups'))
+      await onEach([host], () => call(work, host, 'setBackups', { settings, checks }))
+    for (const step of all('stage')) await stageAll(step, work, this.#pace.ignoresErrors)
     for (const step of all('stop')) await this.#stop(step)
+    for (const step of all('swap')) if (!(await this.#swap(step))) return 'failed'
     const [last] = all('switch')
     return last && (await this.#switch(last))
   }
@@ -148,9 +204,7 @@ export class Deployment implements World, Disposable {
     output.say(
       `stopping ${application} on all hosts; it does not answer until the new release is ready`,
     )
-    await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
-    if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, work)) !== 'complete')
-      throw new Error(`${application} has not stopped on all hosts`)
+    await this.#switchToStop(input)
     await onEach(hosts, async host => {
       await call(work, host, 'vacate', {
         isClean,
@@ -161,12 +215,48 @@ export class Deployment implements World, Disposable {
     })
   }
 
+  async #switchToStop(input: Stop): Promise<void> {
+    await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
+    if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete')
+      throw new Error(`${this.#work.application} has not stopped on all hosts`)
+    this.#stopNumber = input.offer.number
+  }
+
+  /** @returns false if it has failed while all volumes were still as before */
+  async #swap({ transfers, fences, input }: StepOf<'swap'>): Promise<boolean> {
+    const work = this.#work
+    const unstage = () =>
+      Promise.allSettled(
+        input.hosts.map(({ label }) => call(work, label, 'unstage', {}, { signal: undefined })),
+      )
+    try {
+      for (const transfer of transfers.filter(each => needsStop(each, fences))) {
+        work.output.say(transferText(transfer))
+        await stage(transfer, { ...input, offsite: undefined }, work)
+      }
+    } catch (failure) {
+      work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))
+      await unstage()
+      return false
+    }
+    this.ignoreInterrupt()
+    for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
+      const volumes = own.map(({ volume, formerHost }) => ({ volume, isCurrent: formerHost === host }))
+      await onEach([host], () => call(work, host, 'swap', { volumes, stop: this.#stopNumber }))
+    }
+    await this.#switchToStop(input)
+    this.swapped.push(...transfers)
+    await unstage()
+    return true
+  }
+
   /** It also deletes old releases, and names the single points of failure that are new. */
   async #switch({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
     const work = this.#work
     const readSinglePoints = async () =>
       (input.job && (await call(work, input.job, 'singlePoints', {}).catch(() => undefined))?.lines) ||
       []
+    const withoutAge = (line: string) => line.replace(/\d+ minutes?/g, '')
     const known = await readSinglePoints()
     const outcome = await runSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
@@ -175,7 +265,9 @@ export class Deployment implements World, Disposable {
     await onEach(hosts, prune).catch(failure =>
       this.note({ code: 'not-pruned', problem: messageOf(failure) }),
     )
-    const lines = (await readSinglePoints()).filter(line => !known.includes(line))
+    const lines = (await readSinglePoints()).filter(
+      line => !known.map(withoutAge).includes(withoutAge(line)),
+    )
     if (lines.length > 0) this.note({ code: 'single-points', lines })
     return outcome
   }

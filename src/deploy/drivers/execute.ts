@@ -1,10 +1,11 @@
 /** The loop of a deploy: observe, plan, and execute the next steps. */
+import { messageOf } from '../../base/tools/index.ts'
 import { EMPTY_RELEASE, releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { Facts, Intent } from '../plan/facts.ts'
 import { planFor } from '../plan/plan.ts'
 import { DeployRefusedError, type Note } from '../plan/sentences.ts'
 import { stepText } from '../plan/step-text.ts'
-import { type Goal, type Step, withoutInput } from '../plan/steps.ts'
+import { type Goal, type Step, type StepOf, type Transfer, withoutInput } from '../plan/steps.ts'
 
 /**
  * - `unchanged`: all hosts had the release.
@@ -17,9 +18,25 @@ export type Outcome = 'unchanged' | 'complete' | 'incomplete' | 'failed' | 'unkn
 
 export interface World {
   observe(intent: Intent): Promise<Facts>
-  /** Executes steps of one kind. Only a switch has a result. `overtaken`: another deploy has come first, and has ended. */
+  /** Executes steps of one kind. Only a switch has a result, and a swap that fails. `overtaken`: another deploy has come first, and has ended. */
   run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined>
   note(note: Note): void
+  /** Asks the operator before a restore. @throws if he does not agree */
+  confirm(step: StepOf<'stage'>, goal: Goal): Promise<void>
+  /** From now on, Ctrl-C ends nothing, because the application is stopped. */
+  ignoreInterrupt(): void
+}
+
+/** The command has failed after it has stopped the application, and the former release runs again. */
+export class WentBackError extends Error {}
+
+type Result = { outcome: Outcome; goal: Goal }
+
+interface Progress {
+  readonly intent: Intent
+  /** The release that this command has stopped, if it can run again. */
+  stopped?: Goal['former']
+  isSwapping?: boolean
 }
 
 /** A plan has about ten kinds of steps, and each other deploy that comes first costs two rounds. */
@@ -38,12 +55,42 @@ const MUST_SHOW: readonly Step['kind'][] = [
  * Plans again after each kind of step. A bare host tells little, and a build takes minutes, in which another deploy can come.
  * @throws DeployRefusedError, or the error of a step. A repeat goes on from there
  */
-export async function execute(given: Intent, world: World): Promise<{ outcome: Outcome; goal: Goal }> {
+export async function execute(intent: Intent, world: World): Promise<Result> {
+  const progress: Progress = { intent }
+  let result: Result
+  try {
+    result = await runPlans(progress, world)
+  } catch (failure) {
+    // In the middle of a swap, only a repeat knows which data is the right one.
+    if (!progress.isSwapping && (await startAgain(progress, world).catch(() => false)))
+      throw new WentBackError(messageOf(failure), { cause: failure })
+    throw failure
+  }
+  const runsAgain = result.outcome === 'failed' && (await startAgain(progress, world))
+  return runsAgain ? { ...result, goal: { ...result.goal, former: progress.stopped } } : result
+}
+
+/** Rolls back to the release that this command has stopped, with today's volumes. The host that was to get the data may be lost. */
+async function startAgain({ intent, stopped }: Progress, world: World): Promise<boolean> {
+  if (stopped === undefined || stopped.release.startsWith(EMPTY_RELEASE)) return false
+  world.ignoreInterrupt()
+  const back = {
+    ...intent,
+    kind: 'rollback',
+    setsAside: true,
+    to: releaseNameOf(stopped.release),
+  } as const
+  const skipped = [...intent.skipped, ...(await world.observe(back)).failures.map(({ host }) => host)]
+  return (await execute({ ...back, skipped }, world)).outcome === 'complete'
+}
+
+async function runPlans(progress: Progress, world: World): Promise<Result> {
   const [done, noted] = [new Set<string>(), new Set<string>()]
-  let [intent, overtaken] = [given, 0]
+  let { intent } = progress
+  let overtaken = 0
   let activeNumber: number | undefined
-  /** The release that a move of files has stopped. */
-  let stopped: Goal['former']
+  /** The transfers that the operator has agreed to, or that are staged. */
+  let transfers: readonly Transfer[] | undefined
   for (let round = 0; round < ROUNDS_MAX; round++) {
     const { steps, refusals, notes, goal } = planFor(intent, await world.observe(intent))
     if (refusals.length > 0) throw new DeployRefusedError(...refusals)
@@ -51,8 +98,19 @@ export async function execute(given: Intent, world: World): Promise<{ outcome: O
     for (const note of notes) noted.add(topicOf(note))
     // If another rollback comes first, this one must not go further back than it has said.
     if (intent.kind === 'rollback' && goal) intent = { ...intent, to: releaseNameOf(goal.id) }
+    const stage = steps.find(step => step.kind === 'stage')
+    if (stage && goal && intent.kind === 'deploy' && intent.restore && !intent.restore.agreed) {
+      await world.confirm(stage, goal)
+      const agreed = stage.transfers.flatMap(({ source }) =>
+        source.kind === 'snapshot' ? source.copies.map(({ id }) => id) : [],
+      )
+      intent = { ...intent, restore: { ...intent.restore, agreed } }
+    }
+    transfers ??= stage?.transfers
+    if (transfers && waysOf(transfers) !== waysOf(stage?.transfers ?? []))
+      throw new Error('the data or its snapshots have changed meanwhile')
     if (!done.has('stop')) activeNumber = goal?.former?.number // a stop is a deploy, too, but no other one
-    const idOf = (step: Step) => identityOf(step, [activeNumber, overtaken])
+    const idOf = (step: Step) => identityOf(step, [activeNumber, overtaken, done.has('swap')])
     const stuck = steps.find(step => done.has(idOf(step)) && (!goal || MUST_SHOW.includes(step.kind)))
     if (stuck)
       throw new Error(
@@ -60,20 +118,28 @@ export async function execute(given: Intent, world: World): Promise<{ outcome: O
       )
     const open = steps.filter(step => step.kind !== 'demote' && !done.has(idOf(step)))
     const next = open.filter(({ kind }) => kind === open[0]?.kind)
-    const outcome = next.length === 0 ? 'unchanged' : await world.run(next)
+    const [first] = next
+    // Without moves, the former release finds all its data even if the stop is interrupted.
+    if (first?.kind === 'stop' && !first.isClean && first.moves.length === 0)
+      progress.stopped = goal?.former
+    progress.isSwapping = first?.kind === 'swap'
+    const outcome = first === undefined ? 'unchanged' : await world.run(next)
+    progress.isSwapping = false
     // The former release would not find a single file of a container, whose path has changed.
-    if (
-      next.some(
-        step => step.kind === 'stop' && !step.isClean && step.moves.every(({ isFile }) => !isFile),
-      )
-    )
-      stopped = goal?.former
-    if (outcome === 'failed' && goal && stopped && !stopped.release.startsWith(EMPTY_RELEASE)) {
-      const back = await execute(
-        { ...intent, kind: 'rollback', setsAside: true, to: releaseNameOf(stopped.release) },
-        world,
-      )
-      return { outcome, goal: back.outcome === 'complete' ? { ...goal, former: stopped } : goal }
+    if (first?.kind === 'stop' && !first.isClean && first.moves.every(({ isFile }) => !isFile))
+      progress.stopped = goal?.former
+    if (first?.kind === 'swap' && stage && intent.kind === 'deploy') {
+      const { application } = intent
+      const services = application.services.map(each => ({
+        ...each,
+        hosts: stage.input.placement[each.name] ?? each.hosts,
+      }))
+      intent = {
+        ...intent,
+        restore: undefined,
+        application: { ...application, services, floating: [] },
+      }
+      transfers = []
     }
     if (outcome === 'overtaken') {
       overtaken++
@@ -90,16 +156,22 @@ export async function execute(given: Intent, world: World): Promise<{ outcome: O
   throw new Error('other deploys keep coming first')
 }
 
-/** No fact shows that a release is stored. It is stored again after another deploy, whose end may have deleted it. */
+/** No fact shows that a release is stored. It is stored again after another deploy, whose end may have deleted it, and after a swap, which may lack a new path. */
 function identityOf(step: Step, otherDeploys: unknown): string {
   if (step.kind === 'store') return JSON.stringify([step.host, step.input.id, otherDeploys])
-  if (step.kind === 'stop') return 'stop'
+  if (step.kind === 'stage' || step.kind === 'stop' || step.kind === 'swap') return step.kind
   const isBuild = step.kind === 'build' || step.kind === 'build-image'
   return isBuild ? step.input.prefix : JSON.stringify(withoutInput(step))
 }
 
+function waysOf(transfers: readonly Transfer[]): string {
+  return transfers
+    .map(({ volume, to, formerHost, source }) => [volume, to, formerHost, source.kind])
+    .join()
+}
+
 function topicOf(note: Note): string {
   return Object.entries(note)
-    .filter(([key]) => ['code', 'host', 'application', 'volume', 'replica'].includes(key))
+    .filter(([key]) => ['code', 'host', 'application', 'volume', 'replica', 'service'].includes(key))
     .join()
 }

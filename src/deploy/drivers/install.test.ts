@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { scriptText } from '../protocol/drivers/own-files.ts'
+import { scriptText } from '../../base/tools/index.ts'
 
 /** `unpack` uploads an `install.sh` that only reports. */
 const HOST = `mount -t tmpfs tmpfs /var/tmp && cd /var/tmp && mkdir bin packaging run && mount --bind run /run

@@ -2,16 +2,24 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { type HostSpec, labelOf } from '../../application/index.ts'
-import { isPrivate, messageOf, newKey, VERSION } from '../../base/tools/index.ts'
+import {
+  isPrivate,
+  messageOf,
+  newKey,
+  ProgramError,
+  scriptText,
+  VERSION,
+} from '../../base/tools/index.ts'
 import { isDatabase, namedPathsOf, usesOf } from '../../replicas/applications/index.ts'
+import { backedUpVolumesOf, hostToListOffsite, offsiteOf } from '../plan/backups.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { neighboursToAsk } from '../plan/neighbours.ts'
 import { hostsToDial } from '../plan/network.ts'
 import { domainsToResolve } from '../plan/roles.ts'
+import { usualStateDirOf } from '../plan/setup.ts'
 import { type Site, siteOf } from '../plan/site.ts'
 import { activeDeployOn } from '../plan/switch.ts'
-import { ownDigest, scriptText } from '../protocol/drivers/own-files.ts'
-import { INSTALL_LOCK, ProgramError } from '../protocol/drivers/programs.ts'
+import { INSTALL_LOCK, ownDigest } from '../protocol/drivers/own-files.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { InvalidResponseError, parseSystem, Survey, type System } from '../protocol/survey.ts'
 import { compareCommit } from './source.ts'
@@ -24,7 +32,7 @@ export function firstFacts(): Facts {
     hosts: [],
     failures: [],
     muster: { version: VERSION, digest: ownDigest() },
-    fresh: { salt: randomBytes(32).toString('hex'), balancerKey: newKey() },
+    fresh: { salt: randomBytes(32).toString('hex'), balancerKey: newKey(), backupSeed: newKey() },
     built: [],
     ways: {},
     dns: {},
@@ -63,13 +71,15 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
   }
   if (facts.failures.length > 0 || intent.kind !== 'deploy') return facts
   const site = siteOf(intent, facts)
-  const [ways, dns, neighbours, runningCommit] = await Promise.all([
+  const [ways, dns, neighbours, runningCommit, offsite, skipped] = await Promise.all([
     findWays(site, work),
     mapOver(domainsToResolve(site), resolveName),
     mapOver(neighboursToAsk(site), name => askAbout(name, site, work)),
     compareCommit(activeDeployOn(site.members)?.commit),
+    before.offsite ?? listOffsite(site, work),
+    before.skipped ?? (intent.restore && mapOver(intent.skipped, host => askSkipped(host, site, work))),
   ])
-  return { ...facts, ways, dns, neighbours, runningCommit }
+  return { ...facts, ways, dns, neighbours, runningCommit, offsite, skipped }
 }
 
 async function surveyHost(
@@ -112,12 +122,17 @@ async function surveySystem(connection: Connection, intent: Intent, { signal }: 
   return parseSystem(output, languages)
 }
 
-function dataOf({ application: { services }, kind }: Intent) {
+function dataOf({ application, kind }: Intent) {
+  const { services } = application
   const volumes: Record<string, string[]> = {}
   for (const service of kind === 'deploy' ? services : [])
     for (const { name } of usesOf([service]))
       (volumes[name] ??= []).push(...(isDatabase(service) ? [service.settings.image ?? ''] : []))
-  return { named: namedPathsOf(services), volumes }
+  return {
+    named: namedPathsOf(services),
+    volumes,
+    backedUp: kind === 'deploy' ? backedUpVolumesOf(application) : [],
+  }
 }
 
 /** Returns undefined if the host has no Muster, or another build that cannot answer this one. */
@@ -170,6 +185,24 @@ async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
     },
   )
   return ways
+}
+
+async function listOffsite(site: Site, work: Work): Promise<Facts['offsite']> {
+  const [host, offsite] = [hostToListOffsite(site), offsiteOf(site.application)]
+  if (host === undefined || offsite === undefined) return undefined
+  return await call(work, host, 'listOffsite', { offsite }).catch(failure => ({
+    snapshots: [],
+    problem: messageOf(failure),
+  }))
+}
+
+async function askSkipped(host: string, site: Site, work: Work) {
+  try {
+    return (await call(work, host, 'ownVolumes', { stateDir: usualStateDirOf(site) })).volumes
+  } catch (failure) {
+    work.output.say(`cannot get its newest data: ${messageOf(failure)}`, host)
+    return undefined
+  }
 }
 
 async function resolveName(domain: string): Promise<string[]> {

@@ -1,11 +1,10 @@
 /** The laptop's end of one `muster receive`. One process serves all requests, because each start of Node takes a quarter of a second. */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { UsageError } from '../../base/tools/index.ts'
+import { ProgramError, UsageError } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import type { DeployReport } from '../../replicas/rollout/responses.ts'
 import { type Message, readMessages, writeMessage } from '../protocol/channel.ts'
-import { ProgramError } from '../protocol/drivers/programs.ts'
 import { InvalidResponseError } from '../protocol/survey.ts'
 
 export interface CallOptions {

@@ -4,6 +4,7 @@ import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import maxSatisfying from 'semver/ranges/max-satisfying.js'
 import validRange from 'semver/ranges/valid.js'
+import { ownFolder, run, scriptCommand } from '../../base/tools/index.ts'
 import {
   type ApplicationSpec,
   packageOf,
@@ -14,8 +15,6 @@ import {
   RUNTIMES_FOLDER,
 } from '../../application/index.ts'
 import { DeployRefusedError } from '../plan/sentences.ts'
-import { ownFolder, scriptCommand } from '../protocol/drivers/own-files.ts'
-import { run } from '../protocol/drivers/programs.ts'
 import type { Connection } from './ssh.ts'
 import { cacheFolder, type Work } from './work.ts'
 

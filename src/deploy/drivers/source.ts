@@ -13,6 +13,7 @@ import {
   unlinkSync,
 } from 'node:fs'
 import { dirname, isAbsolute, join, relative } from 'node:path'
+import { run, succeeds } from '../../base/tools/index.ts'
 import {
   type ApplicationSpec,
   isApartFromCode,
@@ -24,7 +25,6 @@ import {
 } from '../../application/index.ts'
 import type { Facts, Source } from '../plan/facts.ts'
 import { DeployRefusedError } from '../plan/sentences.ts'
-import { run, succeeds } from '../protocol/drivers/programs.ts'
 import { isFile, LocalTree } from '../protocol/drivers/tree.ts'
 
 const SUBJECT_LENGTH_MAX = 120

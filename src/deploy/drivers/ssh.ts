@@ -3,8 +3,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
-import { shell, shellQuote } from '../../base/tools/index.ts'
-import { ProgramError, run, type RunOptions } from '../protocol/drivers/programs.ts'
+import { ProgramError, run, type RunOptions, shell, shellQuote } from '../../base/tools/index.ts'
 import {
   type Operation,
   OPERATIONS,

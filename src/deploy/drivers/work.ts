@@ -15,6 +15,8 @@ export interface Output {
   /** Shows what happens now. */
   progress(text: string, host?: string): void
   remark(remark: Remark): void
+  /** @throws UsageError unless the user says yes */
+  confirm(question: string): Promise<void>
 }
 
 export interface Work {

@@ -1,8 +1,10 @@
 /** The words of a plan about data. `sentences.ts` has the rules for these rows. */
-import { formatBytes, shell } from '../../base/tools/index.ts'
+import { formatBytes, shell, writeDuration } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import type { WrittenPath } from '../../host/supervisor/index.ts'
 import { DATA_DIR, PROCESSES } from '../../replicas/applications/index.ts'
+import type { Method } from '../../replicas/backups/schema.ts'
+import { timeText } from '../../replicas/cron/sentences.ts'
 
 /** A new volume at this path gets the files that a container has written among those of its image. */
 export const LOOSE_FILES_FOLDER = '/kept'
@@ -35,7 +37,7 @@ export const DATA_REFUSALS = {
       dropped: Names
       instead: readonly (Named & { isOlder: boolean })[]
     }>,
-    { manual }: Wording,
+    { manual, fileOption }: Wording,
   ) => {
     const { volume, on, service, paths, dropped, instead } = left
     const others = instead.map(each => `${each.isOlder ? 'the older data of ' : ''}${volumeText(each)}`)
@@ -47,15 +49,28 @@ export const DATA_REFUSALS = {
     return [
       `${volumeText(left)} has the data of ${service}, and this release would ${others.length > 0 ? `start on ${joinNames(others)} in its place` : `leave ${joinNames(dropped) || 'it'} unused`}`,
       moves
-        ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it, or if that host is lost: ${manual}/guides/data.md#move-a-volume`
+        ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${toRestore(on, { fileOption })}`
         : `To keep the data, keep this in the service: ${line}`,
       `To go on WITHOUT that data, ${consentText(left)}. Its files are not deleted`,
     ].join('\n')
   },
   'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
     `${volumeText(doubt)} has the data at ${doubt.from}, and this release has ${doubt.to}. So ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds it at the new path, ${consentText(doubt)}`,
-  'volume-lost': (doubt: Doubt<{ hasFiles: boolean }>, { manual }: Wording) =>
-    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and nobody knows how old the files in its place are' : ''}. If it is on a disk of its own, mount that. To restore a backup: ${manual}/guides/backups.md\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
+  'volume-lost': (doubt: Doubt<{ hasFiles: boolean }>, { fileOption }: Wording) =>
+    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and nobody knows how old the files in its place are' : ''}. If it is on a disk of its own, mount that. To restore a backup: ${shell`muster restore --volume ${doubt.volume}`}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
+  'volume-has-backup': (doubt: Doubt<{ atMs: number }>, { fileOption }: Wording) =>
+    `no host knows the volume ${doubt.volume}, but backup.repository has it from ${timeText(doubt.atMs)}. To bring it back: muster restore${fileOption}\nTo start WITHOUT that data, ${consentText(doubt)}`,
+  'nothing-to-restore': (
+    { undoes, problem }: { undoes: boolean; problem: string | undefined },
+    { fileOption }: Wording,
+  ) =>
+    undoes
+      ? `the hosts of these volumes have no data that a restore has replaced. To see what all hosts have: muster volumes${fileOption}`
+      : `${problem ? `${offsiteText(problem)}\n` : ''}no snapshot that can be reached fits these options. To see those on the hosts: muster backup${fileOption} --list`,
+  'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
+    `--from: no volume is known on ${from}. That option takes the names in "hosts", and the data is on ${joinNames(hosts)}`,
+  'two-changes': ({ volume }: { volume: string }) =>
+    `this deploy would move written files into the volume ${volume}, and also replace it. Add the new path in a deploy of its own`,
   'volume-host-skipped': (named: Named) =>
     `${volumeText(named)} is new, so that host cannot be skipped`,
   'volume-unknown-to-release': (doubt: Doubt<{ service: string }>) =>
@@ -96,7 +111,44 @@ export const DATA_REFUSALS = {
     `${writerText(replica)} may have written data outside of the volumes, but: ${problem}\nTo go on without such files, add --set-aside`,
 }
 
+const WAITS: Record<Method, string> = {
+  postgres: '',
+  mysql: '. Writers wait meanwhile if a table is not InnoDB',
+  paused: '. Its database PAUSES for some seconds each time',
+  files: '. If it has a busy SQLite database without WAL, writers wait while that is copied',
+}
+
 export const DATA_NOTES = {
+  'first-backup': (
+    first: Named & {
+      method: Method
+      bytes: number | undefined
+      intervalMs: number
+      copyHost: string | undefined
+      isOffsite: boolean
+    },
+  ) => {
+    const { method, bytes, intervalMs, copyHost, isOffsite } = first
+    const places = [copyHost ?? [], isOffsite ? 'backup.repository' : []].flat()
+    const copies =
+      places.length > 0
+        ? `, with a copy in ${joinNames(places)}`
+        : ', but ONLY ON THAT HOST. That does not cover the loss of the host or its disk. Deploy with a second host, or set backup.repository'
+    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}`
+  },
+  'path-without-backup': (path: Named) =>
+    `warning: ${volumeText(path)} is a path of the host, so it has NO BACKUP. For one, write: backup: { include: ${listText([path.volume])} }`,
+  'keep-backup-password': (_fields: object) =>
+    'note: KEEP THE VALUE OF backup.password outside of this computer and of the hosts, with your other secrets. Without it, nobody can read backup.repository',
+  'data-host-skipped': (named: Named, wording: Wording) =>
+    `warning: ${volumeText(named)} stays there, so its services are DOWN while that host is. ${toRestore(named.on, wording)}`,
+  'older-copy-kept': (named: Named) =>
+    `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Look into it before you delete it`,
+  'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
+  'volume-not-restored': ({ volume }: { volume: string }) =>
+    `warning: the volume ${volume} is NOT restored, because nothing fits it`,
+  'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
+    `note: ${service} will run on ${to}. Write that into its "hosts", or the next deploy moves it back`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
     `warning: this release goes on without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-aside': (written: Written) =>
@@ -146,6 +198,17 @@ function passwordCommandOf(variable: string, service: string): string | undefine
     account => String.raw`SET PASSWORD${account} = /*M! PASSWORD( */ \"$p\" /*M! ) */`,
   )
   return `${read}; MYSQL_PWD=$${variable} $(command -v mariadb || echo mysql) -h ${service} -u ${root ? 'root' : `"$${product}_USER"`} -e "${sql.join('; ')}"`
+}
+
+export function toRestore(host: string, { fileOption }: Pick<Wording, 'fileOption'>): string {
+  return (
+    shell`If that host is lost, bring its data back on another one: muster restore --from ${host}` +
+    fileOption
+  )
+}
+
+function offsiteText(problem: string): string {
+  return `cannot read backup.repository. Check it, backup.password and backup.env: ${problem}`
 }
 
 function volumeText({ volume, on }: Named): string {

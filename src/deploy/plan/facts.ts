@@ -7,6 +7,8 @@ import type {
   UnsetVariable,
 } from '../../application/index.ts'
 import { isLoopback, isPrivate } from '../../base/tools/index.ts'
+import type { Volume } from '../../replicas/applications/schema.ts'
+import type { Snapshot } from '../../replicas/backups/schema.ts'
 import type { Agent, Survey, System } from '../protocol/survey.ts'
 
 /** Hosts are named by their labels, which are their destinations without the user. */
@@ -33,12 +35,26 @@ export type Intent = {
       readonly isClean: boolean
       /** True if this command has written the file. Its name is then only that of the folder. */
       readonly isFirst: boolean
+      readonly restore?: Restore | undefined
     }
   /** `to` is the beginning of an earlier release's id or commit. Default: the release before the active one. */
   | { readonly kind: 'rollback'; readonly to: string | undefined }
   | { readonly kind: 'remove' }
 )
 export type DeployIntent = Extract<Intent, { kind: 'deploy' }>
+
+/** The options of `muster restore`. */
+export interface Restore {
+  /** Empty for all. */
+  readonly volumes: readonly string[]
+  /** The silent host whose volumes come back. It is skipped, too. */
+  readonly from?: string | undefined
+  readonly to?: string | undefined
+  readonly timeMs?: number | undefined
+  readonly undoes: boolean
+  /** The ids of the snapshots that the operator has agreed to. A newer one can arrive during the build. */
+  readonly agreed?: readonly string[]
+}
 
 /** The code that a deploy sends. */
 export interface Source {
@@ -74,11 +90,15 @@ export interface Facts {
   /** The Muster of this computer. */
   readonly muster: { readonly version: string; readonly digest: string }
   /** Random values, for a plan that needs a new one. */
-  readonly fresh: { readonly salt: string; readonly balancerKey: string }
+  readonly fresh: { readonly salt: string; readonly balancerKey: string; readonly backupSeed: string }
   /** The names of the trees that this command has built. */
   readonly built: readonly string[]
   /** For `hostsToDial`: the address at which each has answered, and that of the caller. Null if it has not. */
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
+  /** For `hostToListOffsite`. */
+  readonly offsite?: { readonly snapshots: readonly Snapshot[]; readonly problem?: string } | undefined
+  /** In a restore: the skipped hosts that SSH reaches, and the volumes whose files each has. */
+  readonly skipped?: Readonly<Record<string, readonly Volume[] | undefined>> | undefined
   /** For `domainsToResolve`: their addresses. */
   readonly dns: Readonly<Record<string, readonly string[]>>
   /** For `neighboursToAsk`: what each host says about that application. */

@@ -15,13 +15,14 @@ const VERSIONS_MIN: Readonly<Record<string, number>> = { debian: 12, ubuntu: 24 
 /** The free space that an installation needs. */
 const FREE_MIB_MIN = 400
 
-export function* checkHosts({ facts, hosts, application }: Site): Findings {
+export function* checkHosts({ facts, hosts, application, volumes }: Site): Findings {
   for (const { host, problem, isInvalid } of facts.failures)
     yield {
       code: isInvalid ? 'invalid-response' : 'unreachable',
       host,
       problem,
       maySkip: hosts.length > 0,
+      hasData: volumes.some(volume => volume.isCurrent && volume.host === host),
     }
   for (const { label: host, muster, system } of hosts) {
     const { version = '' } = muster ?? system.muster ?? {}

@@ -456,7 +456,7 @@ const ROWS: Record<string, Row> = {
       data: ['web/uploads', 'web/photos', 'web/shop.db', 'sessions'],
       public_data: ['web/photos'],
     }),
-    notes: ['data-not-served'],
+    notes: ['data-not-served', 'first-backup'],
     says: 'public_data: [web/uploads]',
   },
   'an open service with the code of a protected one gets a warning': {
@@ -540,10 +540,10 @@ const ROWS: Record<string, Row> = {
     refusals: ['data-host-unclear'],
     says: 'No balancer confirms',
   },
-  'a service does not move away from its data': {
+  'a service takes its data along': {
     before: [web({ data: true })],
     command: web({ data: true, hosts: 'b' }),
-    refusals: ['volume-left'],
+    says: 'copy the volume DATA_DIR from a to b',
   },
   'a path cannot leave "data"': {
     before: [web({ data: ['shop.db'] })],
@@ -658,8 +658,7 @@ const ROWS: Record<string, Row> = {
       { ...web({ data: true, hosts: 'b' }), ...abandon('DATA_DIR@1') },
     ],
     command: { ...web({ data: true, hosts: 'a' }), ...abandon('DATA_DIR@1') },
-    refusals: ['volume-left'],
-    says: 'the older data of the volume DATA_DIR on a',
+    says: 'copy the volume DATA_DIR from b to a',
   },
   'a rollback after a removal does not start a database at its former path': {
     before: [

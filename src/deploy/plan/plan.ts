@@ -1,5 +1,7 @@
-/** The one planner, for a deploy, a rollback and a removal. Pure. */
+/** The one planner, for a deploy, a restore, a rollback and a removal. Pure. */
+import { labelOf } from '../../application/index.ts'
 import { checkAddresses } from './addresses.ts'
+import { backedUpVolumesOf, offsiteOf } from './backups.ts'
 import { planBuilds } from './builds.ts'
 import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
@@ -15,6 +17,7 @@ import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import type { Findings, Goal, Plan, Step } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { emptyTarget } from './targets.ts'
+import { findTransfers, withRestoreHosts } from './transfers.ts'
 import { placeData } from './volumes.ts'
 
 export function planFor(intent: Intent, facts: Facts): Plan {
@@ -36,6 +39,15 @@ export function planFor(intent: Intent, facts: Facts): Plan {
 function* applyRules(found: Site): Findings<Goal | undefined> {
   const { intent, facts } = found
   if (intent.kind === 'deploy') yield* checkSource(found, intent)
+  const from = intent.kind === 'deploy' ? intent.restore?.from : undefined
+  if (
+    from !== undefined &&
+    found.volumes.length > 0 &&
+    found.volumes.every(({ host }) => host !== from)
+  ) {
+    const hosts = found.volumes.flatMap(({ host, isCurrent }) => (isCurrent ? host : []))
+    return void (yield { code: 'not-a-data-host', from, hosts: [...new Set(hosts)] })
+  }
   yield* checkHosts(found)
   if (facts.failures.length > 0 || (yield* planProtocolUpgrades(found))) return undefined
   yield* checkAddresses(found)
@@ -48,7 +60,19 @@ function* applyRules(found: Site): Findings<Goal | undefined> {
 function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefined> {
   yield* checkRunningCode(found, intent)
   if (intent.unset.length > 0) return undefined
-  const site = { ...found, application: yield* placeData(found) }
+  const { restore } = intent
+  const placed = { ...found, application: yield* placeData(found) }
+  const site = restore ? { ...placed, application: withRestoreHosts(placed, restore) } : placed
+  const services = site.application.services.filter(
+    ({ name, hosts }, index) =>
+      hosts[0] !== placed.application.services[index]?.hosts[0] &&
+      !found.application.floating.includes(name),
+  )
+  for (const {
+    name,
+    hosts: [to = ''],
+  } of services)
+    yield { code: 'hosts-overridden', service: name, to: labelOf(to) }
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
   yield* checkProtectedCode(site.application)
@@ -57,7 +81,11 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   const ready = { ...site, members: yield* planSetup(site) }
   yield* checkLanguages(site, intent)
   yield* planNeighbours(ready)
-  const goal = yield* planRelease(ready, yield* planBuilds(ready, intent))
+  const awaitsList =
+    offsiteOf(site.application) && backedUpVolumesOf(site.application).length > 0 && !site.facts.offsite
+  if (restore && awaitsList) return void (yield { code: 'offsite-snapshots' })
+  const moving = { ...ready, transfers: yield* findTransfers(ready, restore) }
+  const goal = yield* planRelease(moving, yield* planBuilds(moving, intent))
   yield* planDemotions(site)
   return goal
 }

@@ -9,15 +9,18 @@ import {
   touchedDatabases,
   withDatabases,
 } from '../../replicas/applications/index.ts'
-import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type Release, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
+import { offsiteOf, planBackups } from './backups.ts'
 import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
 import { changesOf } from './changes.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { publicNamesOf } from './roles.ts'
+import { usualStateDirOf } from './setup.ts'
 import { droppedIpsOf, placedOf, type Site } from './site.ts'
-import type { Entrance, Findings, Goal, Switch } from './steps.ts'
+import type { Entrance, Findings, Goal, Stop, Switch } from './steps.ts'
 import { activeDeployOn, switchFor } from './switch.ts'
 import { domainsIn, stoppedTarget, type Target } from './targets.ts'
+import { transferOf } from './volumes.ts'
 import { type HostMove, planWrittenFiles, volumesAfter } from './written-files.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
@@ -58,8 +61,10 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
   )
   if (services.length > 0) yield { code: 'services-removed', services }
+  if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
   if (input !== undefined) {
-    if (isClean || moves.length > 0) yield* planStop(site, target, moves, isClean)
+    if (isClean || moves.length + site.transfers.length > 0)
+      yield* planStop(site, target, moves, isClean)
     yield { kind: 'switch', hosts, input }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
@@ -85,7 +90,9 @@ function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: 
 
 function* checkRestarts({ intent }: Site, target: Target, lacking: readonly Member[]): Findings {
   const touched = lacking.flatMap(host =>
-    host.agent.running ? touchedDatabases(host.agent.running, target.partOf(host).release) : [],
+    host.agent.running && !host.agent.application.isFenced
+      ? touchedDatabases(host.agent.running, target.partOf(host).release)
+      : [],
   )
   const services = [...new Set(touched.map(shortNameOf))].filter(
     name => !intent.mayRestart.includes(name),
@@ -113,11 +120,67 @@ function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean
         label === host && agent.running?.databases.map(shortNameOf).includes(replica),
     ),
   )
-  const target = stoppedTarget(
-    site,
-    moves.length > 0 ? volumesAfter(site, next, moves, keepsDatabases) : undefined,
+  const { transfers, members, application, facts, intent } = site
+  const volumes = volumesAfter(site, next, moves, keepsDatabases)
+  const stop = stopOf(site, moves.length > 0 ? volumes : undefined, keepsDatabases, isClean)
+  const absent = [
+    ...new Set(transfers.flatMap(({ formerHost }) => formerHost ?? intent.skipped)),
+  ].filter(host => !labelsOf(members).includes(host))
+  const fences = absent.filter(
+    host => facts.skipped?.[host] && transfers.some(({ formerHost }) => formerHost === host),
   )
-  const named = namedPathsOf(site.application.services)
+  if (transfers.length > 0) {
+    const placement = Object.fromEntries(application.services.map(({ name, hosts }) => [name, hosts]))
+    const input = {
+      release: next.id,
+      stateDir: usualStateDirOf(site),
+      offsite: offsiteOf(application),
+      placement,
+    }
+    yield {
+      kind: 'stage',
+      transfers,
+      fences,
+      silent: absent.filter(host => !fences.includes(host)),
+      input,
+    }
+  }
+  if (stop !== undefined)
+    yield {
+      kind: 'stop',
+      hosts: labelsOf(members),
+      isClean,
+      moves,
+      input: { ...stop, named: namedPathsOf(application.services) },
+    }
+  if (isClean) yield { code: 'clean-keeps-data' }
+  const swapped = [
+    ...volumes.filter(
+      old =>
+        !transferOf(site, old) &&
+        !transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host),
+    ),
+    ...next.volumes.filter(volume => transferOf(site, volume)),
+  ]
+  const swap = transfers.length > 0 && stopOf(site, swapped, true, false)
+  if (!swap) return
+  // The former image may not read these files, so a rollback must keep the new one.
+  const databases = transfers.some(({ source }) => source.kind !== 'files') ? next.id : undefined
+  yield {
+    kind: 'swap',
+    transfers,
+    fences,
+    input: { ...swap, offer: { ...swap.offer, databases }, release: next.id },
+  }
+}
+
+function stopOf(
+  site: Site,
+  volumes: Volume[] | undefined,
+  keepsDatabases: boolean,
+  isClean: boolean,
+): Stop | undefined {
+  const target = stoppedTarget(site, volumes)
   const stop = switchOf(site, target, keepsDatabases)
   const deliveries = site.members.map(host => ({
     host: host.label,
@@ -126,19 +189,11 @@ function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean
     keepsDatabases: true,
     isClean,
   }))
-  if (stop !== undefined)
-    yield {
-      kind: 'stop',
-      hosts: labelsOf(site.members),
-      isClean,
-      moves,
-      input: { ...stop, deliveries, named },
-    }
-  if (isClean) yield { code: 'clean-keeps-data' }
+  return stop && { ...stop, deliveries }
 }
 
 /** The rules about the hosts that this command does not reach. */
-function* checkAbsentHosts(site: Site, { id, origin }: Target): Findings {
+function* checkAbsentHosts(site: Site, { id, origin, volumes }: Target): Findings {
   const { hosts, members, intent } = site
   const placed = placedOf(site)
   for (const service of origin
@@ -159,6 +214,8 @@ function* checkAbsentHosts(site: Site, { id, origin }: Target): Findings {
       isRemoval: intent.kind === 'remove',
     }
   }
+  for (const { name: volume, host: on } of volumes)
+    if (intent.skipped.includes(on)) yield { code: 'data-host-skipped', volume, on }
   const ips = droppedIpsOf(site)
   if (ips.length > 0) yield { code: 'hosts-dropped', ips }
 }

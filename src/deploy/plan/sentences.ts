@@ -8,7 +8,7 @@ import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
-import { DATA_NOTES, DATA_REFUSALS } from './data-sentences.ts'
+import { DATA_NOTES, DATA_REFUSALS, toRestore } from './data-sentences.ts'
 
 /** The values that each sentence may use besides its fields. */
 export interface Wording {
@@ -34,9 +34,19 @@ export type ReleaseRef = { release: string; commit?: string | undefined }
 /** Each of these stops the command. */
 const REFUSALS = {
   // The hosts
-  unreachable: ({ host, problem, maySkip }: On<{ problem: string; maySkip: boolean }>) =>
-    maySkip ? `${problem}\n${toSkip(host)}` : problem,
-  'invalid-response': ({ host, problem }: On<{ problem: string; maySkip: boolean }>) =>
+  unreachable: (
+    { host, problem, maySkip, hasData }: On<{ problem: string; maySkip: boolean; hasData: boolean }>,
+    wording,
+  ) =>
+    [
+      problem,
+      ...(hasData ? [`It has data. ${toRestore(host, wording)}`] : []),
+      ...(maySkip ? [toSkip(host)] : []),
+    ].join('\n'),
+  'invalid-response': ({
+    host,
+    problem,
+  }: On<{ problem: string; maySkip: boolean; hasData: boolean }>) =>
     `${problem}. Somebody may have broken in there. ${toSkip(host)}`,
   'newer-muster': ({ version, own }: On<{ version: string; own: string }>) =>
     `it has Muster ${version}, and this computer has only ${own}. Update Muster here`,
@@ -263,6 +273,8 @@ const LATER = {
     `all other steps, because the Muster of ${joinNames(hosts)} does not answer this one`,
   'private-network': ({ hosts }: { hosts: Names }) =>
     `whether the others reach ${joinNames(hosts)} in a private network. If not, they get WireGuard`,
+  'offsite-snapshots': (_fields: object) =>
+    'all other steps, because no host can read backup.repository yet',
   'language-version': ({ language, version }: Minimum) =>
     `whether the hosts' packages have ${language} ${version}`,
   'release-works': (_fields: object) =>

@@ -3,6 +3,7 @@ import { NO_VOLUMES } from '../../replicas/applications/index.ts'
 import { formatAddress } from '../../base/tools/index.ts'
 import { GOSSIP_PORT } from '../../init/index.ts'
 import type { Agent } from '../protocol/survey.ts'
+import { backupPackagesFor } from './backups.ts'
 import { BALANCERS_DEFAULT, isRunningBalancer, otherBalancersOf, webServerOn } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
 import { missingPackages, needsMuster, planInstall } from './hosts.ts'
@@ -26,12 +27,17 @@ const NEW_STATE_DIR = '/var/lib/muster'
 /** @returns all hosts, as they will be after these steps */
 export function* planSetup(site: Site): Findings<Member[]> {
   const { hosts, members, intent, application } = site
-  if (intent.skipped.length > 0 && members.length === 0) yield { code: 'founding-with-skip' }
+  const lost = intent.kind === 'deploy' ? intent.restore?.from : undefined
+  if (intent.skipped.some(host => host !== lost) && members.length === 0)
+    yield { code: 'founding-with-skip' }
   for (const host of hosts)
     yield* planInstall(
       site,
       host,
-      missingPackages(host, willBalance(site, host), application),
+      [
+        ...missingPackages(host, willBalance(site, host), application),
+        ...backupPackagesFor(host, application),
+      ],
       needsMuster(site, host),
     )
   const ips = yield* planNetwork(site)
@@ -45,6 +51,11 @@ export function* planSetup(site: Site): Findings<Member[]> {
     const agent = host.muster?.agent ?? newAgent(application.name, names.get(host) ?? '', ips.get(host))
     return { ...host, agent: { ...agent, isBalancer: willBalance(site, host) } }
   })
+}
+
+/** Returns the folder that a host probably has if its agent cannot say so. */
+export function usualStateDirOf({ witnesses }: Site): string {
+  return witnesses[0]?.agent.stateDir ?? NEW_STATE_DIR
 }
 
 /** Returns the agent of a host that has just joined. */
@@ -62,6 +73,7 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
     otherVolumes: [],
     found: {},
     written: [],
+    backups: { snapshots: [], replaced: [] },
     trees: [],
     applications: [],
     releases: [],

@@ -4,6 +4,7 @@ import { chooseBalancers, isRunningBalancer } from './balancers.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'
 import { History } from './history.ts'
 import { type KnownVolume, knownVolumesOf } from './known-volumes.ts'
+import type { Transfer } from './steps.ts'
 
 export interface Site {
   readonly intent: Intent
@@ -17,6 +18,8 @@ export interface Site {
   readonly named: readonly string[]
   readonly history: History
   readonly volumes: readonly KnownVolume[]
+  /** Empty until `findTransfers` has run. */
+  readonly transfers: readonly Transfer[]
 }
 
 export function siteOf(intent: Intent, facts: Facts): Site {
@@ -40,6 +43,7 @@ export function siteOf(intent: Intent, facts: Facts): Site {
     named,
     history: new History(members, application),
     volumes: knownVolumesOf(membersOf(hosts), application),
+    transfers: [],
   }
 }
 

@@ -1,6 +1,8 @@
 /** The words for the steps of a plan, and for the events of a switch. */
 import { runtimeOf } from '../../application/index.ts'
 import {
+  formatAge,
+  formatBytes,
   formatCount,
   groupBy,
   hostOf,
@@ -10,9 +12,10 @@ import {
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { timeText } from '../../replicas/cron/sentences.ts'
 import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
-import type { Step } from './steps.ts'
+import type { Step, Transfer } from './steps.ts'
 
 /** Says what a step will do. */
 export function stepText(step: Step): string {
@@ -38,6 +41,15 @@ export function stepText(step: Step): string {
       return `build the image of ${step.service} for ${step.platform}, on this computer`
     case 'store':
       return ['send the release', ...step.changes.map(changeText)].join('\n  ')
+    case 'backups':
+      return `${step.checks ? 'check backup.repository, and ' : ''}set the backups up`
+    case 'stage':
+      return [
+        ...step.fences.map(host => `stop the application on ${host}, which SSH still reaches`),
+        ...step.transfers.map(each => transferText(each)),
+      ].join('\n')
+    case 'swap':
+      return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the former files. The application is down until its switch`
     case 'stop':
       return [
         `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}`,
@@ -49,6 +61,24 @@ export function stepText(step: Step): string {
       return `switch ${joinNames(step.hosts)}`
     case 'demote':
       return 'make it a plain host'
+  }
+}
+
+/** With `nowMs`, it also says how old the data is. */
+export function transferText({ volume, to, source }: Transfer, nowMs?: number): string {
+  const when = (ms: number) =>
+    `${timeText(ms)}` + (nowMs ? `, ${formatAge(Math.max(0, nowMs - ms))} ago` : '')
+  switch (source.kind) {
+    case 'files':
+      return `copy the volume ${volume} from ${source.from} to ${to}, with all its writes`
+    case 'dump':
+      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. That has the image's own postgresql.conf and pg_hba.conf`
+    case 'replaced':
+      return `give the volume ${volume} on ${to} the data that was replaced at ${when(source.deploy * 1_000)}`
+    case 'snapshot': {
+      const [first] = source.copies
+      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from a snapshot of ${formatBytes(source.bytes)} in ${first?.isOffsite ? 'backup.repository' : first?.from}. It lacks later writes`
+    }
   }
 }
 

@@ -1,5 +1,6 @@
 /** The output of the planner. All of it is plain data. */
 import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
+import type { BackupSettings, Location, Method } from '../../replicas/backups/schema.ts'
 import type { Move, RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
@@ -55,14 +56,36 @@ export type Step =
       input: DockerBuild & { prefix: string; isClean: boolean }
     }
   | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
+  /** With `checks`, it tries `backup.repository`. */
+  | { kind: 'backups'; host: string; checks: boolean; input: BackupSettings }
+  /** Prepares the transfers while the application runs. `fences` has the skipped hosts whose writers it stops, and `silent` those that must be off. */
+  | {
+      kind: 'stage'
+      transfers: readonly Transfer[]
+      fences: readonly string[]
+      silent: readonly string[]
+      /** `placement` has the hosts of each service, which a restore can have changed. */
+      input: {
+        release: string
+        stateDir: string
+        offsite: Location | undefined
+        placement: Record<string, readonly string[]>
+      }
+    }
   /** Stops the application, moves written files into volumes, and sets the others aside. */
   | {
       kind: 'stop'
       hosts: string[]
       isClean: boolean
       moves: readonly (Move & { host: string })[]
-      input: Switch &
-        Pick<RequestFor<'vacate'>, 'named'> & { deliveries: (Delivery & { host: string })[] }
+      input: Stop & Pick<RequestFor<'vacate'>, 'named'>
+    }
+  /** Completes the transfers of the stopped application. Its input is a second stop, which records the new generations. */
+  | {
+      kind: 'swap'
+      transfers: readonly Transfer[]
+      fences: readonly string[]
+      input: Stop & { release: string }
     }
   | { kind: 'switch'; hosts: string[]; input: Switch }
   | { kind: 'demote'; host: string }
@@ -70,6 +93,29 @@ export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
 
 /** One host's part of a release. It gets the trees that it lacks. */
 export type Delivery = RequestFor<'store'> & RequestFor<'prepare'>
+
+export type Stop = Switch & { readonly deliveries: readonly (Delivery & { host: string })[] }
+
+/** The way of a volume's data to its next generation. */
+export interface Transfer {
+  readonly volume: string
+  readonly to: string
+  /** Undefined if no host remembers the volume. */
+  readonly formerHost: string | undefined
+  readonly source: /** The volume as it is, when its writers have stopped. */
+    | { kind: 'files'; from: string }
+    /** The same, for another major version of PostgreSQL. */
+    | { kind: 'dump'; from: string; major: number }
+    | { kind: 'replaced'; from: string; deploy: number }
+    /** If a copy is damaged, the next one is tried. */
+    | {
+        kind: 'snapshot'
+        atMs: number
+        method: Method
+        bytes: number
+        copies: { id: string; from: string; isOffsite: boolean }[]
+      }
+}
 
 export interface Copy {
   readonly packages: readonly string[]

@@ -28,6 +28,11 @@ export function switchFor<Host extends SwitchMember>(
   const isActive =
     active?.release === offer.release &&
     !members.some(hasOtherDatabase) &&
+    // An interrupted restore has left its fence.
+    !members.some(
+      ({ agent: { application } }) =>
+        application.isFenced && application.complete[0]?.number === active.number,
+    ) &&
     members
       .flatMap(({ agent }) => agent.application.inCluster ?? [])
       .every(

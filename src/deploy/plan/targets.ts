@@ -13,6 +13,7 @@ import {
   withVolumes,
 } from '../../application/index.ts'
 import { memoize } from '../../base/tools/index.ts'
+import { withoutServices } from '../../replicas/applications/index.ts'
 import {
   type Deploy,
   EMPTY_RELEASE,
@@ -108,24 +109,17 @@ export function emptyTarget(): Target {
   }
 }
 
-/** Returns a release without services that keeps the running routes, so that no request goes to another application. */
+/** Returns a release without services that keeps the running routes. */
 export function stoppedTarget({ facts }: Site, volumes: Volume[] | undefined): Target {
   const partOf = ({ agent }: Member) => {
     const { hosts, settings } = agent.releases[0] ?? {}
-    // Otherwise the last server of a pool would wait for the others to come back.
-    const pools = Object.entries(settings?.balancer?.pools ?? {}).map(([name, pool]) => [
-      name,
-      { ...pool, min_servers: 0 },
-    ])
-    const balancer = settings?.balancer && { ...settings.balancer, pools: Object.fromEntries(pools) }
-    const stopped = { ...settings, ...(balancer && { balancer }), services: {} }
     return {
-      release: { ...(hosts && { hosts }), volumes, databases: [], settings: stopped },
+      release: { ...(hosts && { hosts }), volumes, databases: [], settings: withoutServices(settings) },
       assets: [],
     }
   }
   return {
-    id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, 'stop').slice(0, 8),
+    id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, ['stop', volumes]).slice(0, 8),
     volumes: volumes ?? [],
     partOf,
   }

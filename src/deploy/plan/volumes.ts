@@ -20,12 +20,13 @@ import {
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
+import { isDump } from '../../replicas/backups/index.ts'
 import { LOOSE_FILES_FOLDER } from './data-sentences.ts'
 import { labelsOf, type Member } from './facts.ts'
-import { consentFor } from './known-volumes.ts'
+import { consentFor, type KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
 import { placedOf, type Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { Findings, Transfer } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { keepsPath } from './written-files.ts'
 
@@ -76,15 +77,16 @@ export function* planVolumes(
   { services }: ApplicationSpec,
   earlier?: ApplicationSpec,
 ): Findings<Volume[]> {
-  const { intent, volumes } = site
+  const { intent, volumes, facts } = site
   // After a removal, a rollback starts the databases of its own release.
   const keepsDatabases =
     intent.kind === 'rollback' && activeDeployOn(site.members)?.release !== EMPTY_RELEASE
   const next = keepsDatabases ? withRunningDatabases(site, services) : usesIn(services)
-  const left = [...checkLeft(site, next, services)]
+  const left = [...checkLeft({ ...site, volumes: afterTransfers(site, next) }, next, services)]
   const doubts = [
     ...left,
-    ...next.flatMap(use => [...checkTaken(site, use, next, left)]),
+    ...next.flatMap(use => (transferOf(site, use) ? [] : [...checkTaken(site, use, next, left)])),
+    ...checkFenced(site),
     ...checkOtherName(site, next),
     ...checkMovedFiles(site, earlier?.services ?? []),
     ...(intent.kind === 'deploy'
@@ -98,19 +100,61 @@ export function* planVolumes(
   for (const use of next)
     if (intent.skipped.includes(use.host) && !volumes.some(old => isSameVolume(old, use)))
       yield { code: 'volume-host-skipped', volume: use.name, on: use.host }
+  for (const { name: volume, host: on, isCurrent } of volumes)
+    if (
+      !isCurrent &&
+      site.members.some(({ label, agent }) => label === on && agent.application.isFenced)
+    )
+      yield { code: 'older-copy-kept', volume, on }
   const placed = placedOf(site)
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
-    const kept = doubts.some(({ volume }) => volume === use.name)
-      ? undefined
-      : same.find(each => each.isCurrent && each.host === use.host)
-    const generation = kept?.generation ?? Math.max(0, ...same.map(each => each.generation)) + 1
+    const kept =
+      transferOf(site, use) || doubts.some(({ volume }) => volume === use.name)
+        ? undefined
+        : same.find(each => each.isCurrent && each.host === use.host)
+    const saved = facts.offsite?.snapshots.filter(({ volume }) => volume === use.name) ?? []
+    const generation =
+      kept?.generation ?? Math.max(0, ...[...same, ...saved].map(each => each.generation)) + 1
     return {
       ...use,
       ip: placed.find(({ destination }) => labelOf(destination) === use.host)?.ip,
       generation,
     }
   })
+}
+
+export function transferOf({ transfers }: Site, { name, host }: VolumeUse): Transfer | undefined {
+  return transfers.find(({ volume, to }) => volume === name && to === host)
+}
+
+/** True if the next image writes the files of a volume itself, from a dump. */
+function isLoaded({ source }: Transfer): boolean {
+  return source.kind === 'dump' || (source.kind === 'snapshot' && isDump(source.method))
+}
+
+/** Returns the known volumes as if their data had arrived. A database that has loaded a dump finds it at any path. */
+function afterTransfers(site: Site, next: readonly VolumeUse[]): KnownVolume[] {
+  return site.volumes.flatMap(known => {
+    const transfer = site.transfers.find(
+      ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
+    )
+    if (transfer === undefined) return transferOf(site, known) ? [] : known
+    const { users } =
+      (isLoaded(transfer) && next.find(use => transferOf(site, use) === transfer)) || known
+    return { ...known, host: transfer.to, users }
+  })
+}
+
+/** A fenced host calls its data current if the host with the newer generation is not asked. */
+function* checkFenced({ members, volumes, intent }: Site): Generator<Doubt> {
+  for (const { label, agent } of members.filter(member => member.agent.application.isFenced))
+    if (
+      intent.skipped.length > 0 ||
+      (agent.application.inCluster?.number ?? 0) > (activeDeployOn(members)?.number ?? 0)
+    )
+      for (const volume of volumes.filter(({ host, isCurrent }) => host === label && isCurrent))
+        yield { code: 'volume-older', ...about(volume, 'confirm') }
 }
 
 /** Returns the hosts that have a service's data, by the best evidence that there is. */
@@ -256,7 +300,14 @@ function* checkTaken(
   }
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
-  if (known && (agent?.found[name]?.hasFiles ?? true))
+  const saved = site.facts.offsite?.snapshots.find(({ volume }) => volume === name)
+  if (saved && same.length === 0)
+    yield {
+      code: 'volume-has-backup',
+      ...about({ ...use, generation: saved.generation }, 'abandon'),
+      atMs: saved.atMs,
+    }
+  else if (known && (agent?.found[name]?.hasFiles ?? true))
     yield { code: 'volume-older', ...about(known, 'confirm') }
   else if (only && others.length === 0)
     yield { code: 'volume-split', ...about(only, 'confirm'), to: host }
@@ -323,17 +374,21 @@ function* checkMovedFiles({ volumes }: Site, services: readonly Service[]): Gene
         yield { code: 'volume-unknown-to-release', ...about(volume, 'abandon'), service }
 }
 
-function* checkDatabase({ members, volumes }: Site, service: Service): Generator<Doubt> {
+function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
+  const { members, volumes } = site
   const { name, settings } = service
   for (const use of usesIn([service])) {
-    const known = volumes.find(old => isSameVolume(old, use))
+    const transfer = transferOf(site, use)
+    if (transfer?.source.kind === 'snapshot') continue
+    const host = transfer?.formerHost ?? use.host
+    const known = volumes.find(old => isSameVolume(old, { ...use, host }))
     const {
       hasFiles,
       lacksBytes = 0,
       credentials,
-    } = members.find(({ label }) => label === use.host)?.agent.found[use.name] ?? {}
+    } = members.find(({ label }) => label === host)?.agent.found[use.name] ?? {}
     const fields = { ...about(known ?? { ...use, generation: 0 }, 'confirm'), service: name }
-    if (lacksBytes > 0 && copiedVolumesOf(settings).includes(use.name))
+    if (lacksBytes > 0 && !transfer && copiedVolumesOf(settings).includes(use.name))
       yield { code: 'no-room-for-copy', ...fields, bytes: lacksBytes }
     if (
       !hasFiles ||
@@ -365,7 +420,7 @@ function withRunningDatabases({ volumes }: Site, services: readonly Service[]): 
   return joinUses([...running, ...usesIn(services.filter(service => !isReplaced(service)))])
 }
 
-function usesIn(services: readonly Service[]): VolumeUse[] {
+export function usesIn(services: readonly Service[]): VolumeUse[] {
   return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
 }
 

@@ -38,7 +38,9 @@ export function* planWrittenFiles(
   const isClean = intent.kind === 'deploy' && intent.isClean
   const moves: HostMove[] = []
   for (const host of lacking) moves.push(...(yield* planMoves(site, target, host)))
-  const stopsAll = isClean || moves.length > 0
+  for (const { volume } of site.transfers)
+    if (moves.some(move => move.volume === volume)) yield { code: 'two-changes', volume }
+  const stopsAll = isClean || moves.length + site.transfers.length > 0
   for (const member of stopsAll ? site.members : lacking)
     for (const { replica, paths, problem } of member.agent.written) {
       if (!stopsAll && !isReplaced(site, target, member, replica)) continue

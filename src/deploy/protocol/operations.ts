@@ -1,7 +1,8 @@
 /** The operations of `muster receive`. Each side checks what it gets. */
 import * as z from 'zod'
 import { VolumeList } from '../../replicas/applications/responses.ts'
-import { Deploy, Id, Release, TreeName } from '../../replicas/applications/schema.ts'
+import { Deploy, Id, Release, TreeName, Volume } from '../../replicas/applications/schema.ts'
+import { BackupSettings, Location, Snapshot, SnapshotId } from '../../replicas/backups/schema.ts'
 import { DeployBegun, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { DEPLOY_ROUTES } from '../../replicas/rollout/routes.ts'
 import { Survey } from './survey.ts'
@@ -12,6 +13,7 @@ const texts = z.array(text).readonly()
 const flag = z.boolean()
 const port = z.int().min(1).max(65_535)
 const payload = z.custom<Buffer>(value => Buffer.isBuffer(value))
+const volume = Volume.shape.name
 const tree = TreeName
 const ranges = z.array(z.tuple([z.int(), z.int(), z.int()]).readonly()).readonly()
 
@@ -36,7 +38,7 @@ function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request:
 export const OPERATIONS = {
   /** Changes nothing. With `next`, it looks at the data. `volumes` has the images of the databases on each volume. */
   survey: operation(
-    { next: z.object({ named, volumes: z.record(text, texts) }).optional() },
+    { next: z.object({ named, volumes: z.record(text, texts), backedUp: texts }).optional() },
     Survey.shape,
   ),
   /** With `dial` on another host, this shows whether both share a private network. */
@@ -121,6 +123,35 @@ export const OPERATIONS = {
   ),
   /** Waits until the application has stopped, does the moves, and sets its other written files aside. `isClean` does not wait long. */
   vacate: operation({ isClean: flag, moves: z.array(Move).readonly(), named }, {}),
+  /** With `checks`, it first tries `backup.repository`, and makes it if needed. */
+  setBackups: operation({ settings: BackupSettings, checks: flag }, {}),
+  listOffsite: operation({ offsite: Location }, { snapshots: z.array(Snapshot) }),
+  /** Lists the volumes whose files are here. These two need no agent, and `stateDir` counts if none answers. */
+  ownVolumes: operation({ stateDir: text }, { volumes: z.array(Volume) }),
+  /** Stops the application on this host until its next deploy, or takes that back. */
+  fence: operation({ stateDir: text, isFenced: flag }, {}),
+  /** These work beside a volume, until `swap`. See `host/drivers/staging.ts`. */
+  checkTransfer: operation({ volume, release: Id }, {}),
+  stage: operation(
+    {
+      volume,
+      source: z.discriminatedUnion('kind', [
+        z.object({ kind: z.literal('snapshot'), id: SnapshotId, offsite: Location.optional() }),
+        z.object({ kind: z.literal('replaced'), deploy: z.int() }),
+        z.object({ kind: z.literal('dump') }),
+      ]),
+    },
+    {},
+  ),
+  beginRead: operation({ volume, isLive: flag }, {}),
+  readArchive: operation({}, { payload: payload.optional() }),
+  beginWrite: operation({ volume, isLive: flag }, {}),
+  writeArchive: operation({ payload: payload.optional() }, {}),
+  load: operation({ volume, release: Id, ignoresErrors: flag }, {}),
+  /** `stop` is the number of the deploy that has stopped the application. */
+  swap: operation({ volumes: z.array(z.object({ volume, isCurrent: flag })), stop: z.int() }, {}),
+  /** Deletes all that is staged, and sets the former files of a swap aside. */
+  unstage: operation({}, {}),
   /** Deletes old releases, and sets their written files aside. `upgraded` has the databases that a failed deploy has not taken back. */
   prune: operation({}, { upgraded: texts }),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),

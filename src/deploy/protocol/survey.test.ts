@@ -1,8 +1,7 @@
 /** A host's survey is hostile input. */
 import { expect, test } from 'vitest'
+import { run, scriptCommand } from '../../base/tools/index.ts'
 import { newAgent } from '../plan/setup.ts'
-import { scriptCommand } from './drivers/own-files.ts'
-import { run } from './drivers/programs.ts'
 import { InvalidResponseError, parseResponse, parseSystem, Survey } from './survey.ts'
 
 const RELEASE = { databases: [], settings: { services: {} } }

@@ -15,6 +15,7 @@ import {
   VolumeTable,
   WrittenFiles,
 } from '../../replicas/applications/schema.ts'
+import { BackupSettings, Snapshot } from '../../replicas/backups/schema.ts'
 import { Peer, Tunnel } from './tunnel.ts'
 
 const ip = z.union([z.ipv4(), z.ipv6()])
@@ -52,6 +53,10 @@ const FoundVolume = z.object({
   isLost: z.boolean(),
   /** The room that the disk lacks for a copy, before a new image starts. */
   lacksBytes: z.number(),
+  /** Its size, if its first backup is to come. */
+  bytes: z.number().optional(),
+  /** The major version of its files, if PostgreSQL gets a new image. */
+  postgresMajor: z.int().optional(),
   /** The result of `credentialsOf` for the server that has last run on it. */
   credentials: z.record(z.string(), z.string()).optional(),
 })
@@ -131,6 +136,13 @@ const Agent = ApplicationHost.extend({
   /** The volumes by their names. */
   found: z.record(z.string(), FoundVolume),
   written: z.array(WrittenFiles),
+  backups: z.object({
+    password: BackupSettings.shape.password.optional(),
+    settings: BackupSettings.optional(),
+    snapshots: z.array(Snapshot),
+    /** The volumes that a deploy has swapped and set aside. */
+    replaced: z.array(z.object({ volume: z.string(), deploy: z.int().max(2 ** 35) })),
+  }),
   /** The addresses in its own `cluster.join`, without their ports. */
   joinList: texts,
   members: z.array(

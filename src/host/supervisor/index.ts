@@ -68,6 +68,7 @@ export {
   serverMountsOf,
   sharesVolume,
   volumesOf,
+  withExec,
 } from './volumes.ts'
 export { groupData, isData, type NamedPaths, type WrittenPath } from './written-files.ts'
 export { findFiles, hasFiles, sizeOf } from './drivers/folders.ts'
@@ -78,14 +79,15 @@ export {
   dataInVolumes,
   hasRun,
   isAside,
+  inspect,
   LABELS,
   listContainers,
   removeContainer,
 } from './drivers/container/containers.ts'
 export {
   changeDatabaseState,
-  DatabaseState,
   databasePathsOf,
+  DatabaseState,
   findVolume,
   missingRoomFor,
   readDatabaseState,

@@ -18,6 +18,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     setCompleteInCluster: async () => undefined,
     numbersOfOthers: () => [],
     knowsCluster: () => true,
+    isFenced: () => false,
     hasOldServers: () => false,
     upgradedBy: () => [],
     save: async () => undefined,

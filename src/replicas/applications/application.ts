@@ -38,6 +38,8 @@ export interface ApplicationDeps {
   readonly hasOldServers: () => boolean
   /** Returns the databases whose image in this offer has passed its trial, so that it has clients. */
   readonly upgradedBy: (offer: Deploy, saved: SavedApplication) => readonly string[]
+  /** True if another host has taken over data that the complete deploy has here. */
+  readonly isFenced: (saved: SavedApplication) => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
   /** Activates a release set, or removes it. The services change in the background. @throws if nothing has changed */
   readonly apply: (releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
@@ -125,7 +127,17 @@ export class Application {
     // The cluster hears of a completion a moment before this host has saved it.
     const isCompleting = inCluster && this.#offerOf(inCluster) && this.#problem === undefined
     const isOutdated = this.#isOutdated() && !isCompleting
-    return { name: this.name, complete, offers, lease, inCluster, isOutdated, problem: this.#problem }
+    const { isFenced } = this.#active ?? {}
+    return {
+      name: this.name,
+      complete,
+      offers,
+      lease,
+      inCluster,
+      isOutdated,
+      isFenced,
+      problem: this.#problem,
+    }
   }
 
   /**
@@ -250,7 +262,10 @@ export class Application {
     await this.#save({
       complete: [deploy, ...historyBefore(deploy, this.#saved.complete)].slice(0, COMPLETE_MAX),
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
-      ...(bringsDatabases(deploy, this.#saved) && { databases: deploy.release, upgraded: undefined }),
+      ...(bringsDatabases(deploy, this.#saved) && {
+        databases: deploy.databases ?? deploy.release,
+        upgraded: undefined,
+      }),
     })
     if (this.#lease !== undefined && this.#lease.deploy.number <= deploy.number) this.#lease = undefined
     this.#hasCheckedCluster = true
@@ -297,6 +312,7 @@ export class Application {
       databases,
       ...(upgraded && { upgraded }),
       hasWorkers,
+      ...(this.#deps.isFenced(this.#saved) && { isFenced: true }),
     }
   }
 
@@ -338,10 +354,10 @@ export class Application {
 
 /** After a removal, no database runs that a rollback could keep. */
 export function bringsDatabases(
-  { keepsDatabases }: Deploy,
+  deploy: Deploy,
   { databases = EMPTY_RELEASE }: Pick<SavedApplication, 'databases'>,
 ): boolean {
-  return !keepsDatabases || databases.startsWith(EMPTY_RELEASE)
+  return !deploy.keepsDatabases || deploy.databases !== undefined || databases.startsWith(EMPTY_RELEASE)
 }
 
 /**

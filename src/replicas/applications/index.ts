@@ -21,6 +21,7 @@ export { DiskWatch } from './drivers/disk-watch.ts'
 export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
 export { singlePointsOf } from './single-points.ts'
 export {
+  databasesOf,
   domainsOf,
   hasReached,
   isSameService,
@@ -32,6 +33,7 @@ export {
   splitWritableLayers,
   touchedDatabases,
   withDatabases,
+  withoutServices,
 } from './release-set.ts'
 export {
   containersOf,

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
 import { mountsOf, sharesVolume } from '../../host/supervisor/index.ts'
 import type { Domain, LeaseReport } from './responses.ts'
 import { EMPTY_RELEASE, type Release, type WrittenPool } from './schema.ts'
@@ -25,6 +26,8 @@ export interface ReleaseSet {
   readonly upgraded?: Readonly<Record<string, string>> | undefined
   /** False while this host may have missed a deploy. */
   readonly hasWorkers: boolean
+  /** True if another host has taken over data of the complete release. None of its services runs then. */
+  readonly isFenced?: true
 }
 
 type Settings = Release['settings']
@@ -39,7 +42,10 @@ const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
  * @param read returns the release with an id
  */
 export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
-  const { old, next } = releasesOf(releaseSet, read)
+  const { old: complete, next } = releasesOf(releaseSet, read)
+  const old = releaseSet.isFenced
+    ? { ...complete, settings: withoutServices(complete.settings) }
+    : complete
   const services = { ...old.settings.services }
   const { stage, tries = [] } = releaseSet.tried ?? {}
   for (const [name, service] of Object.entries(next.settings.services)) {
@@ -63,6 +69,17 @@ export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
     services: Object.fromEntries(running),
     ...(balancer && { balancer }),
   }
+}
+
+/** Keeps the routes, so that no request goes to another application. */
+export function withoutServices(settings: Settings | undefined): Settings {
+  // Otherwise the last server of a pool would wait for the others to come back.
+  const pools = Object.entries(settings?.balancer?.pools ?? {}).map(([name, pool]) => [
+    name,
+    { ...pool, min_servers: 0 },
+  ])
+  const balancer = settings?.balancer && { ...settings.balancer, pools: Object.fromEntries(pools) }
+  return { ...settings, ...(balancer && { balancer }), services: {} }
 }
 
 /** Returns the complete and the tried release, each with the databases that run with it. */
@@ -91,15 +108,13 @@ export function databasesOf(
   )
 }
 
-/** Returns `release` with the databases of `newer`, and without the services that those replace. */
+/** Returns `release` with the databases of `newer`, and without the services that those replace. One whose data has left its host since stays away. */
 export function withDatabases(release: Release, newer: Release): Release {
   const services = { ...release.settings.services }
-  for (const name of newer.databases.flatMap(each => replacedBy(each, newer, release)))
-    delete services[name]
-  for (const name of newer.databases) services[name] = newer.settings.services[name] ?? {}
-  const databases = [...new Set([...release.databases, ...newer.databases])].filter(
-    name => name in services,
-  )
+  const kept = newer.databases.filter(name => !hasMoved(shortNameOf(name), newer, release))
+  for (const name of kept.flatMap(each => replacedBy(each, newer, release))) delete services[name]
+  for (const name of kept) services[name] = newer.settings.services[name] ?? {}
+  const databases = [...new Set([...release.databases, ...kept])].filter(name => name in services)
   return { ...release, databases, settings: { ...release.settings, services } }
 }
 
@@ -176,6 +191,19 @@ function replacedBy(name: string, { settings: next }: Release, { settings: old }
       ? other
       : []
   })
+}
+
+function hasMoved(
+  service: string,
+  { volumes: before = [] }: Release,
+  { volumes: after = [] }: Release,
+): boolean {
+  return before
+    .filter(({ users }) => users.some(user => user.service === service))
+    .some(({ name, ip, generation }) => {
+      const same = after.filter(volume => volume.name === name)
+      return same.length > 0 && same.every(volume => volume.ip !== ip && volume.generation > generation)
+    })
 }
 
 /** True if a server ends before the one with its new name starts. Its domains cannot wait for the last stage. */

@@ -77,11 +77,11 @@ export const ServiceContext = z.object({
 })
 export type ServiceContext = Infer<typeof ServiceContext>
 
-/** A volume, or a folder that is set aside. */
+/** A volume, a folder that is set aside, or the repository of the backups. */
 const StoredVolume = z.object({
   name: text.max(4_096),
   generation: integer.optional(), // absent if the table does not know it
-  state: z.enum(['used', 'missing', 'unused', 'aside']),
+  state: z.enum(['used', 'missing', 'unused', 'aside', 'backups']),
   usedBy: z.array(name).max(100),
   folder: text.max(4_096).optional(),
   bytes: integer.min(0).optional(), // absent if it was not counted in time

@@ -25,6 +25,7 @@ export const APPLICATION_ROUTES = {
       subject: params.optionalShortText,
       user: params.optionalText,
       keepsDatabases: params.flag,
+      databases: release.optional(),
       isReplaced: params.flag, // root has replaced the file of this release
     }),
     response: async () => z.object({}),

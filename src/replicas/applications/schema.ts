@@ -29,6 +29,8 @@ export const Deploy = z.object({
   atMs: z.number(),
   /** True for a rollback. The databases then stay as they are. */
   keepsDatabases: z.boolean().optional(),
+  /** The release whose databases run from now on, because their images have written the files. */
+  databases: Id.optional(),
   /** True if a rollback has left this release. */
   isLeft: z.boolean().optional(),
 })
@@ -233,6 +235,11 @@ export function pathsOf(stateDir: string, application: string) {
     volumes: `${folder}/volumes.json`,
     /** Has a folder for each set of files that a deploy has set aside. Only root can enter it. */
     aside: `${folder}/aside`,
+    /** Only root can enter it. */
+    backups: `${folder}/backups`,
+    repository: `${folder}/backups/restic`,
+    /** Has the number of a complete deploy whose services must not run here, because a restore has taken their data. */
+    fence: `${folder}/fence`,
     /** Empty, except for a process: it sees `app/`, `home/` and `tmp/` of its writable layer here. */
     current: `${folder}/current`,
     releases: `${folder}/releases`,

@@ -1,9 +1,11 @@
 /** The alerts about the applications of this host, and their messages. */
-import { type AlertTypes, say, USUAL_START_MS } from '../../base/tools/index.ts'
+import { type AlertTypes, say, shell, USUAL_START_MS } from '../../base/tools/index.ts'
 
 export type ApplicationAlert =
   /** The cluster has completed a deploy that this host does not have. */
   | { readonly code: 'release-outdated'; readonly application: string; readonly release: string }
+  /** Another host has the newer generation of a volume. `fenced`: a restore has stopped the writers here first. */
+  | { readonly code: 'fenced' | 'copies-differ'; readonly application: string }
   /** The release that should run cannot be activated. */
   | { readonly code: 'release-not-applied'; readonly application: string; readonly problem: string }
 
@@ -15,6 +17,27 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     description: ({ node, application, release }) =>
       say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait`,
     next: ({ application }) => deployAgain(application),
+  },
+  fenced: {
+    topic: 'host',
+    severity: 'warning',
+    subject: ({ application }) => application,
+    summary: ({ node, application }) => say`A restore has stopped ${application} on ${node}`,
+    description: ({ node, application }) =>
+      say`a restore has stopped ${application} on ${node}, which keeps its files`,
+    next: ({ application }) => say`Deploy ${application} from its folder`,
+  },
+  'copies-differ': {
+    topic: 'host',
+    severity: 'warning',
+    subject: ({ application }) => application,
+    summary: ({ node, application }) => say`${node} has another copy of the data of ${application}`,
+    description: ({ node, application }) =>
+      say`the data of ${application} went on elsewhere while ${node} was away, so the copies differ. ${node} has stopped that application. It keeps its files, with all writes since its last backup`,
+    next: ({ application }) => [
+      say`Deploy ${application} from its folder. Nothing merges the copies. To find those files`,
+      shell`muster volumes ${application}`,
+    ],
   },
   'release-not-applied': {
     topic: 'host',

@@ -1,5 +1,6 @@
 /** Says what the loss of one host would cost. That is no fault: one host is a fair choice. Pure. */
-import { groupBy, hostOf, joinNames } from '../../base/tools/index.ts'
+import { formatCount, groupBy, hostOf, joinNames } from '../../base/tools/index.ts'
+import type { VolumeReport } from '../../cluster/api/index.ts'
 import type { Release } from './schema.ts'
 
 const NAMED_MAX = 5
@@ -7,14 +8,18 @@ const NAMED_MAX = 5
 interface Loss {
   readonly host: string
   readonly what: string
-  readonly effect: keyof typeof EFFECTS
+  readonly effect: string
+}
+
+interface Copies {
+  readonly volumes: readonly VolumeReport[]
+  readonly nowMs: number
 }
 
 const EFFECTS = {
   down: 'down',
   entry: 'down, because no other host is a balancer',
   dns: 'down until you change DNS, unless a balancer in front steps in. balancer.failover.hook does that for you',
-  data: 'down until you restore a backup',
 }
 
 /**
@@ -22,19 +27,30 @@ const EFFECTS = {
  * @param releases maps each application to its active release
  * @param hasFailover true if the balancers share an address, or have a hook
  */
-export function singlePointsOf(releases: ReadonlyMap<string, Release>, hasFailover: boolean): string[] {
-  const losses = [...releases].flatMap(([name, release]) => lossesOf(name, release, hasFailover))
+export function singlePointsOf(
+  releases: ReadonlyMap<string, Release>,
+  hasFailover: boolean,
+  copies: Copies,
+): string[] {
+  const losses = [...releases].flatMap(([name, release]) =>
+    lossesOf(name, release, hasFailover, copies),
+  )
   return [...groupBy(losses, ({ host }) => host)].map(([host, own]) => {
     const parts = [...groupBy(own, ({ effect }) => effect)].map(([effect, same]) => {
       const names = same.map(({ what }) => what)
       const shown = names.length > NAMED_MAX ? [...names.slice(0, NAMED_MAX - 1), 'others'] : names
-      return `${joinNames(shown)} ${names.length > 1 ? 'are' : 'is'} ${EFFECTS[effect]}`
+      return `${joinNames(shown)} ${names.length > 1 ? 'are' : 'is'} ${effect}`
     })
     return `if ${host} dies, ${parts.join('; ')}`
   })
 }
 
-function lossesOf(application: string, release: Release, hasFailover: boolean): Loss[] {
+function lossesOf(
+  application: string,
+  release: Release,
+  hasFailover: boolean,
+  { volumes, nowMs }: Copies,
+): Loss[] {
   const { origin, hosts: ips = {}, balancers = [] } = release
   const all = Object.keys(ips)
   const { services = [] } = origin ?? {}
@@ -42,9 +58,21 @@ function lossesOf(application: string, release: Release, hasFailover: boolean): 
   const alone = services.flatMap(({ name, hosts = all, hasVolumes }): Loss[] => {
     const [host, ...others] = hosts
     if (host === undefined || others.length > 0 || (all.length === 1 && !hasVolumes)) return []
-    return [{ host, what: `${name} of ${application}`, effect: hasVolumes ? 'data' : 'down' }]
+    return [
+      {
+        host,
+        what: `${name} of ${application}`,
+        effect: costOf(
+          name,
+          release,
+          volumes.filter(each => each.application === application),
+          nowMs,
+        ),
+      },
+    ]
   })
-  if (all.length === 1) return [{ host: all[0] ?? '', what: application, effect: 'down' }, ...alone]
+  if (all.length === 1)
+    return [{ host: all[0] ?? '', what: application, effect: EFFECTS.down }, ...alone]
   const [domain] = services.flatMap(({ written }) => written.domains ?? [])
   const name = domain && hostOf(domain)
   const what = name === '*' ? application : name
@@ -52,7 +80,23 @@ function lossesOf(application: string, release: Release, hasFailover: boolean): 
   if (what === undefined || entries.length === 0 || (entries.length > 1 && hasFailover)) return alone
   const entry: Loss =
     entries.length === 1
-      ? { host: entries[0] ?? '', what, effect: 'entry' }
-      : { host: 'the balancer that DNS leads to', what, effect: 'dns' }
+      ? { host: entries[0] ?? '', what, effect: EFFECTS.entry }
+      : { host: 'the balancer that DNS leads to', what, effect: EFFECTS.dns }
   return [entry, ...alone]
+}
+
+function costOf(
+  service: string,
+  { volumes = [] }: Release,
+  reports: readonly VolumeReport[],
+  nowMs: number,
+): string {
+  const times = volumes
+    .filter(({ users }) => users.some(user => user.service === service))
+    .map(({ name, host }) => reports.find(each => each.name === name && each.host === host))
+    .map(report => Math.max(report?.copyMs ?? 0, report?.offsiteMs ?? 0))
+  if (times.length === 0) return EFFECTS.down
+  if (times.includes(0)) return 'down, with data that has no copy elsewhere yet'
+  const minutes = Math.max(1, Math.ceil((nowMs - Math.min(...times)) / 60_000))
+  return `down until you restore a backup, which lacks the last ${formatCount(minutes, 'minute')} now`
 }

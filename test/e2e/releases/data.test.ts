@@ -138,8 +138,8 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   expect(aside(2)).toMatch(/^\S+\/stray.txt:x\n$/)
 
   const status = await muster(0, 'status')
-  expect(status).toMatch(new RegExp(`^DATA_DIR +${fleet.tier.ip(2)} .* used by web$`, 'm'))
-  const [folder = ''] = /^aside\S+(?= .* set aside$)/m.exec(status) ?? []
+  expect(status).toMatch(new RegExp(`^DATA_DIR +${fleet.tier.ip(2)} .* used by web `, 'm'))
+  const [folder = ''] = /^aside\S+(?= .* set aside *$)/m.exec(status) ?? []
   await muster(0, 'volumes', '--delete', folder, '--host', fleet.tier.ip(1), '--yes')
   expect(() => aside(1)).toThrow()
   expect(await muster(2, 'volumes', '--delete', 'DATA_DIR', '--yes')).toContain('web uses DATA_DIR')
@@ -285,10 +285,14 @@ test('a volume outlasts a removal, and only the command for that deletes it', as
   expect(await deploy({ db }, 2)).toContain('is gone')
 })
 
-test('a volume that gets the right path also gets what its server has had only in memory', async () => {
-  const { deploy } = application('queue')
-  const db = { image: 'redis:1', port: 80, volumes: ['data:/var/lib/redis'], ...onSecond() }
+test('a volume that gets the right path also gets what its server has had only in memory; a backup pauses that server', async () => {
+  const { deploy, muster } = application('queue')
+  const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
   await deploy({ db })
-  await deploy({ db: { ...db, volumes: ['data:/data'] } }, 0, '--restart', 'db')
-  expect(rowsOf('queue_data')).toBe('saved')
+  await deploy({ db: { ...db, volumes: ['jobs:/data'] } }, 0, '--restart', 'db')
+  expect(rowsOf('queue_jobs')).toBe('saved')
+
+  await muster(0, 'backup')
+  const events = await engines.docker(2, 'events', '--since=5m', '--until=0s', '--format={{.Status}}')
+  expect(events).toMatch(/^pause\n[^]*^unpause$/m)
 })

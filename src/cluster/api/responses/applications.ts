@@ -11,6 +11,7 @@ export const ApplicationDeploy = z.object({
   user: text,
   atMs: integer,
   keepsDatabases: boolean.optional().describe('It is a rollback, which changes no database.'),
+  databases: text.optional().describe('The release whose databases run after a restore or an upgrade.'),
   isLeft: boolean.optional().describe('A rollback has left this release.'),
 })
 export type ApplicationDeploy = Infer<typeof ApplicationDeploy>
@@ -32,6 +33,9 @@ export const ApplicationReport = z
       .optional()
       .describe('The last complete deploy, as the shared state has it.'),
     isOutdated: boolean.describe('This host has missed a deploy.'),
+    isFenced: boolean
+      .optional()
+      .describe('Another host has taken over its data, so it runs no service here.'),
     problem: text.optional().describe('Why the release that should run is not active.'),
   })
   .describe('An application on one host.')
@@ -79,3 +83,17 @@ export const ReportService = z
   })
   .describe('A service of the active release.')
 export type ReportService = Infer<typeof ReportService>
+
+export const VolumeReport = z
+  .object({
+    application: text,
+    name: text,
+    host: text.describe("Its name in the application's file."),
+    snapshotMs: integer
+      .optional()
+      .describe('The snapshot on its own host has all writes before this time.'),
+    copyMs: integer.optional().describe('The same for the copy on another host.'),
+    offsiteMs: integer.optional().describe('The same for `backup.repository`.'),
+  })
+  .describe('A volume that is in use, and its backups.')
+export type VolumeReport = Infer<typeof VolumeReport>

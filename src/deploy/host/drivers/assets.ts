@@ -12,9 +12,9 @@ import {
   renameSync,
   chmodSync,
 } from 'node:fs'
+import { run } from '../../../base/tools/index.ts'
 import { type AssetsPlan, HASHED } from '../../../application/index.ts'
 import { remove } from './disk.ts'
-import { run } from '../../protocol/drivers/programs.ts'
 import { isFile, listFolder, type LocalTree } from '../../protocol/drivers/tree.ts'
 import { runInLayer } from './writable-layers.ts'
 

@@ -7,6 +7,10 @@ import {
   type Account,
   OOM_SCORES,
   poll,
+  ProgramError,
+  run,
+  type RunOptions,
+  scriptCommand,
   systemClock,
   systemProgram,
   waitForLock,
@@ -19,8 +23,6 @@ import {
   type ServiceSpec,
 } from '../../../host/supervisor/index.ts'
 import { killInLayers } from '../../../replicas/applications/index.ts'
-import { scriptCommand } from '../../protocol/drivers/own-files.ts'
-import { ProgramError, run, type RunOptions } from '../../protocol/drivers/programs.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 import { type Disk, remove } from './disk.ts'
 

@@ -1,5 +1,5 @@
 /** The only code that deletes a volume. No route of an agent leads here, so the cluster key is not enough. */
-import { printable, UsageError } from '../../../base/tools/index.ts'
+import { poll, printable, run, UsageError } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import { databasePathsOf, listContainers, sizeOf } from '../../../host/supervisor/index.ts'
 import {
@@ -13,7 +13,7 @@ import {
 } from '../../../replicas/applications/index.ts'
 import type { StoredVolume } from '../../../replicas/applications/responses.ts'
 import { pathsOf } from '../../../replicas/applications/schema.ts'
-import { run } from '../../protocol/drivers/programs.ts'
+import { Repository } from '../../../replicas/backups/index.ts'
 import { remove } from './disk.ts'
 import { HostData } from './host-data.ts'
 
@@ -58,6 +58,10 @@ export async function deleteVolume({
   assertUnused(volume, data) // a deploy may have come meanwhile
   const { folder } = pathsOf(stateDir, application)
   if (volume.state === 'aside') return await remove(`${folder}/${name}`)
+  if (volume.state === 'backups') {
+    using _lock = await poll(() => new Repository(stateDir, application).lock(), { pauseMs: 300 })
+    return await remove(`${folder}/${name}`)
+  }
   const source = sourceOf(stateDir, application, name)
   if (name === DATA_DIR) await run(['find', '-H', source, '-xdev', '-mindepth', '1', '-delete'])
   else await deleteInEngine(source, data, onLine)

@@ -1,8 +1,7 @@
 /** The disk of a host, as a deploy uses it. */
 import { existsSync, lstatSync, readdirSync, rmSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { formatBytes, temporaryStorageOf } from '../../../base/tools/index.ts'
-import { run, succeeds } from '../../protocol/drivers/programs.ts'
+import { formatBytes, run, succeeds, temporaryStorageOf } from '../../../base/tools/index.ts'
 
 /** A deploy leaves this much free. On a disk that is nearly full, it leaves half, so a small repair still fits. */
 const RESERVE = { bytes: 512 * 2 ** 20, bytesMin: 16 * 2 ** 20 }
@@ -18,12 +17,14 @@ const RECENT_MS = 3_600_000
 /** Keeps one deploy from taking the last free space. Databases and logs need it. */
 export class Disk {
   readonly #folder: string
+  readonly #subject: string
   readonly #ballast: string
   readonly #reserve: number
   #freed = { bytes: 0, inodes: 0 }
 
   /** @param folder has all applications. It may not exist yet */
-  constructor(folder: string) {
+  constructor(folder: string, subject = 'the release') {
+    this.#subject = subject
     this.#folder = existsSync(folder) ? folder : dirname(folder)
     this.#ballast = `${folder}/${BALLAST.name}`
     this.#reserve = Math.max(RESERVE.bytesMin, Math.min(RESERVE.bytes, this.#free() / 2))
@@ -98,7 +99,7 @@ export class Disk {
 
   #error(problem: string): Error {
     return new Error(
-      `the disk is too full: the release ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for what runs there. Free some space, or send less`,
+      `the disk is too full: ${this.#subject} ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for what runs there. Free some space, or send less`,
     )
   }
 }

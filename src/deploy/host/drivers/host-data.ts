@@ -2,7 +2,7 @@
 import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { DockerClient, type InspectedContainer } from '../../../base/docker/index.ts'
-import { messageOf, writeFileAtomic } from '../../../base/tools/index.ts'
+import { messageOf, run, scriptText, succeeds, writeFileAtomic } from '../../../base/tools/index.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
 import {
   anonymousVolumesOf,
@@ -17,23 +17,32 @@ import {
   mountsOf,
   readDatabaseState,
   removeContainer,
+  sizeOf,
   type WrittenPath,
 } from '../../../host/supervisor/index.ts'
 import {
   containersOf,
-  type DataPlace,
+  DATA_DIR,
+  databasesOf,
   dataOfContainer,
   dataOfLayer,
+  type DataPlace,
   lastLayerOf,
   type NamedByService,
   PROCESSES,
+  readReleaseIfAny,
+  readSaved,
   readVolumes,
   serviceOfReplica,
   sourceOf,
 } from '../../../replicas/applications/index.ts'
-import { pathsOf, type Release, type ReleasedService } from '../../../replicas/applications/schema.ts'
-import { scriptText } from '../../protocol/drivers/own-files.ts'
-import { run, succeeds } from '../../protocol/drivers/programs.ts'
+import {
+  pathsOf,
+  type Release,
+  type ReleasedService,
+  userOf,
+} from '../../../replicas/applications/schema.ts'
+import { serverOn } from '../../../replicas/backups/index.ts'
 import type { Move, RequestFor } from '../../protocol/operations.ts'
 import type { Agent } from '../../protocol/survey.ts'
 import { remove } from './disk.ts'
@@ -53,22 +62,26 @@ export class HostData implements DataPlace {
   readonly stateDir: string
   readonly application: string
   readonly engine: DockerClient
-  readonly #socket: string
+  readonly socket: string
   readonly #paths: ReturnType<typeof pathsOf>
 
   constructor(stateDir: string, application: string, dockerSocket = '/var/run/docker.sock') {
     this.stateDir = stateDir
     this.application = application
     this.engine = new DockerClient(dockerSocket)
-    this.#socket = dockerSocket
+    this.socket = dockerSocket
     this.#paths = pathsOf(stateDir, application)
   }
 
   /**
    * Looks at the remembered volumes, and at those of the next release. One that cannot be asked for is left out.
    * @param next maps each volume to the images of its databases
+   * @param counted the volumes whose size is needed
    */
-  async findVolumes(next: Readonly<Record<string, readonly string[]>>): Promise<Agent['found']> {
+  async findVolumes(
+    next: Readonly<Record<string, readonly string[]>>,
+    counted: readonly string[] = [],
+  ): Promise<Agent['found']> {
     const found: Agent['found'] = {}
     const remembered = readVolumes(this.stateDir, this.application).volumes.map(({ name }) => name)
     for (const name of new Set([...remembered, ...Object.keys(next)])) {
@@ -89,9 +102,36 @@ export class HostData implements DataPlace {
         isLost: (hadFiles && isEmpty && !mustRestore) || !exists,
         lacksBytes: isNewImage && folder ? await missingRoomFor(folder, this.#paths.folder) : 0,
         credentials,
+        bytes:
+          folder && counted.includes(name)
+            ? [await sizeOf(folder, 'bytes')].find(Number.isFinite)
+            : undefined,
+        postgresMajor:
+          isNewImage && folder && !mustRestore && this.formerServerOn(source)
+            ? await postgresMajorIn(folder)
+            : undefined,
       }
     }
     return found
+  }
+
+  /** Returns the database server that has last run on a volume, also while the application is stopped. */
+  formerServerOn(source: string): ReleasedService | undefined {
+    const read = (id: string) =>
+      readReleaseIfAny(this.stateDir, this.application, id) ?? {
+        databases: [],
+        settings: { services: {} },
+      }
+    return serverOn(
+      source,
+      Object.values(databasesOf(readSaved(this.stateDir, this.application), read).settings.services),
+    )
+  }
+
+  /** Stops the application's containers in order, without its agent. @throws the engine's errors */
+  async stopContainers(): Promise<void> {
+    for (const { Id, State } of [...(await containersOf(this)).values()].flat())
+      if (State.Running) await this.engine.tell('POST', `/containers/${Id}/stop`, { query: { t: 30 } })
   }
 
   /** Saves the table of volumes, so that it outlasts the releases from which it was read. */
@@ -103,6 +143,9 @@ export class HostData implements DataPlace {
   /** Makes the volumes of a release, and passes the operator's word on to the supervisor. */
   async prepare({ release, mayBeEmpty = [], withoutCopy = [] }: RequestFor<'store'>): Promise<void> {
     await this.remember()
+    const user = userOf(this.application)
+    if (mayBeEmpty.includes(DATA_DIR))
+      await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, this.#paths.data])
     for (const service of Object.values(release.settings.services))
       for (const { source } of mountsOf(service)) {
         const isIn = (names: readonly string[]) => names.some(name => this.#sourceOf(name) === source)
@@ -275,7 +318,7 @@ export class HostData implements DataPlace {
   async #copyOut({ Id }: InspectedContainer, path: string, folder: string): Promise<void> {
     const script =
       'set -o pipefail; mkdir -p "$2" && docker --host "$0" cp "$1" - | tar -C "$2" -x --numeric-owner'
-    await run(['bash', '-c', script, `unix://${this.#socket}`, `${Id}:${path}`, folder], {
+    await run(['bash', '-c', script, `unix://${this.socket}`, `${Id}:${path}`, folder], {
       failure: `cannot copy ${path}:`,
     })
   }
@@ -292,6 +335,14 @@ export class HostData implements DataPlace {
   #sourceOf(volume: string): string {
     return sourceOf(this.stateDir, this.application, volume)
   }
+}
+
+/** Undefined unless the folder has one database. `dd` neither follows a link nor waits for a pipe. */
+async function postgresMajorIn(folder: string): Promise<number | undefined> {
+  const read = ['-execdir', '/bin/dd', 'if={}', 'iflag=nofollow,nonblock', 'count=1', ';']
+  const tests = ['-maxdepth', '3', '-name', 'base', '-prune', '-o', '-name', 'PG_VERSION']
+  const text = await run(['find', '-H', folder, ...tests, ...read]).catch(() => '')
+  return /^\d\d?(\.\d)?\n$/.test(text) ? Number.parseInt(text, 10) : undefined
 }
 
 /** True if the last container of a replica can start again, or has a volume for its successor. */

@@ -14,6 +14,9 @@ import {
   findAccount,
   JobQueue,
   messageOf,
+  run,
+  type RunOptions,
+  succeeds,
   sumOf,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
@@ -40,8 +43,8 @@ import { HostData, type Leaving } from './host-data.ts'
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
 import { BUILD_LABEL, killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'
-import { run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
 import { copyTree, listFolder, LocalTree, type TreeReceiver } from '../../protocol/drivers/tree.ts'
+import { Staging } from './staging.ts'
 import { partOf, TreeStore } from './tree-store.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
 
@@ -59,6 +62,7 @@ export class HostFiles {
   readonly paths: ReturnType<typeof pathsOf>
   readonly trees: TreeStore
   readonly data: HostData
+  readonly staging: Staging
   readonly #stateDir: string
   readonly #application: string
   readonly #disk: Disk
@@ -72,6 +76,7 @@ export class HostFiles {
 
   constructor(stateDir: string, application: string, dockerSocket?: string) {
     this.data = new HostData(stateDir, application, dockerSocket)
+    this.staging = new Staging(this.data)
     this.paths = pathsOf(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
@@ -211,6 +216,19 @@ export class HostFiles {
     if (sessions !== undefined) await remove(sessions)
   }
 
+  /** Keeps the agent from running the services of the complete deploy. */
+  async setFence(isFenced: boolean): Promise<void> {
+    if (!isFenced) return await remove(this.paths.fence)
+    this.#disk.freeBallast()
+    await writeFileAtomic(this.paths.fence, String(this.#saved().complete[0]?.number))
+  }
+
+  /** Ends all that can write, without the agent. */
+  async stopWriters(): Promise<void> {
+    if (this.#hasContainers()) await this.data.stopContainers()
+    await killAll(this.#application, this.#user())
+  }
+
   /** Deletes the caches of the builds. */
   async forgetBuilds({ signal }: Work): Promise<void> {
     using _lock = await lockBuild(this.paths.layer('build'), signal)
@@ -220,6 +238,7 @@ export class HostFiles {
   /** Removes what a deploy has left that has failed, or whose laptop is gone. */
   async close(): Promise<void> {
     this.#thaw()
+    await this.staging.close()
     await this.trees.removeUnfinished()
     if (this.#mustPrune) await this.prune()
     if (this.#isPrepared) await this.#disk.fillBallast()

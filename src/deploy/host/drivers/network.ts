@@ -10,13 +10,14 @@ import {
   hasProgram,
   ipFromBytes,
   poll,
+  run,
+  scriptText,
   shell,
   stableIpv6s,
+  succeeds,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import { GOSSIP_PORT, ownIps } from '../../../init/index.ts'
-import { scriptText } from '../../protocol/drivers/own-files.ts'
-import { run, succeeds } from '../../protocol/drivers/programs.ts'
 import type { Survey } from '../../protocol/survey.ts'
 import { endpointOf, subnetOf, TUNNEL, Tunnel } from '../../protocol/tunnel.ts'
 

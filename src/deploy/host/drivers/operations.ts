@@ -9,6 +9,7 @@ import {
   sharedAddresses,
 } from '../../../balancer/vip/schema.ts'
 import {
+  messageOf,
   parseHostPort,
   poll,
   startUnit,
@@ -28,6 +29,7 @@ import {
   stopIdleHaproxy,
   waitForStart,
 } from '../../../init/index.ts'
+import { checkOffsite, listSnapshots, Repository } from '../../../replicas/backups/index.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { applicationOf, isBalancer, shortNameOf } from '../../../cluster/tags/tags.ts'
 import {
@@ -54,8 +56,7 @@ import {
   observeNetwork,
 } from './network.ts'
 import { demote, promote, readJoinList, setJoinList } from './role.ts'
-import { ownDigest } from '../../protocol/drivers/own-files.ts'
-import { INSTALL_LOCK } from '../../protocol/drivers/programs.ts'
+import { INSTALL_LOCK, ownDigest } from '../../protocol/drivers/own-files.ts'
 import { sentenceFor } from '../../../init/sentences.ts'
 
 export interface OperationContext {
@@ -80,10 +81,17 @@ export class HostState {
     this.#socket = socket
   }
 
-  async files(): Promise<HostFiles> {
+  /** @param usualDir counts if no agent answers */
+  async files(usualDir?: string): Promise<HostFiles> {
     const [application, socket] = [this.#application, this.#socket]
     if (this.#files !== undefined) return this.#files
-    const { stateDir, dockerSocket } = await hostOf({ application, socket })
+    const { stateDir, dockerSocket } =
+      usualDir === undefined
+        ? await hostOf({ application, socket })
+        : await hostOf({ application, socket }, AbortSignal.timeout(SILENT_MS)).catch(() => ({
+            stateDir: usualDir,
+            dockerSocket: undefined,
+          }))
     return (this.#files ??= new HostFiles(stateDir, application, dockerSocket))
   }
 
@@ -95,6 +103,8 @@ export class HostState {
 const FOLLOW_WAIT_MS = 5_000
 /** An intruder can draw a stop out. After this time, the processes are killed. */
 const CLEAN_STOP_MS = 15_000
+/** After this time, an agent counts as frozen. */
+const SILENT_MS = 5_000
 const AGENT_WAIT_MS = 60_000
 
 type Result<Name extends Operation> =
@@ -151,9 +161,45 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     return { outcomes: await Promise.all(waits) }
   },
   vacate,
-  async prune(_, { host, application, onLine }) {
+  async setBackups({ settings, checks }, { host, application, signal, onLine }) {
+    if (checks && settings.offsite) {
+      await checkOffsite(settings.offsite, signal).catch((cause: unknown) => {
+        throw new Error(
+          `cannot use backup.repository. Check it, backup.password and backup.env: ${messageOf(cause)}`,
+          { cause },
+        )
+      })
+      onLine('backup.repository has passed its check')
+    }
+    await new Repository((await host.files()).data.stateDir, application).writeSettings(settings)
+  },
+  listOffsite: async ({ offsite }, { application, signal }) => ({
+    snapshots: await listSnapshots(offsite, application, signal),
+  }),
+  async ownVolumes({ stateDir }, { host, application }) {
+    const { data } = await host.files(stateDir)
+    const [{ volumes, deploy }, found] = [
+      readVolumes(data.stateDir, application),
+      await data.findVolumes({}),
+    ]
+    return { volumes: volumes.filter(each => each.deploy === deploy && found[each.name]?.hasFiles) }
+  },
+  fence,
+  checkTransfer: async (request, context) =>
+    (await context.host.files()).staging.check(request, context),
+  stage: async (request, context) => (await context.host.files()).staging.stage(request, context),
+  beginRead: async (request, { host }) => (await host.files()).staging.beginRead(request),
+  readArchive: async (_, { host }) => ({ payload: await (await host.files()).staging.read() }),
+  beginWrite: async (request, context) =>
+    (await context.host.files()).staging.beginWrite(request, context),
+  writeArchive: async ({ payload }, { host }) => (await host.files()).staging.write(payload),
+  load: async (request, context) => (await context.host.files()).staging.load(request, context),
+  swap: async (request, context) => (await context.host.files()).staging.swap(request, context),
+  unstage: async (_, { host, onLine }) => (await host.files()).staging.close(onLine),
+  async prune(_, { host, application, onLine, signal }) {
     const files = await host.files()
     await files.prune(onLine)
+    await files.staging.sweep({ onLine, signal })
     return {
       upgraded: Object.keys(readSaved(files.data.stateDir, application).upgraded ?? {}).map(
         shortNameOf,
@@ -189,6 +235,10 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
   const releases = host.application.complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
+  await files.staging.recover()
+  const repository = new Repository(stateDir, application)
+  const snapshots = await repository.list(context.signal).catch(() => [])
+  const counted = next?.backedUp.filter(name => snapshots.every(({ volume }) => volume !== name))
   const agent = {
     ...host,
     wallMs: Date.now(),
@@ -200,8 +250,14 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     running: readRunning(stateDir, application),
     volumes: readVolumes(stateDir, application),
     otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
-    found: next ? await files.data.findVolumes(next.volumes) : {},
+    found: next ? await files.data.findVolumes(next.volumes, counted) : {},
     written: next ? await findWrittenFiles(files.data, next.named) : [],
+    backups: {
+      password: repository.password,
+      settings: repository.readSettings(),
+      snapshots,
+      replaced: files.staging.replaced(),
+    },
     joinList: readJoinList(),
     members: members.map(({ name, address, status, tags }) => ({
       name,
@@ -283,6 +339,28 @@ async function vacate(
   await files.vacate({ moves, named, onLine })
 }
 
+/** An agent that answers must have seen the fence, or it would start the services again. */
+async function fence(
+  { stateDir, isFenced }: RequestFor<'fence'>,
+  context: OperationContext,
+): Promise<void> {
+  const { application, socket, host, onLine } = context
+  const files = await host.files(stateDir)
+  await files.setFence(isFenced)
+  if (!isFenced) return
+  const hasStopped = async () => {
+    const status = await apiRequest(socket, 'GET /v1/status', {}, AbortSignal.timeout(SILENT_MS)).catch(
+      () => undefined,
+    )
+    return (status?.services ?? []).every(({ name }) => applicationOf(name) !== application)
+  }
+  await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS })
+  await files.stopWriters()
+  if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: AGENT_WAIT_MS })))
+    throw new Error(`its agent does not stop ${application}. Stop that agent, and try again`)
+  onLine(`stopped ${application} here`)
+}
+
 async function follow({ id, node }: RequestFor<'follow'>, context: OperationContext) {
   const { application: service, socket, signal, onReport } = context
   for (let after = 0; ; ) {
@@ -301,8 +379,11 @@ async function follow({ id, node }: RequestFor<'follow'>, context: OperationCont
   }
 }
 
-function hostOf({ socket, application }: Pick<OperationContext, 'socket' | 'application'>) {
-  return apiRequest(socket, 'GET /internal/application', { application })
+function hostOf(
+  { socket, application }: Pick<OperationContext, 'socket' | 'application'>,
+  signal?: AbortSignal,
+) {
+  return apiRequest(socket, 'GET /internal/application', { application }, signal)
 }
 
 /** Lets a new or changed hook check its token and its names. @throws with the hook's last line */

@@ -13,10 +13,9 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { type Account, groupBy, hasCode, identify, sumOf } from '../../../base/tools/index.ts'
+import { type Account, groupBy, hasCode, identify, run, sumOf } from '../../../base/tools/index.ts'
 import { type pathsOf, TreeName } from '../../../replicas/applications/schema.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
-import { run } from '../../protocol/drivers/programs.ts'
 import {
   batchesOf,
   decompress,

@@ -12,7 +12,15 @@ import {
   symlinkSync,
 } from 'node:fs'
 import { basename, dirname } from 'node:path'
-import { type Account, sumOf, systemProgram } from '../../../base/tools/index.ts'
+import {
+  type Account,
+  run,
+  type RunOptions,
+  scriptCommand,
+  succeeds,
+  sumOf,
+  systemProgram,
+} from '../../../base/tools/index.ts'
 import {
   commandFor,
   LAYER_GIDS,
@@ -22,9 +30,7 @@ import {
 } from '../../../host/supervisor/index.ts'
 import { gidsInUse } from '../../../replicas/applications/index.ts'
 import type { pathsOf } from '../../../replicas/applications/schema.ts'
-import { scriptCommand } from '../../protocol/drivers/own-files.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
-import { run, type RunOptions, succeeds } from '../../protocol/drivers/programs.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 
 /** The folder of a layer is called `ID.TIME`, and the link `ID` leads to the newest. */

@@ -1,15 +1,11 @@
 /** The files of this installation of Muster, which `muster deploy` sends to the hosts. */
 import { createHash } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { readdirSync, readFileSync } from 'node:fs'
+import { ownFolder, scriptText } from '../../../base/tools/index.ts'
 import type { ServerFiles } from '../../../application/index.ts'
 
-/** Returns the folder that has `bin/`, `dist/` and `packaging/`. It is above this module, in the source and in the bundle. */
-export function ownFolder(): string {
-  let folder = import.meta.dirname
-  while (folder !== dirname(folder) && !existsSync(`${folder}/bin/muster`)) folder = dirname(folder)
-  return folder
-}
+/** The lock of whoever installs packages on a host, or sets it up. The scripts in `packaging` take it, too. */
+export const INSTALL_LOCK = '/run/muster-install.lock'
 
 /** Tells two builds of one version apart. The main file names all others by their hashes. */
 export function ownDigest(): string {
@@ -19,17 +15,6 @@ export function ownDigest(): string {
     .update(scripts.join(''))
     .digest('hex')
     .slice(0, 12)
-}
-
-/** Returns the text of a file in `packaging/scripts`. */
-export function scriptText(name: string): string {
-  return readFileSync(`${ownFolder()}/packaging/scripts/${name}`, 'utf8')
-}
-
-/** Returns a command that has the whole text of a script. So it also runs where the file is missing, or cannot be read. */
-export function scriptCommand(name: string, ...args: readonly string[]): string[] {
-  const text = scriptText(name)
-  return [text.startsWith('#!/bin/bash') ? '/bin/bash' : '/bin/sh', '-c', text, name, ...args]
 }
 
 export function readServerFiles(): ServerFiles {

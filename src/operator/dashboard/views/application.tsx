@@ -1,4 +1,4 @@
-/** The parts that only an application's page has: its services, its log and its deploys. */
+/** The parts that only an application's page has: its services, its volumes, its log and its deploys. */
 import { useSignal } from '@preact/signals'
 import type {
   ApplicationStatus,
@@ -7,6 +7,7 @@ import type {
   ScheduleReport,
 } from '../../../cluster/api/index.ts'
 import {
+  backupText,
   deployOrigin,
   deployTitle,
   lastRunText,
@@ -59,8 +60,26 @@ export function Services() {
           </div>
         ))}
       </section>
+      <Volumes {...response} />
       <ServiceLog {...response} />
     </>
+  )
+}
+
+function Volumes({ backups = [] }: ApplicationStatus) {
+  if (backups.length === 0) return null
+  return (
+    <section class="services">
+      <h2>Volumes</h2>
+      {backups.map(volume => (
+        <div key={volume.name + volume.host}>
+          <b>{volume.name}</b>
+          <p>
+            {volume.host} <small>Last backup: {backupText(volume, shownMs.value)}</small>
+          </p>
+        </div>
+      ))}
+    </section>
   )
 }
 

@@ -465,6 +465,37 @@ const SITUATIONS: readonly Situation[] = [
     raised({ code: 'run-failed', service: 'backup', kind: 'missed', atMs: 0 }),
     ['1970-01-01 00:00:00 UTC', 'muster run backup'],
   ],
+  ['fenced warning', raised({ code: 'fenced', application: 'shop' }), ['shop', 'keeps its files']],
+  [
+    'copies-differ warning',
+    raised({ code: 'copies-differ', application: 'shop' }),
+    ['copies differ', 'muster volumes shop'],
+  ],
+  [
+    'backup-late warning',
+    raised({ code: 'backup-late', application: 'shop', volume: 'data', place: 'web-2', atMs: 1_000 }),
+    ['web-2 since 1970', 'muster backup shop'],
+  ],
+  [
+    'backup-failed warning',
+    raised({ code: 'backup-failed', application: 'shop', task: 'snapshot of data', problem: 'denied' }),
+    ['snapshot of data', 'denied'],
+  ],
+  [
+    'backup-no-room warning',
+    raised({ code: 'backup-no-room', application: 'shop' }),
+    ['a quarter', 'backup.exclude'],
+  ],
+  [
+    'backup-damaged warning',
+    raised({ code: 'backup-damaged', application: 'shop', problem: 'bad pack' }),
+    ['bad pack', '--delete backups/restic'],
+  ],
+  [
+    'data-host-silent warning',
+    raised({ code: 'data-host-silent', application: 'shop', host: 'db-1', atMs: 1_000 }),
+    ['a copy from 1970', 'muster restore shop --from db-1'],
+  ],
   ['no alert', node({}), ['lb-1', '2 of 2 servers', 'HAProxy 2.6.12', '4 members']],
   ['name-clash warning', raised(CLASH), ['lb-1', '10.0.0.9:7946']],
   [

@@ -13,6 +13,7 @@ import {
   type ReportService,
   type ScheduleReport,
   summaryOf,
+  type VolumeReport,
 } from '../../../cluster/api/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Scope } from '../../../base/tools/index.ts'
@@ -29,6 +30,7 @@ interface ApplicationListDeps {
   readonly eventLog: Pick<EventLog, 'read' | 'listeners'>
   readonly reports: () => readonly ApplicationReport[]
   readonly schedules: () => readonly ScheduleReport[]
+  readonly volumes: () => readonly VolumeReport[]
   /** @throws if the file cannot be read */
   readonly readRelease: (application: string, id: string) => Release
   readonly ports: () => {
@@ -72,6 +74,8 @@ export class ApplicationList {
     const application = own && this.#describe(own)
     if (own === undefined || application === undefined)
       throw new NotFoundError(`${report.node} has no such application`)
+    if (own.isFenced)
+      throw new NotFoundError(`${report.node} has missed a restore of it. Ask another balancer`)
     const scope = { name, pools: application.pools, application: name }
     return {
       ...application,
@@ -79,6 +83,7 @@ export class ApplicationList {
       alerts: alertsIn(report, scope),
       recent: countsOf(traffic?.recent, application.pools),
       services: await this.#servicesOf(own, report.pools),
+      backups: this.#deps.volumes().filter(volume => volume.application === name),
       deploys: this.#deploysOf(own),
     }
   }

@@ -19,7 +19,14 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
-import { applicationsIn, noteWorkers, readRelease, savedOrNothing, upgradedBy } from './files.ts'
+import {
+  applicationsIn,
+  hasFence,
+  noteWorkers,
+  readRelease,
+  savedOrNothing,
+  upgradedBy,
+} from './files.ts'
 import { killLeftovers } from './leftovers.ts'
 import { domainsOf, type ReleaseSet, releasesOf, servicesOf } from '../release-set.ts'
 import {
@@ -33,6 +40,7 @@ import {
   SavedApplication,
 } from '../schema.ts'
 import type { ApplicationAlert } from '../sentences.ts'
+import { MovedVolumes } from './moved-volumes.ts'
 
 interface ApplicationsDeps {
   readonly clock: Clock
@@ -93,6 +101,7 @@ export function announceFirstDeploys(stateDir: string, tags: ApplicationsDeps['t
 export class Applications {
   readonly #deps: ApplicationsDeps
   readonly #inCluster: CompleteReleases
+  readonly #moved: MovedVolumes
   readonly #all = new Map<string, Application>()
   readonly #changes: Listeners
   /** The applications whose former releases may have left processes behind. */
@@ -102,6 +111,7 @@ export class Applications {
   constructor(deps: ApplicationsDeps) {
     this.#deps = deps
     this.#inCluster = new CompleteReleases(deps)
+    this.#moved = new MovedVolumes(deps)
     this.#changes = new Listeners('applications', deps.log)
     for (const name of applicationsIn(deps.stateDir)) this.#get(name)
   }
@@ -113,6 +123,13 @@ export class Applications {
       // A failure is in the application's alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
       if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
+      for (const {
+        name,
+        complete: [own],
+        inCluster,
+      } of signal.aborted ? [] : this.reports())
+        if (own && own.number === inCluster?.number)
+          await this.#moved.announce(name, own.number).catch(() => undefined)
     }
     scope.defer(this.#inCluster.onChange(() => void passes()))
     const { clock } = this.#deps
@@ -158,11 +175,20 @@ export class Applications {
   }
 
   alerts(): ApplicationAlert[] {
-    return this.reports().flatMap(({ name: application, complete, problem, isOutdated }) => {
-      if (problem !== undefined) return { code: 'release-not-applied', application, problem } as const
-      const release = complete[0] && releaseNameOf(complete[0].release)
-      return isOutdated && release ? ({ code: 'release-outdated', application, release } as const) : []
-    })
+    return this.reports().flatMap(
+      ({ name: application, complete, problem, isOutdated, isFenced }): ApplicationAlert | [] => {
+        if (problem !== undefined) return { code: 'release-not-applied', application, problem } as const
+        if (isFenced)
+          return {
+            code: hasFence(this.#deps.stateDir, application, complete[0]) ? 'fenced' : 'copies-differ',
+            application,
+          }
+        const release = complete[0] && releaseNameOf(complete[0].release)
+        return isOutdated && release
+          ? ({ code: 'release-outdated', application, release } as const)
+          : []
+      },
+    )
   }
 
   /** Returns the release set that would be active if a deploy were complete. */
@@ -281,6 +307,9 @@ export class Applications {
             Boolean(spec.application === name && endpoint && difference && now === 'ready'),
           ),
       upgradedBy: (offer, saved) => upgradedBy(stateDir, name, offer.release, saved),
+      isFenced: saved =>
+        hasFence(stateDir, name, saved.complete[0]) ||
+        this.#moved.hasLeft(name, serf.local().ip, saved, this.#inCluster.get(name)?.number ?? 0),
       save: saved => file.write(saved),
       apply: async (releaseSet, user) => {
         await this.#apply(name, releaseSet, user)

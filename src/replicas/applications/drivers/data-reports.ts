@@ -15,6 +15,7 @@ import { findWrittenFiles } from './written-files.ts'
 
 interface DataReportsDeps {
   readonly stateDir: string
+  readonly isFenced: (application: string) => boolean
   readonly engine: DockerClient
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly peers: Pick<Peers, 'askEach'>
@@ -94,7 +95,11 @@ export class DataReports {
         const bytes = await sizeOf(volume.folder, 'bytes', signal)
         return signal.aborted ? volume : { ...volume, bytes }
       }
-      const volumes = await findStoredVolumes(place, place.serf.local().ip, signal)
+      const volumes = (await findStoredVolumes(place, place.serf.local().ip, signal)).map(volume =>
+        volume.state === 'used' && place.isFenced(application)
+          ? { ...volume, state: 'unused' as const, usedBy: [] }
+          : volume,
+      )
       return await Promise.all(volumes.map(volume => queue.run(() => withSize(volume))))
     })
   }

@@ -124,8 +124,19 @@ export function savedReleaseSetOf(
       databases,
       ...(upgraded && { upgraded }),
       hasWorkers,
+      ...(hasFence(stateDir, application, complete[0]) && { isFenced: true }),
     }
   )
+}
+
+/** True if `muster restore` has stopped this deploy's services here. */
+export function hasFence(
+  stateDir: string,
+  application: string,
+  deploy: { number: number } | undefined,
+): boolean {
+  const { fence } = pathsOf(stateDir, application)
+  return existsSync(fence) && Number(readFileSync(fence, 'utf8')) === deploy?.number
 }
 
 /** @throws the system's error */

@@ -23,7 +23,7 @@ export async function findStoredVolumes(
   signal: AbortSignal,
 ): Promise<StoredVolume[]> {
   const { stateDir, application } = place
-  const { data, aside } = pathsOf(stateDir, application)
+  const { data, aside, repository } = pathsOf(stateDir, application)
   const known = readVolumes(stateDir, application).volumes.filter(volume => volume.ip === ip)
   const running = readRunning(stateDir, application)
   const [inEngine, hasData] = await Promise.all([engineFoldersOf(place, signal), hasFiles(data)])
@@ -46,6 +46,8 @@ export async function findStoredVolumes(
   })
   for (const name of existsSync(aside) ? readdirSync(aside).sort() : [])
     volumes.push({ name: `aside/${name}`, folder: `${aside}/${name}`, usedBy: [], state: 'aside' })
+  if (existsSync(repository))
+    volumes.push({ name: 'backups/restic', folder: repository, usedBy: [], state: 'backups' })
   return volumes
 }
 

@@ -227,14 +227,15 @@ export class VolumeGuard {
 export async function findVolume(
   engine: DockerClient,
   source: string,
-): Promise<{ exists: boolean; folder?: string; isEmpty: boolean }> {
+): Promise<{ exists: boolean; folder?: string; missingFolder?: string; isEmpty: boolean }> {
   const volume = source.startsWith('/')
     ? undefined
     : await engine.ask('GET', `/volumes/${source}`, InspectedVolume).catch(ignoreMissing)
   if (volume && (volume.Driver !== 'local' || Object.keys(volume.Options ?? {}).length > 0))
     return { exists: true, isEmpty: false }
   const folder = volume?.Mountpoint ?? source
-  if (!folder.startsWith('/') || !existsSync(folder)) return { exists: false, isEmpty: true }
+  if (!folder.startsWith('/')) return { exists: false, isEmpty: true }
+  if (!existsSync(folder)) return { exists: false, missingFolder: folder, isEmpty: true }
   return { exists: true, folder, isEmpty: !(await hasFiles(folder)) }
 }
 

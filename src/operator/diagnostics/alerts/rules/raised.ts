@@ -16,6 +16,7 @@ import {
   APPLICATION_ALERTS,
   type ApplicationAlert,
 } from '../../../../replicas/applications/sentences.ts'
+import { BACKUP_ALERTS, type BackupAlert } from '../../../../replicas/backups/sentences.ts'
 import { SCHEDULE_ALERTS, type ScheduleAlert } from '../../../../replicas/cron/sentences.ts'
 import { SINK_ALERTS, type SinkAlert } from './sinks.ts'
 
@@ -34,6 +35,7 @@ export type ModuleAlert =
   | ScalingAlert
   | ApplicationAlert
   | ScheduleAlert
+  | BackupAlert
   | SinkAlert
 
 export const RAISED_ALERTS = {
@@ -50,5 +52,6 @@ export const RAISED_ALERTS = {
   ...SCALING_ALERTS,
   ...APPLICATION_ALERTS,
   ...SCHEDULE_ALERTS,
+  ...BACKUP_ALERTS,
   ...SINK_ALERTS,
 }

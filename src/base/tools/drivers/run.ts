@@ -1,11 +1,12 @@
-/** Runs the programs of a deploy, on the laptop and on a host. */
+/** Runs the programs of a deploy and of a backup, which can take hours. */
 import { spawn, type SpawnOptions } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import type { Readable } from 'node:stream'
-import { hasCode, MusterError } from '../../../base/tools/index.ts'
+import { type Readable, Transform, type Writable } from 'node:stream'
+import { hasCode, MusterError } from '../errors.ts'
 
 const LAST_LINES_MAX = 20
+const LINE_BYTES_MAX = 2 ** 16
 /** A host or an application can write without end. */
 const OUTPUT_BYTES_MAX = 256 * 2 ** 20
 
@@ -29,6 +30,10 @@ export interface RunOptions extends Pick<SpawnOptions, 'cwd' | 'env'> {
   readonly onLine?: ((line: string) => unknown) | undefined
   /** Ends the program, with all that it has started. */
   readonly signal?: AbortSignal | undefined
+  /** Default: SIGTERM. */
+  readonly killSignal?: NodeJS.Signals
+  /** Gets its standard output, but is not ended. */
+  readonly output?: Writable
   /** Runs when the program has ended. A process that it has left can keep the output open until this ends it. */
   readonly onExit?: () => unknown
   /** The beginning of the error's message. Default: `PROGRAM has failed`. */
@@ -44,10 +49,13 @@ export async function run(
   [program = '', ...args]: readonly string[],
   options: RunOptions = {},
 ): Promise<string> {
-  const { input = '', onLine, signal, cwd, env } = options
+  const { input = '', output, onLine, signal, killSignal = 'SIGTERM', cwd, env } = options
   signal?.throwIfAborted()
   const child = spawn(program, args, { cwd, env, detached: true })
-  const kill = () => child.pid !== undefined && killGroup(child.pid)
+  const kill = () => {
+    if (child.pid !== undefined) killGroup(child.pid, killSignal)
+    if (output !== undefined) child.stdout.destroy() // nobody may read the rest
+  }
   signal?.addEventListener('abort', kill)
   child.stdin.on('error', () => undefined) // the status tells why the program has not read it
   if (typeof input !== 'string') input.pipe(child.stdin)
@@ -56,17 +64,22 @@ export async function run(
   const lastLines: string[] = []
   const chunks: Buffer[] = []
   let bytes = 0
-  if (onLine === undefined)
+  if (output !== undefined) child.stdout.pipe(output, { end: false })
+  else if (onLine === undefined)
     child.stdout.on('data', (chunk: Buffer) =>
       (bytes += chunk.length) > OUTPUT_BYTES_MAX ? child.stdout.destroy() : chunks.push(chunk),
     )
-  for (const stream of onLine === undefined ? [child.stderr] : [child.stdout, child.stderr])
-    createInterface({ input: stream }).on('line', line => {
+  const readers = (onLine === undefined ? [child.stderr] : [child.stdout, child.stderr]).map(stream =>
+    createInterface({ input: stream.pipe(lineLimiter()) }).on('line', line => {
       onLine?.(line)
       if (line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX) lastLines.shift()
-    })
+    }),
+  )
   try {
-    await Promise.all([once(child, 'close'), once(child, 'exit').then(options.onExit)])
+    await Promise.all([
+      ...[child, ...readers].map(each => once(each, 'close')),
+      once(child, 'exit').then(options.onExit),
+    ])
     const status = child.exitCode
     signal?.throwIfAborted()
     if (bytes > OUTPUT_BYTES_MAX) throw new ProgramError('the output is too long', status, [])
@@ -92,13 +105,21 @@ export function succeeds(command: readonly string[]): Promise<boolean> {
   )
 }
 
-function killGroup(pid: number): void {
+/** Drops the middle of an endless line, which `readline` would keep until it throws. */
+function lineLimiter(): Transform {
+  let bytes = 0
+  return new Transform({
+    transform(chunk: Buffer, _encoding, done) {
+      bytes = chunk.includes('\n') || chunk.includes('\r') ? 0 : bytes + chunk.length
+      done(null, bytes > LINE_BYTES_MAX ? undefined : chunk)
+    },
+  })
+}
+
+function killGroup(pid: number, signal: NodeJS.Signals): void {
   try {
-    process.kill(-pid, 'SIGTERM')
+    process.kill(-pid, signal)
   } catch {
     // it has just ended
   }
 }
-
-/** The lock of whoever installs packages on a host, or sets it up. The scripts in `packaging` take it, too. */
-export const INSTALL_LOCK = '/run/muster-install.lock'

@@ -1,0 +1,46 @@
+#!/bin/sh
+# sh postgres.sh ready | dump [yield] | load [force]
+#
+# Runs in the container of a PostgreSQL server, so the programs have its version. It knows the official image's variables.
+set -eu
+PGUSER=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
+PGPASSWORD=${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}
+PGPORT=$(sed -n 4p "${PGDATA:-}/postmaster.pid" 2>/dev/null) || :
+export PGUSER="${PGUSER:-postgres}" PGPASSWORD PGPORT PGDATABASE=postgres
+unset PGHOST
+
+sql() { psql --no-psqlrc --no-password --quiet --set ON_ERROR_STOP=1 "$@" >/dev/null; }
+
+case $1 in
+ready)
+  pg_isready --quiet --host 127.0.0.1 # the server that the image starts for its set-up has no port
+  ;;
+dump)
+  # ALTER TABLE waits for the dump, and all later queries wait for ALTER TABLE.
+  if [ "${2:-}" = yield ]; then
+    while echo "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'muster-backup'
+      AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock');"; do
+      sleep 0.3
+    done 2>/dev/null | psql --no-psqlrc --no-password >/dev/null 2>&1 &
+    trap 'kill $! 2>/dev/null || :' EXIT
+  fi
+  PGAPPNAME=muster-backup nice pg_dumpall --no-password --lock-wait-timeout 10000
+  echo '-- end of the dump'
+  ;;
+load)
+  # The first user exists already. A function in an index or a view can name a table without its schema, so it needs the usual path.
+  {
+    while IFS= read -r line; do
+      case $line in "CREATE ROLE $PGUSER;" | "CREATE ROLE \"$PGUSER\";") break ;; *) printf '%s\n' "$line" ;; esac
+    done
+    LC_ALL=C sed "/^\\\\connect/,/'search_path'/ s/'search_path', ''/'search_path', 'public'/"
+  } | sql ${2:+--set ON_ERROR_STOP=0}
+  [ -z "$(find "$PGDATA/pg_wal" "$PGDATA/pg_tblspc" -type l 2>/dev/null)" ] || { echo 'its WAL or a tablespace is in another place' >&2 && exit 1; }
+  # The dump may have an earlier password.
+  [ -z "$PGPASSWORD" ] || sql <<'END'
+\set password `printenv PGPASSWORD`
+ALTER ROLE CURRENT_USER PASSWORD :'password';
+END
+  vacuumdb --no-password --quiet --all --analyze-only
+  ;;
+esac

@@ -1,0 +1,27 @@
+import type { Applications } from '../../replicas/applications/index.ts'
+import { Backups } from '../../replicas/backups/index.ts'
+import type { NewNode } from './gossip.ts'
+
+/** Backs this host's volumes up, and pulls the snapshots of other hosts. */
+export function keepBackups(node: NewNode, applications: Applications): Backups {
+  const { config, scope, components } = node
+  const backups = new Backups(
+    { ...node, applications, stateDir: config.state_dir, dockerSocket: config.docker.socket },
+    scope,
+  )
+  components.add({
+    api: {
+      'GET /internal/backups': ({ application }) => backups.reportOf(application),
+      'POST /internal/backups': ({ application, isPull }) => {
+        backups.request(application, isPull)
+        return {}
+      },
+      'GET /internal/backup-hosts': ({ application }) => backups.hostsOf(application),
+      'GET /internal/backup-file': request => backups.readPiece(request),
+    },
+    alerts: () => backups.alerts(),
+    prepareToLeave: () => backups.stop(),
+    stop: () => backups.stop(),
+  })
+  return backups
+}

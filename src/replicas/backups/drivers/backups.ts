@@ -1,0 +1,327 @@
+/** Runs the tasks of all applications, one at a time, and tells the cluster how old each copy is. */
+import { timingSafeEqual } from 'node:crypto'
+import { statSync } from 'node:fs'
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { groupBy, messageOf, poll, type Scope } from '../../../base/tools/index.ts'
+import {
+  type ApplicationReport,
+  NotFoundError,
+  RefusedError,
+  type RequestOf,
+  type VolumeReport,
+} from '../../../cluster/api/index.ts'
+import type { SharedState, Table } from '../../../cluster/state/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
+import { type Applications, readRunning } from '../../applications/index.ts'
+import type { Release, Volume } from '../../applications/schema.ts'
+import { FAILURES_MIN, isDue, isLate } from '../rules.ts'
+import { type BackupSettings, Snapshot } from '../schema.ts'
+import type { BackupAlert } from '../sentences.ts'
+import { readPiece, tokenFor } from './pull.ts'
+import { Repository } from './repository.ts'
+import { TaskRun } from './task-run.ts'
+import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
+
+interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt'> {
+  readonly serf: Pick<Serf, 'local' | 'members'>
+  readonly state: SharedState
+  readonly applications: Pick<Applications, 'reports' | 'reportOf'>
+}
+
+/** One application, as its files were when they last changed. */
+interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
+  readonly stamp: string
+  readonly repository: Repository
+  readonly settings: BackupSettings | undefined
+  readonly tasks: readonly Task[]
+  /** The time from which its tasks could run. */
+  readonly sinceMs: number
+  /** The names of the tasks that the operator has asked for. */
+  readonly wanted: Set<string>
+}
+
+interface Running {
+  readonly entry: Entry
+  readonly task: Task
+  readonly startMs: number
+  readonly abort: AbortController
+  readonly ended: Promise<void>
+}
+
+/** After this time, a task no longer holds up those of other applications. A hacked one can draw it out for hours. */
+const TURN_MS = 300_000
+const PASS_MS = 1_000
+/** After a boot, the services need the CPU first. */
+const START_MS = 60_000
+/** A new snapshot is passed on at once, but no member can cause that more often than this. */
+const PASS_ON_MS = 10_000
+const LATE_AFTER_START_MS = 600_000
+
+export class Backups {
+  readonly #deps: BackupsDeps
+  readonly #entries = new Map<string, Entry>()
+  /** Maps `APPLICATION/IP/KIND` to the time of the last copy of each volume on that host. Any member can forge it. */
+  readonly #times: Table<Record<string, number>>
+  readonly #startedAtMs: number
+  /** These wait for the next pass, because a restore has their lock. */
+  readonly #locked = new Set<Entry>()
+  readonly #running = new Map<Repository, Running>()
+  #isStopped = false
+
+  constructor(deps: BackupsDeps, scope: Scope) {
+    this.#deps = deps
+    this.#times = deps.state.table('backup', z.record(z.string(), Snapshot.shape.atMs))
+    this.#startedAtMs = deps.clock.nowMs()
+    scope.defer(() => this.stop())
+    scope.run(signal => poll(async () => this.#pass(), { pauseMs: PASS_MS, clock: deps.clock, signal }))
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    for (const { abort } of this.#running.values()) abort.abort()
+    await Promise.all([...this.#running.values()].map(({ ended }) => ended))
+  }
+
+  /** Makes tasks due now. @throws NotFoundError */
+  request(application: string, isPull = false): void {
+    const { tasks, wanted } = this.#entryOf(application)
+    for (const { kind, name } of tasks)
+      if (kind !== 'check' && isPull === (kind === 'pull')) wanted.add(name)
+    this.#pass()
+  }
+
+  /** @throws NotFoundError */
+  reportOf(application: string) {
+    const entry = this.#entryOf(application)
+    const { snapshots, runs } = entry.repository.catalog
+    const problems = entry.tasks.flatMap(({ name: task }) =>
+      runs[task]?.problem ? { ...runs[task].problem, task } : [],
+    )
+    return { snapshots, problems, isBusy: entry.wanted.size > 0 || this.#running.has(entry.repository) }
+  }
+
+  /** @throws NotFoundError */
+  hostsOf(application: string) {
+    const { name, ip: own } = this.#deps.serf.local()
+    const { hosts = { [name]: own }, volumes = [] } = this.#entryOf(application)
+    return {
+      hosts: Object.entries(hosts).map(([label, ip]) => ({ label, node: this.#nodeAt(ip) })),
+      hasVolumes: volumes.length > 0,
+    }
+  }
+
+  /** @throws NotFoundError, RefusedError */
+  readPiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
+    const { repository, settings } = this.#entryOf(application)
+    if (!settings || !timingSafeEqual(Buffer.from(token), Buffer.from(tokenFor(settings.password))))
+      throw new RefusedError('that is not the password of these backups. Deploy again, without --skip')
+    return readPiece(repository, piece)
+  }
+
+  /** Lists the volumes of all applications, on all hosts. */
+  volumes(): VolumeReport[] {
+    this.#refresh()
+    return [...this.#entries].flatMap(([application, { volumes = [] }]) =>
+      volumes.map(volume => ({
+        application,
+        name: volume.name,
+        host: volume.host,
+        snapshotMs: this.#timeOf(application, volume, 'snapshot'),
+        copyMs: this.#timeOf(application, volume, 'pull'),
+        offsiteMs: this.#timeOf(application, volume, 'upload'),
+      })),
+    )
+  }
+
+  alerts(): BackupAlert[] {
+    const all = [...this.#entries.values()].flatMap(entry => [
+      ...this.#failuresOf(entry),
+      ...this.#lateOf(entry),
+      ...this.#silentOf(entry),
+    ])
+    return [...groupBy(all, ({ code, application }) => `${code} ${application}`).values()].flatMap(
+      same => same.slice(0, 1),
+    )
+  }
+
+  *#failuresOf({ repository, tasks }: Entry): Generator<BackupAlert> {
+    const { application, catalog } = repository
+    for (const { name: task, kind, volume } of tasks) {
+      const { problem, failures = 0 } = catalog.runs[task] ?? {}
+      if (problem === undefined || (kind === 'pull' && !this.#nodeAt(volume?.ip))) continue
+      if (problem.kind === 'no-room') yield { code: 'backup-no-room', application }
+      else if (problem.kind === 'damaged')
+        yield { code: 'backup-damaged', application, problem: problem.text }
+      else if (failures >= FAILURES_MIN)
+        yield { code: 'backup-failed', application, task, problem: problem.text }
+    }
+  }
+
+  *#lateOf({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
+    const [{ clock }, { application, catalog }] = [this.#deps, repository]
+    if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
+    for (const { kind, name, volume, intervalMs, untilMs } of tasks) {
+      if (volume === undefined || kind === 'pull') continue
+      const copies = [{ place: kind === 'upload' ? 'backup.repository' : volume.host, atMs: untilMs() }]
+      if (kind === 'snapshot' && settings?.copyHost)
+        copies.push({ place: settings.copyHost, atMs: this.#timeOf(application, volume, 'pull') })
+      for (const copy of copies)
+        if (isLate(copy.atMs ?? sinceMs, intervalMs, catalog.runs[name], clock.wallMs()))
+          yield { code: 'backup-late', application, volume: volume.name, ...copy }
+    }
+  }
+
+  *#silentOf({ repository: { application }, tasks }: Entry): Generator<BackupAlert> {
+    const silent = tasks.filter(({ kind, volume }) => kind === 'pull' && !this.#nodeAt(volume?.ip))
+    for (const [host, own] of groupBy(silent, ({ volume }) => volume?.host ?? ''))
+      yield {
+        code: 'data-host-silent',
+        application,
+        host,
+        atMs: Math.min(...own.map(task => task.untilMs() ?? 0)) || undefined,
+      }
+  }
+
+  #pass(): void {
+    const { applications, clock, log } = this.#deps
+    this.#refresh()
+    // A deploy may run a migration, or stop the database.
+    const mayRun = (entry: Entry, { kind }: Task) =>
+      !entry.repository.isWaitedFor &&
+      (kind !== 'snapshot' ||
+        (this.#entries.get(entry.repository.application) === entry &&
+          !applications.reportOf(entry.repository.application).lease))
+    const running = [...this.#running.values()]
+    for (const { entry, task, abort } of running) if (!mayRun(entry, task)) abort.abort()
+    if (this.#isStopped || running.some(({ startMs }) => clock.nowMs() < startMs + TURN_MS)) return
+    const all = [...this.#entries.values()].flatMap(entry => entry.tasks.map(task => ({ entry, task })))
+    const lastMsOf = ({ entry, task }: (typeof all)[number]) =>
+      entry.repository.catalog.runs[task.name]?.startMs ?? 0
+    const due =
+      clock.nowMs() < this.#startedAtMs + START_MS
+        ? []
+        : all.filter(({ entry, task }) => this.#isDue(entry, task))
+    const candidates = [
+      ...due.sort((a, b) => lastMsOf(a) - lastMsOf(b)).filter(({ entry }) => entry.wanted.size === 0),
+      ...all.filter(({ entry, task }) => entry.wanted.has(task.name)),
+    ].filter(({ entry, task }) => mayRun(entry, task))
+    const [next] = candidates.filter(
+      ({ entry }) => !this.#locked.has(entry) && !this.#running.has(entry.repository),
+    )
+    if (next === undefined) return this.#locked.clear()
+    const abort = new AbortController()
+    const ended = this.#run(next.entry, next.task, abort.signal)
+      .catch((failure: unknown) => {
+        this.#locked.add(next.entry)
+        log.debug({ reason: messageOf(failure) }, 'cannot note the end of a backup')
+      })
+      .then(() => {
+        this.#running.delete(next.entry.repository)
+        this.#pass()
+      })
+    this.#running.set(next.entry.repository, { ...next, startMs: clock.nowMs(), abort, ended })
+  }
+
+  #isDue(
+    { repository: { application, catalog } }: Entry,
+    { kind, name, volume, intervalMs, untilMs }: Task,
+  ): boolean {
+    const [last, nowMs] = [catalog.runs[name], this.#deps.clock.wallMs()]
+    if (volume === undefined || last?.failures) return isDue(last, intervalMs, nowMs)
+    const isBehind =
+      kind === 'snapshot'
+        ? !untilMs()
+        : (untilMs() ?? 0) < (this.#timeOf(application, volume, 'snapshot') ?? 0)
+    return isDue(last, intervalMs, nowMs) || (isBehind && nowMs > (last?.startMs ?? 0) + PASS_ON_MS)
+  }
+
+  async #run(entry: Entry, task: Task, signal: AbortSignal): Promise<void> {
+    const { repository, wanted } = entry
+    const { application, catalog } = repository
+    using lock = await repository.lock()
+    if (lock === undefined) return void this.#locked.add(entry)
+    const wasWanted = wanted.delete(task.name)
+    const all = [...this.#entries.values()]
+      .filter(({ settings }) => settings)
+      .map(each => each.repository)
+    await new TaskRun(repository, all, this.#deps.clock, signal).run(task)
+    const { problem } = catalog.runs[task.name] ?? {}
+    if (
+      signal.aborted &&
+      wasWanted &&
+      this.#entries.get(application)?.tasks.some(({ name }) => name === task.name)
+    )
+      wanted.add(task.name)
+    if (problem && !signal.aborted)
+      this.#deps.log.warn(
+        { application, task: task.name, reason: problem.text },
+        'a backup has failed, and is tried again',
+      )
+    await this.#announce(entry)
+  }
+
+  async #announce({ repository, tasks }: Entry): Promise<void> {
+    const copies = tasks.flatMap(({ kind, volume, untilMs }) =>
+      volume
+        ? { key: `${repository.application}/${volume.ip}/${kind}`, name: volume.name, atMs: untilMs() }
+        : [],
+    )
+    for (const [key, same] of groupBy(copies, copy => copy.key)) {
+      const times = Object.fromEntries(same.flatMap(({ name, atMs }) => (atMs ? [[name, atMs]] : [])))
+      if (!isDeepStrictEqual(times, this.#times.get(key)?.value ?? {}))
+        await this.#times.set(key, times)
+    }
+  }
+
+  #refresh(): void {
+    for (const report of this.#deps.applications.reports()) {
+      const known = this.#entries.get(report.name)
+      const repository = known?.repository ?? new Repository(this.#deps.stateDir, report.name)
+      const changedMs = statSync(repository.paths.settings, { throwIfNoEntry: false })?.mtimeMs
+      const stamp = [report.complete[0]?.number, report.isFenced, changedMs].join()
+      repository.noticeDeletion()
+      if (known?.stamp !== stamp)
+        this.#entries.set(report.name, { ...this.#read(report, repository, known), stamp })
+    }
+  }
+
+  #read(
+    { name, isFenced }: ApplicationReport,
+    repository: Repository,
+    before: Entry | undefined,
+  ): Omit<Entry, 'stamp'> {
+    const { stateDir, serf, clock } = this.#deps
+    const [release, settings] = [readRunning(stateDir, name), repository.readSettings()]
+    const deps = { ...this.#deps, ip: serf.local().ip, nodeAt: (ip?: string) => this.#nodeAt(ip) }
+    const tasks =
+      settings && release?.origin && !isFenced
+        ? new Tasks(repository, release, deps).list(settings)
+        : []
+    const { hosts, volumes } = release ?? {}
+    const wanted = before?.wanted ?? new Set()
+    for (const task of wanted) if (tasks.every(each => each.name !== task)) wanted.delete(task)
+    // The shared state has room for few entries.
+    for (const { ip } of before?.volumes ?? [])
+      if (!volumes?.some(volume => volume.ip === ip))
+        for (const row of this.#times.entries())
+          if (row.name.startsWith(`${name}/${ip}/`)) void this.#times.delete(row.name)
+    return { repository, settings, tasks, hosts, volumes, wanted, sinceMs: clock.wallMs() }
+  }
+
+  #entryOf(application: string): Entry {
+    this.#refresh()
+    const entry = this.#entries.get(application)
+    if (entry === undefined) throw new NotFoundError('that application was never deployed here')
+    return entry
+  }
+
+  #timeOf(application: string, { name, ip }: Volume, kind: CopyKind): number | undefined {
+    const times = this.#times.get(`${application}/${ip}/${kind}`)?.value ?? {}
+    return Object.hasOwn(times, name) ? times[name] : undefined
+  }
+
+  #nodeAt(ip: string | undefined): string | undefined {
+    return this.#deps.serf.members().find(member => member.ip === ip && member.status === 'alive')?.name
+  }
+}

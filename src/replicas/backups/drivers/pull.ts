@@ -1,0 +1,97 @@
+/**
+ * Copies a snapshot from another host's repository, with `restic copy`. That checks each hash, and writes files of its
+ * own. It reads from a server on loopback, which speaks the reading part of restic's REST protocol, and asks the other agent.
+ */
+import { createHmac, randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { statSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { PIECE_BYTES } from '../routes.ts'
+import { namesIn, type Repository } from './repository.ts'
+import { IN_BACKGROUND, RESTIC } from './restic.ts'
+
+interface Piece {
+  readonly path: string
+  readonly offset: number
+  readonly length: number
+}
+/** `size` is that of the whole file. */
+type Read = (piece: Piece) => Promise<{ size: number; base64: string }>
+
+/** Shows that a host has the password, and does not give it away. */
+export function tokenFor(password: string): string {
+  return createHmac('sha256', password).update('pull').digest('hex')
+}
+
+/** The route has checked the path. @throws the system's error */
+export async function readPiece(
+  { paths }: Repository,
+  { path, offset, length }: Piece,
+): ReturnType<Read> {
+  const whole = `${paths.repository}/${path.replace(/^data\/(..)/, 'data/$1/$1')}`
+  if (path.endsWith('/')) {
+    const names = namesIn(whole).filter(name => name.length === 64)
+    const list = Buffer.from(
+      JSON.stringify(names.map(name => ({ name, size: statSync(whole + name).size }))),
+    )
+    return { size: list.length, base64: list.toString('base64', offset, offset + length) }
+  }
+  await using file = await open(whole)
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, offset)
+  return { size: (await file.stat()).size, base64: buffer.toString('base64', 0, bytesRead) }
+}
+
+/** @throws the first error of `read`, or ProgramError */
+export async function pullSnapshot(
+  repository: Repository,
+  id: string,
+  password: string,
+  read: Read,
+  signal: AbortSignal,
+): Promise<void> {
+  const [secret, failed] = [`/${randomUUID()}/`, new AbortController()]
+  const server = createServer((request, response) => {
+    if (!request.url?.startsWith(secret)) return void response.destroy()
+    respond(request.url.slice(secret.length), request, response, read).catch(failure =>
+      failed.abort(failure),
+    )
+  })
+  server.maxConnections = 32
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  using _ = { [Symbol.dispose]: () => server.close().closeAllConnections() }
+  const url = `rest:http://127.0.0.1:${(server.address() as AddressInfo).port}${secret}`
+  await repository.run(
+    [...IN_BACKGROUND, ...RESTIC, 'copy', '--no-lock', '--option=rest.connections=2', id],
+    {
+      env: { RESTIC_FROM_REPOSITORY: url, RESTIC_FROM_PASSWORD: password },
+      signal: AbortSignal.any([signal, failed.signal]),
+    },
+  )
+}
+
+async function respond(
+  path: string,
+  { method, headers }: IncomingMessage,
+  response: ServerResponse,
+  read: Read,
+): Promise<void> {
+  const [, first = 0, last = Infinity] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
+  let [offset, end] = [Number(first), Number(last) + 1]
+  do {
+    const { size, base64 } = await read({ path, offset, length: Math.min(PIECE_BYTES, end - offset) })
+    const data = Buffer.from(base64, 'base64')
+    end = Math.min(end, size)
+    if (data.length < Math.min(PIECE_BYTES, end - offset)) throw new Error(`${path} ends too early`)
+    if (!response.headersSent)
+      response.writeHead(headers.range ? 206 : 200, {
+        'content-type': 'application/vnd.x.restic.rest.v2',
+        'content-length': Math.max(0, end - offset),
+      })
+    if (method === 'HEAD') break
+    offset += data.length
+    await new Promise(resolve => response.write(data, resolve))
+  } while (offset < end && !response.destroyed)
+  response.end()
+}

@@ -1,0 +1,167 @@
+/** The repository of one application on this host, with its settings and its catalog. Only the agent changes the snapshots. */
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { rm } from 'node:fs/promises'
+import type * as z from 'zod'
+import {
+  type FileLock,
+  lockFile,
+  poll,
+  type RunOptions,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import { sizeOf } from '../../../host/supervisor/index.ts'
+import { backupPathsOf, BackupSettings, Catalog, type Location, type Snapshot } from '../schema.ts'
+import { IN_BACKGROUND, listSnapshots, RESTIC, runOn } from './restic.ts'
+
+const WAITING_MS = 3_000
+
+export class Repository {
+  readonly application: string
+  readonly paths: ReturnType<typeof backupPathsOf>
+  readonly catalog: Catalog
+  /** False if the catalog's file was lost, until restic has listed the snapshots. */
+  #isListed: boolean
+
+  constructor(stateDir: string, application: string) {
+    this.application = application
+    this.paths = backupPathsOf(stateDir, application)
+    const saved = readJson(this.paths.catalog, Catalog)
+    this.#isListed = saved !== undefined
+    this.catalog = saved ?? { snapshots: [], runs: {}, bytes: 0 }
+    this.noticeDeletion()
+  }
+
+  /** Undefined until a deploy has written it. */
+  get password(): string | undefined {
+    return existsSync(this.paths.password) ? readFileSync(this.paths.password, 'utf8') : undefined
+  }
+
+  get location(): Location {
+    return { repository: this.paths.repository, password: this.password ?? '', env: {} }
+  }
+
+  /** Undefined if the file is missing or damaged. The next deploy writes it. */
+  readSettings(): BackupSettings | undefined {
+    return readJson(this.paths.settings, BackupSettings)
+  }
+
+  async writeSettings(settings: BackupSettings): Promise<void> {
+    mkdirSync(this.paths.folder, { recursive: true, mode: 0o700 })
+    if (this.password === undefined) await writeFileAtomic(this.paths.password, settings.password)
+    await writeFileAtomic(this.paths.settings, JSON.stringify(settings))
+  }
+
+  /** The agent holds this lock for each task, and a restore from its start to its end. Undefined if it is taken. */
+  lock(): Promise<FileLock | undefined> {
+    return lockFile(this.paths.lock)
+  }
+
+  /** Makes the agent end its task, which a hacked application can draw out. Undefined if the signal aborts. */
+  takeLock(signal: AbortSignal): Promise<FileLock | undefined> {
+    const attempt = () => {
+      writeFileSync(this.paths.waiting, '')
+      return this.lock()
+    }
+    return poll(attempt, { pauseMs: 300, signal })
+  }
+
+  get isWaitedFor(): boolean {
+    return (
+      Math.abs(Date.now() - (statSync(this.paths.waiting, { throwIfNoEntry: false })?.mtimeMs ?? 0)) <
+      WAITING_MS
+    )
+  }
+
+  /** Begins anew if the operator has deleted the repository. */
+  noticeDeletion(): void {
+    if (this.catalog.snapshots.length > 0 && !existsSync(this.paths.repository))
+      Object.assign(this.catalog, { snapshots: [], runs: {}, bytes: 0 })
+  }
+
+  /** Returns the snapshots, also if the catalog is lost. @throws ProgramError */
+  async list(signal: AbortSignal): Promise<Snapshot[]> {
+    if (!this.#isListed && this.#ids().length > 0)
+      this.catalog.snapshots = await listSnapshots(this.location, this.application, signal)
+    this.#isListed = true
+    return this.catalog.snapshots
+  }
+
+  /** Deletes all that a failed or interrupted task has left, except for its data, which `forget` deletes. Needs the lock. */
+  async cleanUp(): Promise<void> {
+    const { repository, work } = this.paths
+    const ids = this.#ids()
+    for (const id of this.#isListed ? ids : [])
+      if (this.catalog.snapshots.every(known => known.id !== id))
+        rmSync(`${repository}/snapshots/${id}`)
+    this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.includes(id))
+    for (const name of namesIn(`${repository}/locks`)) rmSync(`${repository}/locks/${name}`)
+    await rm(work, { recursive: true, force: true })
+  }
+
+  /** Runs a command that starts restic on this repository. @throws ProgramError */
+  async run(command: readonly string[], options: RunOptions): Promise<void> {
+    const { repository, work } = this.paths
+    mkdirSync(work, { recursive: true })
+    if (!existsSync(repository)) {
+      await runOn({ ...this.location, repository: `${work}/new` }, [...RESTIC, 'init'], {
+        signal: options.signal,
+      })
+      renameSync(`${work}/new`, repository)
+    }
+    await runOn(this.location, command, { ...options, env: { ...options.env, TMPDIR: work } })
+  }
+
+  /** Notes the one snapshot that `make` adds. If that fails, `cleanUp` deletes it. */
+  async add(snapshot: Omit<Snapshot, 'id'>, make: () => Promise<void>): Promise<void> {
+    const before = this.#ids()
+    await make()
+    const id = this.#ids().find(each => !before.includes(each))
+    if (id === undefined) throw new Error('restic has saved no snapshot')
+    this.catalog.snapshots.unshift({ ...snapshot, id })
+  }
+
+  /** Deletes snapshots, and all data that none needs. Needs the lock. @param spareBytes the room for a repack */
+  async forget(snapshots: readonly Snapshot[], spareBytes: number, signal: AbortSignal): Promise<void> {
+    this.catalog.snapshots = this.catalog.snapshots.filter(each => !snapshots.includes(each))
+    await this.cleanUp()
+    const limit = `--max-repack-size=${Math.max(1, Math.floor(spareBytes))}`
+    if (existsSync(this.paths.repository))
+      await this.run([...IN_BACKGROUND, ...RESTIC, 'prune', limit], { signal })
+    await this.measure()
+    await this.save()
+  }
+
+  async measure(): Promise<void> {
+    const bytes = await sizeOf(this.paths.folder, 'bytes')
+    if (Number.isFinite(bytes)) this.catalog.bytes = bytes
+  }
+
+  async save(): Promise<void> {
+    if (this.#isListed) await writeFileAtomic(this.paths.catalog, JSON.stringify(this.catalog))
+  }
+
+  #ids(): string[] {
+    return namesIn(`${this.paths.repository}/snapshots`)
+  }
+}
+
+export function namesIn(folder: string): string[] {
+  return existsSync(folder) ? readdirSync(folder) : []
+}
+
+function readJson<T>(path: string, schema: z.ZodType<T>): T | undefined {
+  try {
+    return schema.parse(JSON.parse(readFileSync(path, 'utf8')))
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,63 @@
+import * as z from 'zod'
+import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.ts'
+import { Problem, Snapshot } from './schema.ts'
+
+export const PIECE_BYTES = 512 * KIB
+
+const query = z.object({ application: params.text })
+
+export const BACKUP_ROUTES = {
+  /** Lists this host's snapshots of an application. `isBusy` is true until those that were asked for are made. */
+  'GET /internal/backups': {
+    rights: ['socket', 'cluster'],
+    isCommand: false,
+    query,
+    response: async () =>
+      z.object({
+        snapshots: z.array(Snapshot),
+        problems: z.array(Problem.extend({ task: z.string() })),
+        isBusy: z.boolean(),
+      }),
+    responseBytesMax: MIB,
+  },
+  /** Makes this host's snapshots due now, or else its pulls. */
+  'POST /internal/backups': {
+    rights: ['socket', 'cluster'],
+    isCommand: true,
+    query: query.extend({ isPull: params.flag }),
+    response: async () => z.object({}),
+  },
+  /** Lists the hosts of an application, for `muster backup`. One without `node` does not answer. */
+  'GET /internal/backup-hosts': {
+    rights: ['socket'],
+    query,
+    response: async () =>
+      z.object({
+        hosts: z.array(z.object({ label: z.string(), node: z.string().optional() })),
+        hasVolumes: z.boolean(),
+      }),
+  },
+  /** Reads a piece of an encrypted file of the repository, or of the list of one of its folders. */
+  'GET /internal/backup-file': {
+    rights: ['cluster'],
+    isCommand: false,
+    query: query.extend({
+      token: z.hex().length(64),
+      path: z
+        .string()
+        .regex(/^(config|(keys|index|snapshots)\/|(keys|index|snapshots|data)\/[0-9a-f]{64})$/),
+      offset: params.wholeNumber(),
+      length: params.wholeNumber(z.int().max(PIECE_BYTES)),
+    }),
+    response: async () =>
+      z.object({
+        size: z
+          .int()
+          .min(0)
+          .max(256 * MIB),
+        base64: z.string(),
+      }),
+    responseBytesMax: MIB,
+    showsSecrets: true,
+  },
+} as const satisfies InternalRoutes

@@ -1,0 +1,130 @@
+/** The setting `backup`, and the files of an application's backups on a host. */
+import * as z from 'zod'
+import { duration, line, listOf, section, text } from '../../base/tools/schema.ts'
+import { pathsOf, Volume } from '../applications/schema.ts'
+
+const volumes = listOf('takes a volume', line).prefault([])
+
+export const backup = section({
+  interval: duration
+    .refine(ms => ms >= 60_000, 'takes at least 1m')
+    .optional()
+    .describe(
+      'The time between two snapshots. Default: 15m, but each night for a database that must pause.',
+    ),
+  exclude: volumes.describe('The volumes without a backup. That of the processes is `DATA_DIR`.'),
+  include: volumes.describe(
+    'The paths of a host in `volumes` that are backed up, and that move with their service.',
+  ),
+  repository: line
+    .optional()
+    .describe('A place outside of the hosts, as restic takes it, such as `s3:s3.example.com/shop`.'),
+  password: line
+    .optional()
+    .describe('The password of that repository. Without it, nobody can read a backup there.'),
+  env: z
+    .record(text.regex(/^\w+$/), line)
+    .default({})
+    .describe('The variables that restic needs there, such as `AWS_ACCESS_KEY_ID`.'),
+}).describe('Changes the backups, which need no setting.')
+export type Backup = z.output<typeof backup>
+
+const Password = z.hex().length(32)
+const time = z
+  .int()
+  .min(0)
+  .max(2 ** 45)
+
+/** A repository, as restic reaches it. */
+export const Location = z.object({
+  repository: text,
+  password: text,
+  env: z.record(text, text).optional(),
+})
+export type Location = z.output<typeof Location>
+
+/** The content of `settings.json`. It is no part of a release, so a rollback leaves it as it is. */
+export const BackupSettings = z.object({
+  /** The password of this host's repository. It never changes. */
+  password: Password,
+  interval: z.number().optional(),
+  exclude: z.array(text),
+  include: z.array(text),
+  offsite: Location.optional(),
+  /** The label of the host that pulls this host's snapshots. */
+  copyHost: text.optional(),
+  /** Maps the address of each host whose snapshots this one pulls to the password of its repository. */
+  sources: z.record(text, Password),
+})
+export type BackupSettings = z.output<typeof BackupSettings>
+
+/** The way to a consistent copy: a dump, the files of a paused container, or the files as they are. */
+export const Method = z.enum(['postgres', 'mysql', 'paused', 'files'])
+export type Method = z.output<typeof Method>
+
+export const SnapshotId = z.hex().length(64)
+
+/** The copy of one volume at one time. */
+export const Snapshot = z.object({
+  id: SnapshotId,
+  volume: Volume.shape.name.max(4_096),
+  /** The address of the volume's host. */
+  ip: text.max(64),
+  generation: Volume.shape.generation,
+  method: Method,
+  /** It has each write that was confirmed before this time. */
+  atMs: time,
+  /** The volume was still unchanged at this time. */
+  untilMs: time,
+  /** The time of its arrival in this repository. Only this counts for retention, because another host can lie. */
+  storedMs: time,
+  /** The size of the volume's files. */
+  bytes: z.number().min(0),
+  /** Its id on the host from which it was pulled. */
+  original: SnapshotId.optional(),
+})
+export type Snapshot = z.output<typeof Snapshot>
+
+export const Problem = z.object({
+  kind: z.enum(['failed', 'no-room', 'damaged']),
+  text: text.max(1_000),
+})
+export type Problem = z.output<typeof Problem>
+
+/** The last run of a task. */
+export const Run = z.object({
+  startMs: time,
+  durationMs: z.number(),
+  /** The most room that it has needed. */
+  bytes: z.number(),
+  /** Stands for what the last good run has copied. */
+  digest: text.optional(),
+  problem: Problem.optional(),
+  /** The failures in a row. */
+  failures: z.int(),
+})
+export type Run = z.output<typeof Run>
+
+/** The content of `catalog.json`. Each start of restic costs half a second of CPU, for its key. */
+export const Catalog = z.object({
+  /** The last one to arrive comes first. */
+  snapshots: z.array(Snapshot),
+  runs: z.record(text, Run),
+  bytes: z.number(),
+})
+export type Catalog = z.output<typeof Catalog>
+
+export function backupPathsOf(stateDir: string, application: string) {
+  const { backups: folder, repository } = pathsOf(stateDir, application)
+  return {
+    folder,
+    repository,
+    password: `${folder}/password`,
+    settings: `${folder}/settings.json`,
+    catalog: `${folder}/catalog.json`,
+    lock: `${folder}/lock`,
+    /** A restore touches this file while it waits for the lock. */
+    waiting: `${folder}/waiting`,
+    work: `${folder}/work`,
+  }
+}
