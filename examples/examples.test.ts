@@ -10,5 +10,5 @@ test('the example with PostgreSQL is a valid file of an application', () => {
     secrets,
     () => '',
   )
-  expect(application.services.map(({ name }) => name)).toContain('backup')
+  expect(application.services.map(({ name }) => name)).toContain('db')
 })

@@ -315,7 +315,7 @@ async function loseOnlyBalancer(): Promise<void> {
   await eventually(() => second.sh('muster doctor'), Boolean)
 }
 
-/** Runs the example with PostgreSQL, and then the commands of docs/guides/backups.md. */
+/** Runs the example with PostgreSQL, and restores it on a new host. */
 async function restore(): Promise<void> {
   say('an application with PostgreSQL and a backup')
   await sh(`sh test/package/deploy/make-image.sh postgresql >${FILES}/postgres.tar`)
@@ -323,22 +323,13 @@ async function restore(): Promise<void> {
     await host.setUp()
     // No registry can be reached, and Docker's overlay cannot be on the machine's overlay.
     await host.sh(`mkdir /var/lib/docker; mount -t tmpfs tmpfs /var/lib/docker; apt-get install -qq -y --no-install-recommends docker.io
-      docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/postgres.tar postgres:15`)
+      docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/postgres.tar postgres:17`)
   }
   await Promise.all([first, second].map(setUp))
-  const storage = spawn('rclone', ['serve', 'restic', '--addr', `${OUTSIDE}:8081`, `${FILES}/restic`], {
-    stdio: 'ignore',
-  })
-  using _ = { [Symbol.dispose]: () => void storage.kill() }
-  const secrets = {
-    SHOP_DB_PASSWORD: 'secret',
-    SHOP_BACKUP_PASSWORD: 'secret',
-    SHOP_BACKUP_URL: `rest:http://${OUTSIDE}:8081/`,
-  }
-  Object.assign(process.env, secrets)
+  process.env['SHOP_DB_PASSWORD'] = 'secret'
   const example = parse(readFileSync('examples/postgres/muster.yaml', 'utf8'))
   const writeExample = async (host: Host) => {
-    const { web, db, backup } = example.services
+    const { web, db } = example.services
     const tiny = {
       command: 'perl tiny-app.pl web',
       build: undefined,
@@ -349,23 +340,25 @@ async function restore(): Promise<void> {
       image: db.image,
       hosts: [host.ip],
       command: 'sleep infinity',
-      env: { PGPASSWORD: 'secret' },
+      env: { PGUSER: 'postgres', PGPASSWORD: 'secret' },
     }
-    const services = { web: { ...web, ...tiny }, db: { ...db, hosts: [host.ip] }, backup, client }
-    await sh(`git init -q ${folderOf('shop')}; cp examples/postgres/backup.sh ${folderOf('shop')}`)
-    await write(
-      'shop',
-      {},
-      { hosts: [first.ip, host.ip], packages: ['postgresql-client', 'restic'], services },
-    )
+    const services = { web: { ...web, ...tiny }, db: { ...db, hosts: [host.ip] }, client }
+    await write('shop', {}, { hosts: [first.ip, host.ip], packages: ['postgresql-client'], services })
   }
   await writeExample(second)
-  assert.match(
-    await type('shop', 'deploy'),
-    /if 203.0.113.11 dies, .*db of shop is down until you restore a backup/,
-  )
+  assert.match(await type('shop', 'deploy'), /if 203.0.113.11 dies, .*db of shop is down/)
   const query = (sql: string) =>
-    type('shop', ['run', '--host', first.ip, 'backup', '--', 'psql', '-Atc', sql])
+    type('shop', [
+      'run',
+      '--host',
+      first.ip,
+      'web',
+      '--',
+      'sh',
+      '-c',
+      'psql "$DATABASE_URL" -Atc "$0"',
+      sql,
+    ])
   const captured = await capture(
     async () => void (await query("create table orders as select 'a red bicycle' as item")),
   )
@@ -374,14 +367,19 @@ async function restore(): Promise<void> {
     await type('shop', ['run', 'client', '--', 'psql', '-h', 'db', '-c', 'table orders']),
     /a red bicycle/,
   )
-  await type('shop', 'run backup')
+  await type('shop', 'backup')
 
   say('a second application has a PostgreSQL on the same host')
   const client = {
-    image: 'postgres:15',
+    image: 'postgres:17',
     hosts: [first.ip],
     command: 'sleep infinity',
-    env: { PGHOST: '${DB_SERVICE_HOST}', PGPORT: '${DB_SERVICE_PORT}', PGPASSWORD: 'secret' },
+    env: {
+      PGHOST: '${DB_SERVICE_HOST}',
+      PGPORT: '${DB_SERVICE_PORT}',
+      PGUSER: 'postgres',
+      PGPASSWORD: 'secret',
+    },
   }
   await write('blog', {}, { services: { db: example.services.db, client } })
   await type('blog', 'deploy')
@@ -398,13 +396,8 @@ async function restore(): Promise<void> {
     await type('shop', 'deploy', 1),
     /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--abandon '?data@1/,
   )
-  const guide =
-    /## Restore the database[^]*?```sh\n([^]*?)```/.exec(
-      readFileSync('docs/guides/backups.md', 'utf8'),
-    )?.[1] ?? ''
-  const commands = [...guide.matchAll(/^muster (.*?) *(#.*)?$/gm)].map(([, command = '']) => command)
-  assert(commands.length > 2)
-  for (const command of commands) await type('shop', command)
+  await type('shop', 'force-leave host-2 --prune')
+  await type('shop', `restore --from ${second.ip} --yes`)
   assert.match(await query('table orders'), /a red bicycle/)
   assert.doesNotMatch(await type('shop', 'doctor'), /different values/)
 }
