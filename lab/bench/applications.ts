@@ -157,7 +157,7 @@ function bodyOf({ tier }: DeployTier, name: string): Promise<string> {
   })
 }
 
-async function agentPid(fleet: DeployTier, host: number): Promise<number> {
+export async function agentPid(fleet: DeployTier, host: number): Promise<number> {
   return outerPid(fleet, host, (await fleet.agent(host).status()).pid)
 }
 
@@ -168,7 +168,7 @@ function outerPid(fleet: DeployTier, host: number, inner: number | undefined): n
   return Number(fleet.machines.processes(host).outerPids().find(isIt))
 }
 
-async function severalAtOnce(
+export async function severalAtOnce(
   names: readonly string[],
   act: (name: string) => Promise<unknown>,
 ): Promise<void> {

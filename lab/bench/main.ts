@@ -14,6 +14,7 @@ import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
 import { addressTable } from './address.ts'
 import { applicationsTable } from './applications.ts'
+import { backupTable } from './backup.ts'
 import type { Table } from './bench.ts'
 import { cutTable } from './cut.ts'
 import { deployTable } from './deploy.ts'
@@ -62,6 +63,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: '1, 10 and 50 applications on two hosts: a deploy, a crash, rest, a boot',
     table: applicationsTable,
   },
+  backup: { what: 'a backup and a restore, beside the bare dump and restic', table: backupTable },
   idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
