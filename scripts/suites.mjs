@@ -51,6 +51,7 @@ export const SUITES = {
       'any-host',
       'applications',
       'isolation',
+      'backups',
       'containers',
     ].map(name => script('test/package', name)),
   ],

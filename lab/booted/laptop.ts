@@ -34,6 +34,10 @@ export function upgradeMuster(): void {
 
 /** Runs `muster` in an application's folder. */
 export function muster(application: string, ...args: string[]) {
+  return run(...musterCommand(application, ...args))
+}
+
+export function musterCommand(application: string, ...args: string[]): string[] {
   const env = [`PATH=${HOME}/bin:${process.env['PATH']}`, `XDG_CACHE_HOME=${HOME}`]
-  return run('env', '-C', `${HOME}/${application}`, ...env, `${HOME}/muster/bin/muster`, ...args)
+  return ['env', '-C', `${HOME}/${application}`, ...env, `${HOME}/muster/bin/muster`, ...args]
 }

@@ -11,6 +11,10 @@ def cursor_of(store):
     if store == 'postgres':
         connection = psycopg2.connect(user='postgres', connect_timeout=3, tcp_user_timeout=5000, keepalives_idle=3)
         connection.autocommit = True
+    elif store == 'mysql':
+        import pymysql
+        address = {'host': os.environ['DB_SERVICE_HOST'], 'port': int(os.environ['DB_SERVICE_PORT'])}
+        connection = pymysql.connect(**address, user='shop', password='secret', database='shop', autocommit=True, read_timeout=5)
     else:
         connection = sqlite3.connect('db/orders.db', isolation_level=None, check_same_thread=False)
         connection.executescript('PRAGMA journal_mode=WAL; PRAGMA wal_autocheckpoint=100')
@@ -37,7 +41,7 @@ def read(store):
         with open_file() as file:
             file.seek(0)
             return [int(number) for number in re.findall(r'<(\d+)>', file.read())]
-    if store in ('postgres', 'sqlite'):
+    if store in ('postgres', 'mysql', 'sqlite'):
         cursor_of(store).execute('SELECT number FROM orders')
         return [number for number, in cursor_of(store)]
 

@@ -1,13 +1,13 @@
 #!/bin/sh
-# sh test/package/deploy/make-image.sh PACKAGE
+# sh test/package/deploy/make-image.sh PACKAGE…
 #
-# Prints the files of an image with a Debian package, for `docker import`, because no registry can be reached.
+# Prints the files of an image with Debian packages, for `docker import`, because no registry can be reached.
 set -eu
 root=$SITE_FILES/image-$1
 mkdir "$root" && mount -t tmpfs tmpfs "$root" && mkdir "$root/upper" "$root/work"
 mount -t overlay -o "lowerdir=$SITE_ROOT,upperdir=$root/upper,workdir=$root/work" overlay "$root"
-cp test/package/deploy/postgres.sh "$root"
+cp test/package/deploy/postgres.sh test/package/deploy/mariadb.sh "$root"
 [ "$1" != postgresql ] || chroot "$root" sh -c 'groupadd -og 999 postgres && useradd -rou 999 -g 999 -d /var/lib/postgresql postgres'
-DEBIAN_FRONTEND=noninteractive chroot "$root" apt-get install -qq -y --no-install-recommends "$1" >"$root.log" 2>&1 ||
+DEBIAN_FRONTEND=noninteractive chroot "$root" apt-get install -qq -y --no-install-recommends "$@" >"$root.log" 2>&1 ||
   { cat "$root.log" >&2 && exit 1; }
 tar -C "$root" -c --exclude ./var/cache --exclude ./var/lib/apt --exclude ./usr/share/doc --exclude ./usr/share/locale .

@@ -1,0 +1,110 @@
+/** Backups of SQLite and of files on two hosts, with real restic. test/package/backups.ts has the database servers. */
+import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+/** It writes rows without a pause. The name of its database means something to a shell and to restic. */
+const WRITER = `{ echo 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (text);'
+  while echo 'INSERT INTO rows VALUES (1);'; do sleep 0.05; done; } | sqlite3 -cmd '.timeout 5000' 'db/a [$b].db'`
+
+let fleet: DeployTier
+beforeAll(async () => {
+  fleet = await DeployTier.open([1, 2])
+  placeOn(2)
+  writeFileSync(`${fleet.folderOf('wiki')}/writer.sh`, WRITER)
+  fleet.commit('wiki', 'v1')
+  expect(await deploy()).toContain(`with a copy in ${fleet.tier.ip(1)}`)
+})
+afterAll(() => fleet[Symbol.asyncDispose]())
+
+function placeOn(host?: number): void {
+  const writer = {
+    command: 'sh writer.sh',
+    data: ['db', 'uploads'],
+    restart: { stable: '1s' },
+    hosts: host && fleet.tier.ip(host),
+  }
+  fleet.configure('wiki', [1, 2], { writer })
+}
+
+async function muster(status: number, ...args: string[]): Promise<string> {
+  const ended = await fleet.muster('wiki', args)
+  expect(ended.status, ended.output).toBe(status)
+  return ended.output
+}
+
+const deploy = () => muster(0, 'deploy', '--watch-for', '0')
+const restore = (status: number, ...args: string[]) =>
+  muster(status, 'restore', '--watch-for', '0', ...args)
+const on = (host: number, line: string) =>
+  execFileSync('sh', ['-ec', line], {
+    cwd: `${fleet.tier.directory}/host-${host}/s/apps/wiki`,
+    encoding: 'utf8',
+  }).trim()
+const rowsOn = (host: number) =>
+  Number(on(host, "sqlite3 -cmd '.timeout 5000' data/db/*.db 'SELECT COUNT(*) FROM rows'"))
+const write = (host: number, text: string) => on(host, `echo ${text} >data/uploads/page`)
+const pageOn = (host: number) => on(host, 'cat data/uploads/page')
+
+test('a restore asks, takes another copy if one is damaged, and can be undone', {
+  tags: 'slow',
+}, async () => {
+  write(2, 'saved')
+  await muster(0, 'backup')
+  write(2, 'newer')
+  expect(await restore(2)).toMatch(/as it was at .* ago[^]*--yes\nNothing was changed/)
+  expect(await restore(2, '--time', '1h')).toContain('no snapshot')
+  const damage = 'find backups/restic/data -type f -exec shred -x -n 1 {} +'
+  on(2, damage)
+  expect(await restore(0, '--yes')).toContain('Trying another copy')
+  expect(pageOn(2)).toBe('saved')
+  await restore(0, '--undo', '--yes')
+  expect(pageOn(2)).toBe('newer')
+
+  await fleet.muster('wiki', ['backup'])
+  for (const host of [1, 2]) on(host, damage)
+  expect(await restore(1, '--yes')).toMatch(/If it is damaged[^]*all runs as before/)
+  for (const host of [1, 2])
+    await muster(0, 'volumes', '--delete', 'backups/restic', '--yes', '--host', fleet.tier.ip(host))
+  await muster(0, 'backup')
+})
+
+test('a swap that no deploy has recorded is taken back', { tags: 'slow' }, async () => {
+  write(2, 'current')
+  const swap = JSON.stringify({ stop: 2 ** 34, isCurrent: true, notes: {} })
+  for (const restored of ['', 'mkdir data']) {
+    on(
+      2,
+      `mkdir -pm 700 data.muster-staging; echo '${swap}' >data.muster-staging/swap.json; mv data data.muster-staging/old; ${restored}`,
+    )
+    await deploy()
+    expect(pageOn(2)).toBe('current')
+  }
+})
+
+test('the data of a lost host comes back on the other one, and then moves home', async () => {
+  write(2, 'saved')
+  on(2, 'ln -s /etc data/uploads/link')
+  const rows = await eventually(
+    () => rowsOn(2),
+    count => count > 0,
+  )
+  await muster(0, 'backup')
+  write(2, 'late')
+  await fleet.machines.cutPower(2)
+  await restore(0, '--from', fleet.tier.ip(2), '--yes')
+  expect([pageOn(1), on(1, 'readlink data/uploads/link')]).toEqual(['saved', '/etc'])
+  expect(rowsOn(1)).toBeGreaterThan(rows)
+
+  await fleet.boot(2)
+  await eventually(
+    () => fleet.agent(2).status(),
+    ({ services, alerts = [] }) =>
+      services.length === 0 && alerts.some(({ code }) => code === 'copies-differ'),
+  )
+  write(1, 'newest')
+  await deploy()
+  expect([pageOn(2), on(2, 'cat aside/*.older.*/uploads/page')]).toEqual(['newest', 'late'])
+})

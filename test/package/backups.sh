@@ -1,0 +1,18 @@
+#!/bin/sh
+# sh test/package/backups.sh [STORY…]        (npm run test:slow -- backups)
+#
+# Makes a network, and runs test/package/backups.ts there. Needs to be root, and micromamba for PostgreSQL 17 and an S3 server.
+set -eu
+cd "$(dirname "$0")/../.."
+
+CONDA_PARTS=$(realpath node_modules)/.cache/conda-backups
+export CONDA_PARTS
+[ -e "$CONDA_PARTS/bin/weed" ] ||
+  micromamba create --yes --quiet --prefix "$CONDA_PARTS" --override-channels --channel conda-forge postgresql=17 seaweedfs
+script=test:slow downloads='--no-install-recommends openssh-server docker.io python3-psycopg2 python3-pymysql postgresql mariadb-server'
+. lab/booted/site.sh
+
+chmod 755 "$SITE_FILES"
+touch "$SITE_FILES/resolv.conf" "$SITE_FILES/trusted.crt" "$SITE_FILES/hosts"
+mount --bind "$SITE_FILES/hosts" /etc/hosts
+node --import tsx test/package/backups.ts "$@"

@@ -1,0 +1,288 @@
+/** Backups, restores and moves on booted hosts, with real databases, under writes. Each story leaves a whole site for the next one. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import type { Host } from '../../lab/booted/host.ts'
+import { folderOf, setUpLaptop } from '../../lab/booted/laptop.ts'
+import { FILES, sh } from '../../lab/booted/shell.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { Application, CONDA, HOSTS, otherThan, pointDnsTo, say, setUpHosts } from './backups/site.ts'
+
+const [shop, blog, wiki] = [new Application('shop'), new Application('blog'), new Application('wiki')]
+const ALL = [shop, blog, wiki]
+const PSQL = 'docker exec -u postgres $(docker ps -qf name=shop_db) psql -At'
+const MARIADB = 'docker exec $(docker ps -qf name=blog_db) mariadb -proot shop -N'
+const ctrlC = (running: { child: { kill(signal: 'SIGINT'): unknown } }) => running.child.kill('SIGINT')
+const forAll = (work: (each: Application) => Promise<unknown>) => Promise.all(ALL.map(work))
+
+const STORIES = { start, destroyed, returns, cut, move, upgrade, faults, migration, outside }
+
+async function start(): Promise<void> {
+  await setUpLaptop()
+  await setUpHosts(HOSTS)
+  for (const each of ALL) {
+    await each.create()
+    assert.match(
+      await each.type('deploy'),
+      /is backed up after this deploy, and then every 15m, with a copy in 10.0.0.12/,
+    )
+  }
+  await forAll(each =>
+    eventually(
+      () => each.volume(),
+      ({ copyMs }) => copyMs !== undefined,
+    ),
+  )
+  assert.match(await shop.type('status'), /data .* ago on another host/)
+  assert.match(await shop.type('doctor'), /lacks the last \d minute/)
+}
+
+async function destroyed(): Promise<void> {
+  const { host } = await shop.volume()
+  await host.sh(
+    `${MARIADB} -e "CREATE USER IF NOT EXISTS reports IDENTIFIED BY 'read'; GRANT SELECT ON orders TO reports"`,
+  )
+  await host.sh(
+    `${PSQL} -c "CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN count(*) FROM orders; END'; CREATE MATERIALIZED VIEW totals AS SELECT total()"`,
+  )
+  await forAll(backUp)
+  await lose(host, () => host.destroy())
+  assert.match(await wiki.type(await alertedCommand(wiki), 2), /MUST BE OFF[^]*Nothing was changed/)
+  await forAll(async each => each.check(await each.type(`${await alertedCommand(each)} --yes`)))
+  await otherThan(host).sh(`${MARIADB} -ureports -pread -e 'SELECT COUNT(*) FROM orders'`)
+  await otherThan(host).sh(`${PSQL} -c 'TABLE totals; DROP MATERIALIZED VIEW totals'`)
+  await setUpHosts([host])
+  for (const each of ALL) await each.type('deploy')
+}
+
+async function returns(): Promise<void> {
+  const { host } = await shop.volume()
+  await forAll(backUp)
+  await forAll(each => each.check())
+  await lose(host, () => host.cutPower())
+  const last = wiki.numbers('files').at(-1)
+  await forAll(async each => each.check(await each.type(`${await alertedCommand(each)} --yes`)))
+  await host.boot()
+  for (const { name } of ALL)
+    await doctorSays(new RegExp(`data of ${name} went on .* the copies differ`))
+  await eventually(
+    () => host.sh('docker ps -q; pgrep -f orders.p[y] || :'),
+    writers => writers === '',
+  )
+  await forAll(each => each.type('deploy').then(() => each.check()))
+  await host.sh(
+    `grep '<${last}>' /var/lib/muster/apps/wiki/data/uploads/orders.txt; test -s /var/lib/docker/volumes/shop_data/_data/PG_VERSION`,
+  )
+}
+
+/** The visitors stay with the data's host, which takes their rows until the restore stops it. */
+async function cut(): Promise<void> {
+  const { host } = await shop.volume()
+  await lose(host, () =>
+    host.sh(
+      `nft 'table ip cut { chain in { type filter hook prerouting priority -500; ip saddr ${otherThan(host).ip} drop; }; chain out { type filter hook postrouting priority 0; ip daddr ${otherThan(host).ip} drop; }; }'`,
+    ),
+  )
+  const commands = await Promise.all(ALL.map(alertedCommand))
+  Application.entrance = host
+  await forAll(each => each.check())
+  await forAll(each => each.type(`${commands[ALL.indexOf(each)]} --yes`))
+  pointDnsTo(otherThan(host))
+  await forAll(each => each.check())
+  await host.sh('nft delete table ip cut')
+  await bothAlive()
+  await forAll(each => each.type('deploy').then(() => each.check()))
+}
+
+async function move(): Promise<void> {
+  const { host: from } = await shop.volume()
+  const to = otherThan(from)
+  pointDnsTo(from)
+  await shop.edit({ hosts: to.ip })
+  await shop.interrupt('deploy --restart db', 'copy the volume', ctrlC)
+  await shop.check()
+  await shop.interrupt('deploy --restart db', 'loading and checking', () => to.cutPower())
+  await shop.check()
+  await boot(to)
+  await shop.type('deploy --restart db')
+  await shop.check()
+  assert.equal((await shop.volume()).host, to)
+  await shop.edit({ hosts: undefined })
+}
+
+async function upgrade(): Promise<void> {
+  await shop.edit({ image: 'postgres:16' })
+  assert.match(await shop.type('deploy --restart db', 1), /postgres:16 does not start[^]*as before/)
+  await shop.check()
+  await shop.edit({ image: 'postgres:17' })
+  await shop.type('deploy --restart db')
+  await shop.check()
+  assert.match(await (await shop.volume()).host.sh(`${PSQL} -c 'SHOW server_version'`), /^17\./)
+}
+
+async function faults(): Promise<void> {
+  const { host } = await shop.volume()
+  pointDnsTo(otherThan(host))
+  await backUp(shop)
+  await shop.interrupt('restore --yes', 'loading and checking', ctrlC)
+  await shop.check()
+  say('the power fails in a restore of one application, and in a backup of another')
+  await wiki.edit({ hosts: host.ip })
+  await wiki.type('deploy')
+  await wiki.edit({ hosts: undefined })
+  await shop.interrupt('restore --yes', 'reading the volume', async () => {
+    await host.sh(
+      'setsid -f muster backup wiki >/dev/null 2>&1; until pgrep -f "^restic.* backup "; do sleep 0.05; done',
+    )
+    await host.cutPower()
+  })
+  await boot(host)
+  await forAll(backUp)
+
+  say('the disk is full')
+  await host.sh(
+    'rm -rf /var/lib/muster/apps/.ballast; fallocate -l $(($(df --output=avail -k /var/lib | tail -1) - 30000))K /var/lib/filler',
+  )
+  assert.match(await wiki.type('backup', 1), /there is no room/)
+  await doctorSays(/skips the backup of wiki/)
+  assert.match(await shop.type('restore --yes', 1), /the disk is too full/)
+  await host.sh('rm /var/lib/filler')
+  await forAll(backUp)
+}
+
+/** restic is frozen, so the dump would hold its locks for ever. */
+async function migration(): Promise<void> {
+  for (const [each, client, rows, isDumping] of [
+    [
+      shop,
+      `${PSQL} -c`,
+      'generate_series(1, 300000)',
+      "pg_stat_activity WHERE query LIKE 'COPY public.large%'",
+    ],
+    [
+      blog,
+      `${MARIADB} -e`,
+      'seq_1_to_300000',
+      "information_schema.processlist WHERE info LIKE 'SELECT /*%large%'",
+    ],
+  ] as const) {
+    const { host } = await each.volume()
+    await host.sh(`${client} "CREATE TABLE large AS SELECT repeat('x', 200) AS text FROM ${rows}"`)
+    const list = () => host.sh(`ls /var/lib/muster/apps/${each.name}/backups/restic/snapshots`)
+    const [before, failed] = [await list(), each.type('backup', 1)]
+    await host.sh(`until pid=$(pgrep -f '^restic.* backup --host=${each.name}'); do sleep 0.02; done; kill -STOP $pid
+      until ${client} "SELECT 1 FROM ${isDumping}" | grep 1; do sleep 0.1; done
+      ${client} 'DROP TABLE large; SELECT 42' >dropped.$pid 2>&1 &
+      timeout 20 sh -c "until grep 42 dropped.$pid; do sleep 0.1; done"; kill -CONT $pid || :`)
+    assert.match(await failed, /the snapshot of data has failed/)
+    assert(
+      (await list()).split('\n').every(id => before.includes(id)),
+      'a FAILED dump is a snapshot',
+    )
+  }
+}
+
+async function outside(): Promise<void> {
+  const env = { AWS_ACCESS_KEY_ID: 'key-of-ada', AWS_SECRET_ACCESS_KEY: 'secret-of-ada' }
+  const credentials = [{ accessKey: env.AWS_ACCESS_KEY_ID, secretKey: env.AWS_SECRET_ACCESS_KEY }]
+  writeFileSync(
+    `${FILES}/s3.json`,
+    JSON.stringify({ identities: [{ name: 'ada', credentials, actions: ['Admin'] }] }),
+  )
+  const options = [
+    `-dir=${await sh(`mktemp -d -p ${FILES}`)}`,
+    '-ip=10.0.0.100',
+    '-s3',
+    `-s3.config=${FILES}/s3.json`,
+    '-volume.max=50',
+    '-master.volumeSizeLimitMB=64',
+  ]
+  const server = spawn(`${CONDA}/bin/weed`, ['server', ...options], { stdio: 'ignore' })
+  process.on('exit', () => server.kill('SIGKILL'))
+  await eventually(() => fetch('http://10.0.0.100:8333'), Boolean)
+  const repositoryOf = (name: string) => `s3:http://10.0.0.100:8333/backups/${name}`
+  process.env['BACKUP_PASSWORD'] = 'a long password'
+  for (const each of ALL) {
+    await each.edit(
+      {},
+      { backup: { repository: repositoryOf(each.name), password: '${BACKUP_PASSWORD}', env } },
+    )
+    assert.match(await each.type('deploy'), /KEEP THE VALUE OF backup.password/)
+  }
+  await forAll(backUp)
+
+  say('the commands of the guide, with stock restic')
+  const [, guide] =
+    /## Restore without Muster[^]*?```sh\n([^]*?)```/.exec(
+      readFileSync('docs/guides/backups.md', 'utf8'),
+    ) ?? []
+  const rows = await HOSTS[0].sh(`export ${Object.entries(env)
+    .map(pair => pair.join('='))
+    .join(' ')} RESTIC_PASSWORD='a long password'
+    ${guide?.replace(/s3:\S+/, repositoryOf('wiki'))}
+    echo; sqlite3 restored/files/db/orders.db 'SELECT number FROM orders'`)
+  assert(
+    rows.includes(`\n${wiki.numbers('sqlite')[0]}\n`),
+    'restic alone has NOT brought the rows back',
+  )
+
+  say('both hosts and the laptop are lost')
+  await Promise.all(HOSTS.map(host => host.destroy()))
+  await sh(`mv ${folderOf('')} ${FILES}/lost; rm ${FILES}/key*`)
+  await setUpLaptop()
+  await forAll(({ name }) => sh(`git clone -q ${FILES}/lost/${name} ${folderOf(name)}`))
+  await setUpHosts(HOSTS)
+  await shop.check(await shop.type('restore --yes'))
+  assert.match(await blog.type('deploy', 2), /To bring it back: muster restore/)
+  process.env['BACKUP_PASSWORD'] = 'another one'
+  assert.match(await blog.type('restore --yes', 2), /wrong password/)
+  assert.match(await shop.type('deploy', 1), /cannot use backup.repository.*wrong password/)
+  process.env['BACKUP_PASSWORD'] = 'a long password'
+  await Promise.all([blog, wiki].map(async each => each.check(await each.type('restore --yes'))))
+}
+
+/** The snapshot's time has whole seconds, and some rows must be older. */
+async function backUp(each: Application): Promise<void> {
+  await each.check()
+  await each.type('backup')
+}
+
+async function lose(host: Host, fault: () => Promise<unknown>): Promise<void> {
+  pointDnsTo(otherThan(host))
+  await fault()
+}
+
+async function boot(host: Host): Promise<void> {
+  await host.boot()
+  await bothAlive()
+}
+
+async function bothAlive(): Promise<void> {
+  for (const host of HOSTS)
+    await eventually(
+      () => host.sh('muster members'),
+      list => list.match(/alive/g)?.length === 2,
+    )
+}
+
+function alertedCommand({ name }: Application): Promise<string> {
+  return doctorSays(new RegExp(`(?<=muster )restore ${name} --from \\S+`))
+}
+
+async function doctorSays(words: RegExp): Promise<string> {
+  const { output } = await eventually(
+    () => Application.entrance.run('muster doctor'),
+    now => words.test(now.output),
+  )
+  return words.exec(output)?.[0] ?? ''
+}
+
+pointDnsTo(HOSTS[1])
+const named = process.argv.slice(2)
+for (const [name, story] of Object.entries(STORIES))
+  if (named.length === 0 || named.includes(name) || name === 'start') {
+    say(`--- ${name}`)
+    await story()
+  }
+say('no confirmed write is lost')
+process.exit()

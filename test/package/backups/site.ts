@@ -1,0 +1,215 @@
+/** Two booted hosts with three applications, and a visitor for each of their stores who writes numbered rows. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { type IncomingMessage, request } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
+import { Host } from '../../../lab/booted/host.ts'
+import { commit, folderOf, forgetHostKey, muster, musterCommand } from '../../../lab/booted/laptop.ts'
+import { FILES, sh } from '../../../lab/booted/shell.ts'
+import { TestProcess } from '../../../lab/harness/test-process.ts'
+import { eventually, until } from '../../../lab/harness/wait.ts'
+
+export const CONDA = process.env['CONDA_PARTS'] ?? ''
+const OPTIONS = { disk: '5g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
+export const HOSTS = [new Host('one', 11, OPTIONS), new Host('two', 12, OPTIONS)] as const
+
+const MARIADB = {
+  MARIADB_USER: 'shop',
+  MARIADB_PASSWORD: 'secret',
+  MARIADB_DATABASE: 'shop',
+  MARIADB_ROOT_PASSWORD: 'root',
+}
+const APPLICATIONS = {
+  shop: {
+    stores: ['postgres'],
+    web: { env: { PGHOST: '${DB_SERVICE_HOST}', PGPORT: '${DB_SERVICE_PORT}', PGPASSWORD: 'secret' } },
+    db: {
+      image: 'postgres:15',
+      port: 5432,
+      volumes: ['data:/var/lib/postgresql/data'],
+      env: { POSTGRES_PASSWORD: 'secret' },
+    },
+  },
+  blog: {
+    stores: ['mysql'],
+    web: {},
+    db: { image: 'mariadb:10', port: 3306, volumes: ['data:/var/lib/mysql'], env: MARIADB },
+  },
+  wiki: {
+    stores: ['sqlite', 'files'],
+    web: { data: ['db', 'uploads'], env: { FOLDER: 'uploads' } },
+    db: undefined,
+  },
+}
+
+export const say = (line: string) => console.log(`[${Math.round(process.uptime())} s] ${line}`)
+export const otherThan = (host: Host) => (host === HOSTS[0] ? HOSTS[1] : HOSTS[0])
+
+/** Installs Python, Docker and the images, because no registry can be reached. All images share one layer. */
+export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
+  const tar = `${FILES}/image.tar`
+  const image =
+    existsSync(tar) ||
+    sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server >${tar}
+      tar -rf ${tar} -C / --exclude weed --exclude include --exclude '*.a' .${CONDA}`)
+  const setUp = async (host: Host) => {
+    await forgetHostKey(host.ip).catch(() => undefined)
+    await host.setUp()
+    await host.sh(`echo 127.0.0.1 localhost ${host.name} >>/etc/hosts`) // or each start of a container waits 30 s for DNS
+    await Promise.all([
+      image,
+      host.sh(
+        'apt-get install -qq -y --no-install-recommends docker.io python3-psycopg2 python3-pymysql',
+      ),
+    ])
+    await host.sh(`docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/image.tar postgres:15
+      docker create --name model postgres:15
+      docker commit -c 'ENV PG_MAJOR=17 PATH=${CONDA}/bin:/usr/bin' model postgres:17
+      docker commit -c 'ENTRYPOINT ["false"]' model postgres:16
+      docker commit -c 'ENTRYPOINT ["sh", "/mariadb.sh"]' -c 'CMD ["mariadbd"]' model mariadb:10
+      docker rm -v model`)
+  }
+  await Promise.all(hosts.map(setUp))
+}
+
+/** Sends the visitors and the laptop to a balancer. */
+export function pointDnsTo(host: Host): void {
+  Application.entrance = host
+  writeFileSync(
+    `${FILES}/hosts`,
+    Object.keys(APPLICATIONS)
+      .map(name => `${host.ip} ${name}.example.org\n`)
+      .join(''),
+  )
+}
+
+export class Application {
+  /** The balancer that the visitors use. */
+  static entrance: Host = HOSTS[1]
+  readonly name: keyof typeof APPLICATIONS
+  #confirmed: { store: string; number: number; atMs: number }[] = []
+
+  constructor(name: keyof typeof APPLICATIONS) {
+    this.name = name
+    for (const store of APPLICATIONS[name].stores) void this.#write(store)
+  }
+
+  async create(): Promise<void> {
+    const { name } = this
+    const { web, db } = APPLICATIONS[name]
+    const services = {
+      web: { command: 'python3 orders.py', domains: `http://${name}.example.org`, ...web },
+      db,
+    }
+    await sh(`git init -q ${folderOf(name)}; cp lab/soak/site/orders.py ${folderOf(name)}`)
+    writeFileSync(this.#file, JSON.stringify({ name, hosts: HOSTS.map(({ ip }) => ip), services }))
+    await commit(name, 'first')
+  }
+
+  /** Changes the service with the data, and the file's own keys. */
+  async edit(service: object, keys: object = {}): Promise<void> {
+    const file = JSON.parse(readFileSync(this.#file, 'utf8'))
+    Object.assign(file.services.db ?? file.services.web, service)
+    writeFileSync(this.#file, JSON.stringify({ ...file, ...keys }))
+    await commit(this.name, String(Date.now()))
+  }
+
+  /** Types a command on the laptop. @returns its output */
+  async type(command: string, wanted = 0): Promise<string> {
+    const { status, output } = await muster(this.name, ...wordsOf(command))
+    say(`${this.name}$ muster ${command}\n${output}`)
+    assert.equal(status, wanted, 'another EXIT status')
+    return output
+  }
+
+  /** Types a command, and lets it fail when it has printed a text. */
+  async interrupt(
+    command: string,
+    words: string,
+    fault: (running: TestProcess) => unknown,
+  ): Promise<void> {
+    const running = new TestProcess(musterCommand(this.name, ...wordsOf(command), '--verbose'))
+    await running.untilOutput(words)
+    await fault(running)
+    const status = await running.exited
+    say(`${this.name}$ muster ${command}\n…${running.output.slice(running.output.indexOf(words))}`)
+    assert.notEqual(status, 0, 'the fault has come too LATE')
+  }
+
+  /** Returns the volume as the status has it. */
+  async volume(): Promise<{ host: Host; copyMs?: number }> {
+    const [volume] = JSON.parse(
+      await Application.entrance.sh(`muster status ${this.name} -o json`),
+    ).backups
+    return { ...volume, host: HOSTS.find(({ ip }) => ip === volume.host) }
+  }
+
+  numbers(store: string): number[] {
+    return this.#confirmed.flatMap(row => (row.store === store ? row.number : []))
+  }
+
+  /**
+   * Waits for one more confirmed row. Then each confirmed row must be there.
+   * @param restored the output of a restore. It excuses the rows from the time that it names until its end
+   */
+  async check(restored?: string): Promise<void> {
+    const namedMs = restored ? Date.parse(/as it was at (.*? UTC)/.exec(restored)?.[1] ?? '') : Infinity
+    const before = this.#confirmed.length
+    this.#confirmed = this.#confirmed.filter(({ atMs }) => atMs < namedMs)
+    const excused = before - this.#confirmed.length
+    assert(!restored || this.#confirmed.length > 0, 'NO row is older than the snapshot')
+    for (const store of APPLICATIONS[this.name].stores) {
+      const count = this.numbers(store).length
+      await until(() => this.numbers(store).length > count, `${store} takes NO rows`)
+      const confirmed = this.numbers(store)
+      const rows = new Set<number>(
+        await eventually(() => this.#ask('GET', store).then(JSON.parse), Array.isArray),
+      )
+      assert.deepEqual(
+        confirmed.filter(number => !rows.has(number)),
+        [],
+        `rows of ${store} are LOST`,
+      )
+      say(
+        `${store} has all ${confirmed.length} confirmed rows${restored ? `; ${excused} were after the named time` : ''}`,
+      )
+    }
+  }
+
+  get #file(): string {
+    return `${folderOf(this.name)}/muster.yaml`
+  }
+
+  async #write(store: string): Promise<void> {
+    for (let number = Date.now() % 1e9; ; number++) {
+      if (await this.#ask('POST', `${store}/${number}`).catch(() => false))
+        this.#confirmed.push({ store, number, atMs: Date.now() })
+      await pause(100)
+    }
+  }
+
+  async #ask(method: string, path: string): Promise<string> {
+    const options = {
+      method,
+      headers: { host: `${this.name}.example.org` },
+      signal: AbortSignal.timeout(5_000),
+    }
+    const sent = request(`http://${Application.entrance.ip}/${path}`, options).on(
+      'error',
+      () => undefined,
+    )
+    const [response] = (await once(sent.end(), 'response')) as [IncomingMessage]
+    const body = await text(response)
+    assert.equal(response.statusCode, 200, body)
+    return body
+  }
+}
+
+function wordsOf(command: string): string[] {
+  return [
+    ...command.split(' '),
+    ...(/^(deploy|restore|rollback)/.test(command) ? ['--watch-for', '0'] : []),
+  ]
+}

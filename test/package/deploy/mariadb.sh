@@ -1,0 +1,17 @@
+#!/bin/sh
+# The entrypoint of the image that the tests make from Debian's MariaDB. It has the volume and the variables of the official image.
+set -eu
+[ "$1" = mariadbd ] || exec "$@"
+install -d -o mysql -g mysql /run/mysqld /var/lib/mysql
+if [ ! -e /var/lib/mysql/set-up ]; then
+  find /var/lib/mysql -mindepth 1 -delete
+  mariadb-install-db --user=mysql --skip-test-db --auth-root-authentication-method=normal >/dev/null
+  mariadbd --user=mysql --bootstrap <<END
+FLUSH PRIVILEGES;
+ALTER USER root@localhost IDENTIFIED BY '${MARIADB_ROOT_PASSWORD:-random $$}';
+CREATE DATABASE ${MARIADB_DATABASE:?};
+GRANT ALL ON $MARIADB_DATABASE.* TO ${MARIADB_USER:?} IDENTIFIED BY '${MARIADB_PASSWORD:?}';
+END
+  touch /var/lib/mysql/set-up
+fi
+exec "$@" --user=mysql --bind-address=0.0.0.0 --skip-name-resolve
