@@ -139,6 +139,9 @@ async function faults(): Promise<void> {
   await boot(host)
   await forAll(backUp)
 
+  await wiki.interrupt('backup', 'making the snapshots', ctrlC)
+  await wiki.check()
+
   say('the disk is full')
   await host.sh(
     'rm -rf /var/lib/muster/apps/.ballast; fallocate -l $(($(df --output=avail -k /var/lib | tail -1) - 30000))K /var/lib/filler',
@@ -241,7 +244,6 @@ async function outside(): Promise<void> {
   await Promise.all([blog, wiki].map(async each => each.check(await each.type('restore --yes'))))
 }
 
-/** The snapshot's time has whole seconds, and some rows must be older. */
 async function backUp(each: Application): Promise<void> {
   await each.check()
   await each.type('backup')

@@ -130,7 +130,7 @@ export class Application {
     words: string,
     fault: (running: TestProcess) => unknown,
   ): Promise<void> {
-    const running = new TestProcess(musterCommand(this.name, ...wordsOf(command), '--verbose'))
+    const running = new TestProcess(musterCommand(this.name, ...wordsOf(command, '--verbose')))
     await running.untilOutput(words)
     await fault(running)
     const status = await running.exited
@@ -207,9 +207,9 @@ export class Application {
   }
 }
 
-function wordsOf(command: string): string[] {
+function wordsOf(command: string, ...ofDeploy: string[]): string[] {
   return [
     ...command.split(' '),
-    ...(/^(deploy|restore|rollback)/.test(command) ? ['--watch-for', '0'] : []),
+    ...(/^(deploy|restore|rollback)/.test(command) ? ['--watch-for', '0', ...ofDeploy] : []),
   ]
 }

@@ -1,6 +1,5 @@
 /** Runs the tasks of all applications, one at a time, and tells the cluster how old each copy is. */
 import { timingSafeEqual } from 'node:crypto'
-import { statSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { groupBy, messageOf, poll, type Scope } from '../../../base/tools/index.ts'
@@ -19,7 +18,7 @@ import { FAILURES_MIN, isDue, isLate } from '../rules.ts'
 import { type BackupSettings, Snapshot } from '../schema.ts'
 import type { BackupAlert } from '../sentences.ts'
 import { readPiece, tokenFor } from './pull.ts'
-import { Repository } from './repository.ts'
+import { changedMsOf, Repository } from './repository.ts'
 import { TaskRun } from './task-run.ts'
 import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
 
@@ -228,6 +227,7 @@ export class Backups {
     { kind, name, volume, intervalMs, untilMs }: Task,
   ): boolean {
     const [last, nowMs] = [catalog.runs[name], this.#deps.clock.wallMs()]
+    if (kind === 'pull' && !this.#nodeAt(volume?.ip)) return false
     if (volume === undefined || last?.failures) return isDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
@@ -278,8 +278,11 @@ export class Backups {
     for (const report of this.#deps.applications.reports()) {
       const known = this.#entries.get(report.name)
       const repository = known?.repository ?? new Repository(this.#deps.stateDir, report.name)
-      const changedMs = statSync(repository.paths.settings, { throwIfNoEntry: false })?.mtimeMs
-      const stamp = [report.complete[0]?.number, report.isFenced, changedMs].join()
+      const stamp = [
+        report.complete[0]?.number,
+        report.isFenced,
+        changedMsOf(repository.paths.settings),
+      ].join()
       repository.noticeDeletion()
       if (known?.stamp !== stamp)
         this.#entries.set(report.name, { ...this.#read(report, repository, known), stamp })

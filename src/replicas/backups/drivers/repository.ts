@@ -75,10 +75,7 @@ export class Repository {
   }
 
   get isWaitedFor(): boolean {
-    return (
-      Math.abs(Date.now() - (statSync(this.paths.waiting, { throwIfNoEntry: false })?.mtimeMs ?? 0)) <
-      WAITING_MS
-    )
+    return Math.abs(Date.now() - changedMsOf(this.paths.waiting)) < WAITING_MS
   }
 
   /** Begins anew if the operator has deleted the repository. */
@@ -152,6 +149,11 @@ export class Repository {
   #ids(): string[] {
     return namesIn(`${this.paths.repository}/snapshots`)
   }
+}
+
+/** Returns 0 if the file is missing, or cannot be reached. */
+export function changedMsOf(path: string): number {
+  return (existsSync(path) && statSync(path, { throwIfNoEntry: false })?.mtimeMs) || 0
 }
 
 export function namesIn(folder: string): string[] {
