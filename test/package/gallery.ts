@@ -69,9 +69,10 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       assert.match(await type('muster run web -- hostname'), /^lb-1$/m)
       const moved = `sed 's/^    data:/    hosts: [web-1]\\n&/' muster.yaml >moved && mv muster.yaml kept && mv moved muster.yaml`
       assert.match(
-        await type(`${moved}; ! muster deploy && mv kept muster.yaml`),
-        /DATA_DIR on lb-1 has the data of web.*DATA_DIR on web-1 in its place/,
+        await type(`${moved}; muster deploy && mv kept muster.yaml`),
+        /copy the volume DATA_DIR from lb-1 to web-1/,
       )
+      assert.match((await ask('/notes')).body, /first/, 'the data has NOT followed its service')
     },
   },
   vite: {
