@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
 import { alertWith } from '../../../test/support/sample-facts.ts'
-import type { HealthReport, ReportServer } from './responses/index.ts'
+import type { HealthReport, ReportServer, VolumeReport } from './responses/index.ts'
 
 const server = (name: string, state: ReportServer['state']) => ({
   id: name,
@@ -11,7 +11,7 @@ const server = (name: string, state: ReportServer['state']) => ({
   note: '',
 })
 
-function samplesOf(changes: Partial<HealthReport>): string[] {
+function samplesOf(changes: Partial<HealthReport>, volumes: VolumeReport[] = []): string[] {
   const report: HealthReport = {
     node: 'lb-1',
     hears: { alive: 2, all: 3 },
@@ -40,7 +40,7 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
       { code: 'given-up', count: 1 },
     ],
   }
-  return metricsText(report, pool => (pool === 'web' ? web : undefined))
+  return metricsText(report, pool => (pool === 'web' ? web : undefined), [], volumes)
     .split('\n')
     .filter(line => line.startsWith('muster_'))
 }
@@ -92,4 +92,11 @@ test('an untrusted name cannot add a metric', () => {
     String.raw`muster_server_in_traffic{pool="constructor",server="a\\\"} 1?muster_status 0"} 0`,
   )
   expect(samples).toContain('muster_requests_total{pool="constructor"} 0')
+})
+
+test('a volume has the time of each copy, and 0 for a missing one', () => {
+  const samples = samplesOf({}, [{ application: 'shop', name: 'data', host: 'a', copyMs: 7_000 }])
+  const name = 'muster_backup_timestamp_seconds{application="shop",volume="data",host="a"'
+  expect(samples).toContain(`${name},place="other"} 7`)
+  expect(samples).toContain(`${name},place="repository"} 0`)
 })
