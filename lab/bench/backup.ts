@@ -69,7 +69,7 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
   await add(fleet, 'shop', { web, db: { ...DATABASE, hosts } })
   await type(fleet, 'shop', 'backup')
   const folderOn = (host: number) => `${fleet.tier.directory}/host-${host}/s/apps/shop`
-  const db = `docker -H unix://${engines.socketOf(2)} exec -i -u postgres ${(await engines.docker(2, 'ps', '-q')).trim()}`
+  const db = `docker -H unix://${engines.socketOf(2)} exec -i -e PGUSER=postgres ${(await engines.docker(2, 'ps', '-q')).trim()}`
   const env = {
     ...process.env,
     db,
