@@ -9,6 +9,7 @@ export const ADDRESS = '10.0.0.1'
 const SET_UP = `apt-get install -qq -y --no-install-recommends openssh-server
 install -D /mnt/key.pub /root/.ssh/authorized_keys
 echo 10.0.0.100 acme-v02.api.letsencrypt.org >>/etc/hosts
+echo "127.0.0.1 localhost $(cat /etc/hostname)" >>/etc/hosts # or each start of a container waits 30 s for DNS
 mkdir /etc/systemd/system/muster.service.d
 printf '[Service]\\nEnvironment=NODE_EXTRA_CA_CERTS=/mnt/trusted.crt\\n' >/etc/systemd/system/muster.service.d/authority.conf`
 

@@ -57,7 +57,6 @@ export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   const setUp = async (host: Host) => {
     await forgetHostKey(host.ip).catch(() => undefined)
     await host.setUp()
-    await host.sh(`echo 127.0.0.1 localhost ${host.name} >>/etc/hosts`) // or each start of a container waits 30 s for DNS
     await Promise.all([
       image,
       host.sh(
