@@ -1,7 +1,15 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { RunReport } from '../../cluster/api/index.ts'
-import { decide, faultToRaise, type Host, type Memory, TURN_MS, type View } from './rule.ts'
+import {
+  decide,
+  faultToRaise,
+  type Host,
+  type Memory,
+  runToPublish,
+  TURN_MS,
+  type View,
+} from './rule.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
@@ -130,4 +138,10 @@ test('no series of forged entries starts two runs for one time', () => {
       expect(minutes).toEqual([...new Set(minutes)])
     }),
   )
+})
+
+test('a run from a clock that was ahead does not replace the runs of other hosts', () => {
+  const seen = view('a', DUE + MINUTE, { entry: run(DUE, { host: 'b' }) })
+  expect(runToPublish(seen, { ...WAITING, ended: done(DUE + 2 * HOUR) })).toBeUndefined()
+  expect(runToPublish(seen, { ...WAITING, ended: done(DUE + 1) })).toEqual(done(DUE + 1))
 })

@@ -12,6 +12,7 @@ const LATE = { alertMs: 60_000, maxMs: 3_600_000 }
 const SKEW_MS = 60_000
 /** If the own clock steps back by more than this, its former times were wrong. Vixie's cron has the same limit. */
 const CORRECTION_MS = 3 * 3_600_000
+export const UNKNOWN_RESULT = 'its end is not known; its host may have gone down'
 
 /** A run that has failed, or a time without a run. */
 export interface Fault {
@@ -99,6 +100,21 @@ export function lastRunOf({ wallMs, hosts, entry }: View, memory?: Memory): RunR
   const isLost =
     entry.state === 'running' && !hosts.some(host => host.isAlive && host.name === entry.host)
   return isLost ? { ...entry, state: 'failed', result: 'its host was lost' } : entry
+}
+
+/** Returns the own run, unless the shared state has a later one. Ends a run of this host that does not exist. */
+export function runToPublish(
+  { self, wallMs, entry }: Omit<View, 'hosts'>,
+  { running, ended }: Memory,
+): RunReport | undefined {
+  const run = running ?? ended
+  if (entry === undefined) return run
+  if (entry.host === self && entry.startMs === run?.startMs)
+    return entry.state === run.state ? undefined : run
+  if (entry.host === self && entry.state === 'running')
+    return running ?? { ...entry, state: 'failed', result: UNKNOWN_RESULT }
+  // A run from a clock that was ahead would hide each real one, and other hosts would repeat those.
+  return run && entry.startMs < run.startMs && run.startMs <= wallMs + SKEW_MS ? run : undefined
 }
 
 /** Returns an alive host on which a run runs. The records and the shared state do not arrive together, so both count. */

@@ -37,6 +37,8 @@ import {
   type Host,
   lastRunOf,
   runningHostOf,
+  runToPublish,
+  UNKNOWN_RESULT,
   type View,
 } from '../rule.ts'
 import { type ScheduleAlert, timeText, toSentence } from '../sentences.ts'
@@ -78,7 +80,6 @@ const OTHERS_MAX = 500
 const RESULT_LENGTH_MAX = 150
 const LINE_LENGTH_MAX = 200
 const UNKNOWN_END: RunEnd = { code: 'exited', status: undefined }
-const UNKNOWN_RESULT = 'its end is not known; its host may have gone down'
 
 /** Runs the scheduled services of this host, and reports those of the cluster. */
 export class Cron {
@@ -362,20 +363,13 @@ export class Cron {
     this.#passAfter(0)
   }
 
-  /** Writes the own run into the shared state, unless that has a later one. Ends a run of this host that does not exist. */
-  #repairEntry(own: OwnService): void {
-    const { service, running, ended } = own.saved
-    const [run, entry] = [running ?? ended, this.#table.get(service)?.value]
-    const isOfThisHost = entry?.host === this.#deps.node
-    if (isOfThisHost && entry.state === 'running' && entry.startMs !== run?.startMs)
-      void this.#publish(service, running ?? { ...entry, state: 'failed', result: UNKNOWN_RESULT })
-    else if (
-      run &&
-      (entry === undefined ||
-        entry.startMs < run.startMs ||
-        (isOfThisHost && entry.startMs === run.startMs && entry.state !== run.state))
+  #repairEntry({ saved }: OwnService): void {
+    const { node: self, clock } = this.#deps
+    const run = runToPublish(
+      { self, wallMs: clock.wallMs(), entry: this.#table.get(saved.service)?.value },
+      saved,
     )
-      void this.#publish(service, run)
+    if (run !== undefined) void this.#publish(saved.service, run)
   }
 
   /** A run must not depend on the shared state, which needs a key, and which a member can fill. */
