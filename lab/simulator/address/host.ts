@@ -44,6 +44,8 @@ interface Agent {
 }
 
 const PASS_EVERY_MS = 250
+/** After a cut, HAProxy's checks need at least this long to bring a server back. */
+const CHECK_MS = 500
 
 export class Host {
   readonly name: string
@@ -61,6 +63,7 @@ export class Host {
   keepalived: Vrrp | undefined
   readonly #lan: Lan
   #saved: { readonly memory: Election['memory']; readonly reports: Report[] } | undefined
+  #cutAtMs = -Infinity
   #boots = 0
   #version = 0
 
@@ -173,7 +176,8 @@ export class Host {
     const lan = this.#lan
     const nowMs = lan.clock.nowMs()
     const { haproxy, isDrained } = this
-    const livePools = this.hasCable ? this.livePools : 0
+    if (!this.hasCable) this.#cutAtMs = nowMs
+    const livePools = nowMs - this.#cutAtMs > CHECK_MS ? this.livePools : 0
     const facts = {
       health: { haproxy, isDrained, livePools, isAlone: lan.isAlone(this) },
       members: lan.membersSeenBy(this),
