@@ -16,6 +16,7 @@ import { pathsOf } from '../../../replicas/applications/schema.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import { remove } from './disk.ts'
 import { HostData } from './host-data.ts'
+import { dropCopy } from './removed-data.ts'
 
 interface Deletion {
   readonly socket: string
@@ -63,6 +64,7 @@ export async function deleteVolume({
     return await remove(`${folder}/${name}`)
   }
   const source = sourceOf(stateDir, application, name)
+  await dropCopy(data, name)
   if (name === DATA_DIR) await run(['find', '-H', source, '-xdev', '-mindepth', '1', '-delete'])
   else await deleteInEngine(source, data, onLine)
   const { state, copy } = databasePathsOf(folder, source)

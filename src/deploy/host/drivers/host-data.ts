@@ -46,6 +46,7 @@ import { serverOn } from '../../../replicas/backups/index.ts'
 import type { Move, RequestFor } from '../../protocol/operations.ts'
 import type { Agent } from '../../protocol/survey.ts'
 import { remove } from './disk.ts'
+import { keptCopyOf } from './removed-data.ts'
 
 /** Says which written files need not be set aside. */
 export interface Leaving {
@@ -88,7 +89,8 @@ export class HostData implements DataPlace {
       const source = this.#sourceOf(name)
       const volume = await findVolume(this.engine, source).catch(() => undefined)
       if (volume === undefined) continue
-      const { exists, isEmpty, folder } = volume
+      const kept = volume.isEmpty ? keptCopyOf(this, name) : undefined
+      const { exists, isEmpty, folder } = kept ? await findVolume(this.engine, kept) : volume
       const {
         images,
         hadFiles = false,
@@ -138,6 +140,18 @@ export class HostData implements DataPlace {
   async remember(): Promise<void> {
     const table = readVolumes(this.stateDir, this.application)
     if (table.volumes.length > 0) await writeFileAtomic(this.#paths.volumes, JSON.stringify(table))
+  }
+
+  /** Copies the data of a stopped container into a folder, which is made only if there is any. */
+  async copyDataOut(
+    replica: string,
+    container: InspectedContainer,
+    named: NamedByService,
+    folder: string,
+  ): Promise<void> {
+    const found = await dataOfContainer(this, container, named[serviceOfReplica(replica)])
+    for (const path of pathsToSave(found, replica, { moves: [] }))
+      await this.#copyOut(container, path, folder + dirname(path))
   }
 
   /** Makes the volumes of a release, and passes the operator's word on to the supervisor. */
@@ -356,7 +370,7 @@ function isNeededBy({ image }: ReleasedService, container: InspectedContainer): 
 function pathsToSave(
   found: readonly (WrittenPath & { files?: readonly string[] })[],
   replica: string,
-  { moves }: Leaving,
+  { moves }: Pick<Leaving, 'moves'>,
 ): string[] {
   const left = found.filter(
     ({ path }) => !moves.some(move => move.replica === replica && isWithin(move.path, path)),
