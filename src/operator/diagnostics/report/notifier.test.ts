@@ -120,16 +120,22 @@ test('an outage that becomes a warning is told as that, and the next outage is t
 
 test('a symptom that outlasts its cause is told only if it stays', async () => {
   const { run } = openCluster('lb-1')
-  await run(120, [WEB, { ...JOBS, isInhibited: true }])
+  await run(120, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
   expect(await run(50, [JOBS])).toMatchObject([{ text: expect.stringContaining('Resolved: web') }])
   expect(await run(30, [JOBS])).toMatchObject([{ status: 'degraded' }])
 })
 
 test('a symptom that has ended is told at once when it comes back alone', async () => {
   const { run } = openCluster('lb-1')
-  await run(120, [WEB, { ...JOBS, isInhibited: true }])
+  await run(120, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
   await run(15, [])
   expect(await run(12, [JOBS])).toMatchObject([{ status: 'degraded' }])
+})
+
+test('an alert that was never sent holds no other one back', async () => {
+  const { run } = openCluster('lb-1')
+  await run(4, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
+  expect(await run(7, [JOBS])).toMatchObject([{ text: expect.stringContaining('jobs') }])
 })
 
 test('a quoted line is no markup in a chat', async () => {

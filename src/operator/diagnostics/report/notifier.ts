@@ -22,6 +22,7 @@ import {
   type Log,
   runHook,
   say,
+  sleep,
   type StateFile,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
@@ -62,6 +63,8 @@ interface NotifierDeps {
 
 /** An alert is told after it has fired for this long, and its end after it has been gone for this long. */
 const GROUP_WAIT_MS = 10_000
+/** Gossip has waited about as long before it calls a host failed. */
+const HOST_WAIT_MS = 5_000
 /**
  * A fault often brings further alerts, and they end one by one. So for this long, a message about more
  * alerts waits, and so does a message that only a part has ended. A worse status never waits.
@@ -71,6 +74,7 @@ const GROUP_INTERVAL_MS = 60_000
 const PEER_WAIT_MS = 5_000
 /** The pauses before a failed command runs again. The network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 300_000 }
+const MOVE_TRIES_MAX = 6
 const NAMED_MAX = 10
 const SENT_MAX = 200
 const MENTION = /@(?=(all|channel|everyone|here)\b)/g
@@ -84,7 +88,7 @@ export class Notifier {
   #waiting = new Firing()
   /** Times the alerts that are less severe than they were told. */
   readonly #lowered = new Firing()
-  /** The firing alerts that were inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
+  /** The firing alerts that a told one has inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
   readonly #inhibited = new Map<string, Pick<Alert, 'severity'> & { readonly atMs: number }>()
   /** The last message. Its time is by the monotonic clock, because the wall clock can step back. */
   #notified: Notified | undefined
@@ -128,11 +132,18 @@ export class Notifier {
     const faults = alerts.filter(isFault)
     for (const id of [...faults.map(alert => alert.id), ...unknown])
       if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
-    const begun = this.#untold(faults, now)
-    const lasting = this.#waiting.update(
-      begun.map(alert => ({ ...alert, forMs: GROUP_WAIT_MS })),
-      now,
-    )
+    // An alert waits beside its cause, and not after it. That cause may end before it is told.
+    const untold = this.#untold(faults, now)
+    const begun = untold.filter(({ isInhibited }) => !isInhibited)
+    const lasting = this.#waiting
+      .update(
+        untold.map(alert => ({
+          ...alert,
+          forMs: alert.code === 'host-failed' ? HOST_WAIT_MS : GROUP_WAIT_MS,
+        })),
+        now,
+      )
+      .filter(({ isInhibited }) => !isInhibited)
     const goneMsOf = ({ id }: SentAlert) => nowMs - (this.#seenAtMs.get(id) ?? nowMs)
     const ended = sent.filter(told => goneMsOf(told) >= GROUP_WAIT_MS)
     const remaining = sent.filter(told => !ended.includes(told))
@@ -166,13 +177,27 @@ export class Notifier {
     return await this.#run(line, status, { status, summary, detail: '', firing: [], resolved: [] })
   }
 
+  /**
+   * Sends the message about a move at once, and again if that fails. Never rejects.
+   * @param isCurrent false once a later move has replaced it. A balancer that was cut off has had no visitors
+   */
+  async tellOfMove(summary: string, isCurrent: () => boolean): Promise<void> {
+    const { signal } = this.#stopped
+    for (let failures = 0; failures < MOVE_TRIES_MAX; failures++) {
+      if ((await this.tell(summary).catch(() => undefined)) === undefined) return
+      await sleep(this.#deps.clock, backoffMs(RETRY_BACKOFF, failures), signal).catch(() => undefined)
+      if (signal.aborted || !isCurrent()) return
+    }
+  }
+
   stop(): void {
     this.#stopped.abort()
   }
 
   /** Picks the faults that are news. */
   #untold(faults: readonly Alert[], now: { readonly nowMs: number; readonly wallMs: number }): Alert[] {
-    const toldOf = ({ id }: Alert) => (this.#notified?.alerts ?? []).filter(told => told.id === id)
+    const toldOf = ({ id }: Pick<Alert, 'id'>) =>
+      (this.#notified?.alerts ?? []).filter(told => told.id === id)
     // An outage that has become a warning is news, too. Otherwise the next outage would be none.
     const lowered = this.#lowered.update(
       faults
@@ -183,8 +208,9 @@ export class Notifier {
     for (const [id, { atMs }] of this.#inhibited)
       if (now.nowMs - atMs > GROUP_INTERVAL_MS || !faults.some(alert => alert.id === id))
         this.#inhibited.delete(id)
-    for (const { id, severity, isInhibited } of faults)
-      if (isInhibited) this.#inhibited.set(id, { severity, atMs: now.nowMs })
+    const isTold = (id = '') => toldOf({ id }).length > 0 || this.#inhibited.has(id)
+    for (const { id, severity, isInhibited, cause } of faults)
+      if (isInhibited && isTold(cause)) this.#inhibited.set(id, { severity, atMs: now.nowMs })
     return faults.filter(
       alert =>
         lowered.some(({ id }) => id === alert.id) ||
