@@ -93,13 +93,13 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const balancer = await startBalancer(node, { dashboard, docker, providers, maintenance })
   const { balancing } = balancer
   const stickTables = await shareStickTables(node, balancing)
-  const addresses = await shareAddresses(node, balancing, stickTables)
+  const applications = openApplications(node)
+  const addresses = await shareAddresses(node, balancing, stickTables, applications)
   await feedTraefik(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)
   announceAllowedServers(node, balancing)
-  const applications = openApplications(node)
   const scheduler = await scheduleReplicas(node, overrides, applications)
   const handlers = handleEvents(node)
 

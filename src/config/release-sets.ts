@@ -4,8 +4,9 @@ import { messageOf } from '../base/tools/index.ts'
 import type { ServiceSpec } from '../host/supervisor/index.ts'
 import {
   applicationsIn,
-  type ReleaseSet,
+  readPublicIps,
   readRelease,
+  type ReleaseSet,
   runsDatabase,
   savedReleaseSetOf,
   settingsOf,
@@ -48,16 +49,19 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
   const applications = new Map<string, OfApplication>()
   const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
+  const publicIps = readPublicIps(stateDir)?.ips
   // Another order would be another file for HAProxy, and cost a reload.
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
     try {
       const releaseSet = wanted?.[name] ?? savedReleaseSetOf(stateDir, runDir, name)
       if (releaseSet === undefined) continue
-      const key = JSON.stringify([stateDir, name, balancer])
+      const key = JSON.stringify([stateDir, name, balancer, publicIps])
       const known = readBefore.get(releaseSet)
       const read =
-        known?.key === key ? known : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer) }
+        known?.key === key
+          ? known
+          : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer, publicIps) }
       readBefore.set(releaseSet, read)
       const { value, writableLayers } = read
       const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
@@ -99,7 +103,13 @@ const readBefore = new WeakMap<
 >()
 
 /** @param balancer the operator's section. Without it, the host is no balancer */
-function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet, balancer: unknown) {
+function readReleaseSet(
+  stateDir: string,
+  name: string,
+  releaseSet: ReleaseSet,
+  balancer: unknown,
+  publicIps: readonly string[] | undefined,
+) {
   const secrets: string[] = []
   const whole = settingsOf(releaseSet, id => {
     const release = readRelease(stateDir, name, id)
@@ -108,8 +118,20 @@ function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet, 
   })
   const { settings, writableLayers } = splitWritableLayers(whole)
   const { balancer: pools, ...others } = settings
-  const own = balancer !== undefined && pools && withFrontendsOf(balancer, pools)
+  const own =
+    balancer !== undefined && pools && withFrontendsOf(balancer, withPublicIps(pools, publicIps))
   return { value: { ...others, ...(own && { balancer: own }) }, writableLayers, secrets }
+}
+
+/** The deploy of another application may have confirmed a newer address than the release has. */
+function withPublicIps(
+  balancer: Readonly<Record<string, unknown>>,
+  ips: readonly string[] | undefined,
+) {
+  const { failover } = balancer
+  return ips && isRecord(failover) && 'public_ips' in failover
+    ? { ...balancer, failover: { ...failover, public_ips: ips } }
+    : balancer
 }
 
 /** Names the operator's frontends first. The first frontend gets the domains of all applications. */

@@ -5,11 +5,13 @@
  */
 export { Deployment } from './drivers/deployment.ts'
 export { execute, type Outcome, WentBackError } from './drivers/execute.ts'
+export { inspect } from './drivers/inspect.ts'
 export { Session } from './drivers/session.ts'
 export { projectIn } from './drivers/source.ts'
 export { Connection, ConnectionError, hostnameOf } from './drivers/ssh.ts'
 export { cacheFolder, type Output } from './drivers/work.ts'
 export type { Intent, Restore } from './plan/facts.ts'
+export { outsideViewOf, type Visit } from './plan/outside-view.ts'
 export { planFor } from './plan/plan.ts'
 export {
   DeployRefusedError,

@@ -191,6 +191,7 @@ test('no file imports itself through other files, not even for types', () => {
 // deploy/host/index.ts is the half of a deploy that runs on a server. It loads nothing of the laptop's half.
 // api/server.ts loads zod, which the clients of the API must not.
 // rollout/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
+// diagnostics/checks.ts is the same for `muster doctor`.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
     /^(index|routes|responses|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
@@ -200,6 +201,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
       'deploy/host/index.ts',
       'cluster/api/server.ts',
       'replicas/rollout/client.ts',
+      'operator/diagnostics/checks.ts',
     ].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),

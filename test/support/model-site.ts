@@ -398,6 +398,8 @@ export class ModelSite {
         return void (host.agent.joinList = step.input.join.map(address => address.replace(/:.*/, '')))
       case 'promote':
         return void Object.assign(host.agent, { isBalancer: true, balancerKey: step.input.balancerKey })
+      case 'public-ips':
+        return void Object.assign(host.agent, { publicIps: step.input })
       case 'demote':
         return void Object.assign(host.agent, { isBalancer: false, balancerKey: undefined })
       case 'first-balancer':

@@ -9,6 +9,7 @@ const SILENT: Output = {
   wording: { application: APP, file: '', fileOption: '', manual: '' },
   say() {},
   progress() {},
+  safe: text => text,
   remark() {},
   async confirm() {},
 }

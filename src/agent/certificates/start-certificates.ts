@@ -52,7 +52,8 @@ export async function startCertificates(
     node: serf.local().name,
     files: new CertificateFiles(state_dir),
     balancerKey: cluster.balancer_key,
-    record: record => eventLog.append({ kind: 'command', ...record }),
+    record: record =>
+      eventLog.append({ kind: 'command', ...record, isRoutine: record.refusal === undefined }),
     askOthers: async known => {
       if (!canShare) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)

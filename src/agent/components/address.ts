@@ -14,7 +14,9 @@ import {
   Sharing,
 } from '../../balancer/vip/index.ts'
 import type { AddressMessage } from '../../balancer/vip/sentences.ts'
+import type { Applications } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
+import { clusterHostsOf, poolHostsOf, sleepingPoolsOf } from '../balancer/pool-hosts.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import { portsOf } from './applications.ts'
 import type { NodeContext } from './context.ts'
@@ -50,6 +52,7 @@ export async function shareAddresses(
   node: NodeContext,
   balancing: Balancing | undefined,
   stickTables: StickTables | undefined,
+  applications: Applications,
 ): Promise<SharedAddresses | undefined> {
   const { config, clock, serf, peers, supervisor, scope, components } = node
   const directory = join(config.run_dir, 'vip')
@@ -74,7 +77,6 @@ export async function shareAddresses(
       cluster: {
         balancers: () => balancerStatesOf(serf),
         isJoining,
-        hasMajority: () => aliveShareOf(serf) > 0.5,
         ask: (other, since, signal) =>
           peers.ask(
             other,
@@ -82,15 +84,17 @@ export async function shareAddresses(
             { since },
             { signal, timeoutMs: REPORT_MS_MAX },
           ),
+        tell: (other, body, signal) =>
+          peers
+            .ask(other, 'POST /internal/address-report', { body }, { signal, timeoutMs: REPORT_MS_MAX })
+            .catch(() => undefined),
         gossip: ({ to, ips }) => void peers.askNodes(CLAIM_CALL, to, { balancer: node.node, ips }),
       },
       settings: () => balancing.settings(),
       domains: () => namesOf(balancing.settings().pools),
-      port: () => {
-        const { httpPort, httpsPort } = portsOf(balancing)
-        return httpPort ?? httpsPort
-      },
-      dependentIpOf: name => dependentIpOf(name, serf, balancing),
+      ports: () => portsOf(balancing),
+      hosts: () => clusterHostsOf(serf, applications.topologies()),
+      pools: () => poolHostsOf(balancing, serf, applications.topologies(), haproxy.hostNamesOf),
       health: () => healthOf(node, balancing, isJoining()),
       learningFrom: () => stickTables?.learningFrom() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
@@ -110,8 +114,14 @@ export async function shareAddresses(
   )
   logChanges(sharing, node)
   components.add({
-    api: { 'GET /internal/address-report': ({ since }) => sharing.report(since) },
-    alerts: () => sharing.hookFailures(),
+    api: {
+      'GET /internal/address-report': ({ since }) => sharing.report(since),
+      'POST /internal/address-report': ({ body }) => {
+        sharing.takeReport(body)
+        return {}
+      },
+    },
+    alerts: () => sharing.hookAlerts(),
     prepareToLeave: graceOver => sharing.moveAway(graceOver),
     async finishWork(signal) {
       const connections = await sharing.drain(signal)
@@ -136,22 +146,6 @@ function balancerStatesOf(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> 
   )
 }
 
-/** Returns the share of the members that are alive, from 0 to 1. Those that have left do not count. */
-function aliveShareOf(serf: Serf): number {
-  const all = serf.members().filter(({ status }) => status !== 'left')
-  return all.filter(({ status }) => status === 'alive').length / all.length
-}
-
-function dependentIpOf(name: string, serf: Serf, { balancer }: Balancing): string | undefined {
-  const failed = serf.members().find(member => member.name === name && member.status === 'failed')
-  // If most members are silent, the others may still reach that balancer.
-  if (failed === undefined || aliveShareOf(serf) < 0.5) return undefined
-  const lacksPool = balancer
-    .status()
-    .pools.some(({ servers }) => servers.some(isLive) && !servers.some(({ ip }) => ip === failed.ip))
-  return lacksPool ? failed.ip : undefined
-}
-
 function isLive({ state }: { readonly state: string }): boolean {
   return state === 'ready'
 }
@@ -166,13 +160,20 @@ function healthOf(
     .services()
     .some(({ owner, state }) => owner === 'balancer' && state === 'ready')
   const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
+  // Only with a hook, probes show at once whether those hosts are in reach.
+  const asleep =
+    balancing.settings().failover.hook === null
+      ? []
+      : serf.members().flatMap(member => (member.status === 'alive' ? sleepingPoolsOf(member) : []))
   return {
     haproxy: isRunning ? (haproxy.state === 'unreachable' ? 'unresponsive' : 'running') : 'down',
     isDrained: balancing.drains
       .active()
       .some(({ server, pool }) => server === node && pool === undefined),
-    livePools: pools.filter(pool => pool.servers.some(isLive) || pool.staticServers.some(isLive))
-      .length,
+    livePools: pools.filter(
+      pool =>
+        pool.servers.some(isLive) || pool.staticServers.some(isLive) || asleep.includes(pool.name),
+    ).length,
     // In a cluster of two, the other member is no better off.
     isAlone: isJoining || (others.length > 1 && others.every(({ status }) => status === 'failed')),
   }

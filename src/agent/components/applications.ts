@@ -13,9 +13,15 @@ import type { Firewall } from '../../host/firewall/index.ts'
 import { cgroupParentOf, variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
 import { electedAddressesOf } from '../../balancer/vip/schema.ts'
-import { Applications, DataReports, singlePointsOf } from '../../replicas/applications/index.ts'
+import {
+  Applications,
+  DataReports,
+  singlePointsOf,
+  UsageMeter,
+} from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'
+import { memoryBytesOf } from '../drivers/usage.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Reads which releases this host has. They stay as they are until `followReleases`. */
@@ -58,6 +64,13 @@ export function followReleases(
     serf,
     peers: node.peers,
     isFenced: name => applications.reportOf(name).isFenced === true,
+  })
+  const usage = new UsageMeter({
+    stateDir: config.state_dir,
+    ip: serf.local().ip,
+    engine,
+    clock: node.clock,
+    memoryBytesOf,
   })
   components.add({
     api: {
@@ -119,6 +132,7 @@ export function followReleases(
       'GET /internal/own-volumes': async ({ application, isQuick }) => ({
         volumes: await data.ownVolumes(application, isQuick),
       }),
+      'GET /internal/own-usage': ({ application }) => usage.read(application),
       'GET /internal/data-findings': async () => ({ findings: await data.findings() }),
       'GET /internal/own-data-findings': async () => ({ findings: await data.ownFindings() }),
       'POST /internal/firewall': () => firewall.update().then(() => ({})),

@@ -24,6 +24,7 @@ import { labeledServers } from '../../balancer/routes/index.ts'
 import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
+import { arrivalText } from '../../balancer/vip/sentences.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../event-log/event-log-api.ts'
 import { statusOf } from '../status.ts'
@@ -139,10 +140,12 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   const { clock, serf, peers, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
-  const { ApplicationList, Hosts, Reporter, ClusterTraffic } = await loadReport()
+  const { ApplicationList, Builds, Hosts, Reporter, ClusterTraffic } = await loadReport()
   const traffic = new ClusterTraffic({ clock, counts: balancing.counts })
   const hosts = new Hosts({ clock, serf, peers })
+  const builds = new Builds(node)
   const applications = new ApplicationList({
+    builds,
     serf,
     peers,
     eventLog,
@@ -160,7 +163,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     eventLog,
     config: () => configuring.active,
     peers,
-    deploys: () => deploys.jobs(),
+    deploys: () => [...builds.jobs(), ...deploys.jobs()],
     applications: () => applications.list(),
   })
   components.add({
@@ -173,6 +176,11 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
         problem: await reporter.notifier.tell('This is a test of muster notify.'),
       }),
       'GET /v1/application': async ({ name }) => applications.statusOf(name, await reporter.moment()),
+      'POST /internal/build-progress': ({ application, body }) => {
+        builds.take(application, body)
+        reporter.wake()
+        return {}
+      },
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
@@ -193,5 +201,14 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   })
   await reporter.start(scope)
   scope.defer(deploys.onChange(() => reporter.wake()))
+  const { addresses } = parts
+  const isHeld = (ip: string) =>
+    addresses?.status().some(each => each.ip === ip && each.active.includes(node.node)) === true
+  if (addresses)
+    scope.defer(
+      addresses.onArrival(
+        arrival => void reporter.notifier.tellOfMove(arrivalText(arrival), () => isHeld(arrival.ip)),
+      ),
+    )
   return { reporter, traffic }
 }

@@ -1,6 +1,7 @@
 /** Writes a release down without its hosts, so that a rollback can make it again for the hosts of today. Pure. */
 import { createHmac } from 'node:crypto'
 import type { Origin } from '../../replicas/applications/schema.ts'
+import { hasAddress } from '../file/addresses.ts'
 import { type ApplicationSpec, hasData, labelOf, textsIn, writableVolumesOf } from '../file/file.ts'
 import { BALANCER_SECTIONS, type PlacedHost, secretsPartOf } from './release.ts'
 
@@ -18,6 +19,7 @@ export function originOf(application: ApplicationSpec, salt: string, code: strin
       hosts.length === application.hosts.length && !hasData(written) ? undefined : hosts.map(labelOf),
     digest: saltedHash(salt, written),
     hasVolumes: hasData(written) || writableVolumesOf(written.settings).length > 0 || undefined,
+    hasAddress: hasAddress({ ...written, hosts }) || undefined,
     variables: Object.keys(written.settings.env ?? {}),
     written,
   }))

@@ -42,7 +42,7 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
 }
 
 /**
- * Hands over an address that this balancer holds.
+ * Hands over an address that this balancer holds, or runs the hook if `to` is this balancer.
  * @throws NotFoundError, RefusedError. The address has not moved then
  */
 export async function moveAddress(
@@ -53,7 +53,6 @@ export async function moveAddress(
   const status = addresses?.status().find(shared => shared.ip === ip)
   if (addresses === undefined || status === undefined)
     throw new NotFoundError(`${node} does not share the address ${ip}; see balancer.address`)
-  if (to === node && status.active.includes(node)) return { ip, from: node, to }
   const request = { ip, to, isForced: yes }
   const checked = addresses.checkMove(request)
   if ('code' in checked) throw toRefusedError(checked)
@@ -61,7 +60,7 @@ export async function moveAddress(
   const moved = await addresses.move(request).catch((failure: unknown) => {
     throw failure instanceof MoveRefusedError ? toRefusedError(failure.refusal) : failure
   })
-  return { ip, from: node, to: moved.to }
+  return { ip, from: node, to: moved.to, left: moved.left }
 }
 
 function toRefusedError(refusal: MoveRefusal): RefusedError {

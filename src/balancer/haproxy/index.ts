@@ -63,3 +63,4 @@ export { assertStartable, filesOf, haproxySpec, startBalancer } from './start.ts
 export type { RemainingRequests } from './runtime/remaining-requests.ts'
 export type { HaproxySpec, HaproxyProcess } from './drivers/supervised-process.ts'
 export { readTemplate } from './drivers/files.ts'
+export { PROBE_PATH } from './file/visitors.ts'

@@ -208,7 +208,8 @@ function outcomesWithoutLog(rows: readonly Change[]) {
 }
 
 function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: number): PoolSample {
-  const failed = unrouted.filter(({ status }) => status >= 500)
+  // Scanners ask each public address for names that nobody has here. That is the client's error, whatever the status.
+  const failed = unrouted.filter(({ status, pool }) => status >= 500 && pool === NO_SITE_POOL)
   const newest = failed.slice(-SAMPLE_LINES_MAX)
   const failures = newest.flatMap((request): RequestFailure | [] => {
     const failure = failureOf(request, failed.length / newest.length)
@@ -226,7 +227,7 @@ function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: nu
     ...NO_REQUESTS,
     requests: unrouted.length + refused,
     failed: failed.length + refused,
-    clientErrors: unrouted.filter(({ status }) => status >= 400 && status < 500).length,
+    clientErrors: unrouted.filter(({ status }) => status >= 400).length - failed.length,
     failures: mergeFailures(failures, FAILURES_MAX),
   }
 }

@@ -10,6 +10,7 @@ import {
   shell,
 } from '../../base/tools/index.ts'
 import { CANNOT_ASK, NO_KEY } from '../../cluster/node/sentences.ts'
+import { applicationOf } from '../../cluster/tags/tags.ts'
 
 /**
  * Why a container with labels gets no requests. The container's host determines the reason, except for
@@ -191,7 +192,9 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     description: ({ server, pool }) =>
       say`${server} gets no requests, because pool ${pool} does not allow its address`,
     next: ({ pool, ip }) =>
-      say`If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
+      applicationOf(say`${pool}`)
+        ? say`Deploy ${applicationOf(say`${pool}`)} again, with that host in its file. For a pool of your own, add ${quoteLine(ip)} to its allow_servers`
+        : say`If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
   },
   'member-unconfirmed': {
     ...REFUSAL,

@@ -21,6 +21,7 @@ import {
   ACTIVE,
   backupPriority,
   FAULT,
+  LAST_WORD,
   LISTENING,
   priorityAbove,
   yieldingPriority,
@@ -437,6 +438,7 @@ export class Election {
 
   #activePriority(view: ElectionView, nowMs: number): number {
     const { self, others, isStarting, failover, routedSinceMs } = view
+    if (view.hasLastWord) return LAST_WORD
     const isOutOfReach = !isStarting && !others.some(({ isFresh }) => isFresh)
     if (isOutOfReach && (self.health === 'alone' || self.health === 'unresponsive'))
       return yieldingPriority(self.health)

@@ -5,6 +5,7 @@
  * - `alone`: it sees no other member of the cluster.
  * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
  * - `unresponsive`: HAProxy runs, but does not answer its agent.
+ * - `unreachable`: the other balancers find its public port closed.
  * - `drained`: an operator has drained the balancer.
  * - `leaving`: an operator is stopping the balancer.
  * - `down`: HAProxy does not run.
@@ -15,6 +16,7 @@ export const HEALTH = [
   'some-pools-empty',
   'all-pools-empty',
   'unresponsive',
+  'unreachable',
   'drained',
   'leaving',
   'down',
@@ -31,6 +33,7 @@ export interface HealthFacts {
    * members and all of them have failed.
    */
   readonly isAlone: boolean
+  readonly isUnreachable?: boolean
 }
 
 export interface MeasuredHealth {
@@ -81,7 +84,7 @@ export class HealthMeter {
     const unlessLeaving = facts.isDrained ? 'drained' : condition
     return {
       health: isLeaving ? 'leaving' : unlessLeaving,
-      livePools: condition === 'unresponsive' ? 0 : facts.livePools,
+      livePools: condition === 'unresponsive' || condition === 'unreachable' ? 0 : facts.livePools,
       canServe: condition === 'ready' || condition === 'alone',
     }
   }
@@ -98,8 +101,12 @@ export class HealthMeter {
   }
 }
 
-function conditionOf({ haproxy, livePools, isAlone }: HealthFacts, livePoolsElsewhere: number): Health {
+function conditionOf(
+  { haproxy, livePools, isAlone, isUnreachable }: HealthFacts,
+  livePoolsElsewhere: number,
+): Health {
   if (haproxy === 'unresponsive') return 'unresponsive'
+  if (isUnreachable) return 'unreachable'
   if (livePools < livePoolsElsewhere) return livePools === 0 ? 'all-pools-empty' : 'some-pools-empty'
   return isAlone ? 'alone' : 'ready'
 }

@@ -6,8 +6,8 @@ import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
 import { deferred, silentLog, systemClock } from '../../base/tools/index.ts'
 import { callHook, FailoverHook, type HookRole } from './hook.ts'
 
-const ACTIVE = { isActive: true, isContested: false, isSplit: false, hasServers: true }
-const SPLIT = { ...ACTIVE, isSplit: true }
+const ACTIVE = { isActive: true, isSplit: false, claimed: ['DNS'], repeated: ['DNS'] }
+const SPLIT = { ...ACTIVE, isSplit: true, repeated: [] }
 const BACKUP = { ...ACTIVE, isActive: false }
 
 /** The hook of lb-1. It notes its action, fails while the file `offline` exists, and waits while `slow` does. */
@@ -17,7 +17,7 @@ function startHook(domains = ['shop.example.org']) {
   const input = { command, env: {}, ip: 'DNS', node: 'lb-1', publicIps: ['203.0.113.10'], domains }
   const clock = new VirtualClock()
   let ended = deferred()
-  const hook = new FailoverHook({ clock, log: silentLog, onEnd: () => ended.resolve() })
+  const hook = new FailoverHook({ clock, log: silentLog, call: callHook, onEnd: () => ended.resolve() })
   onTestFinished(() => hook.stop().then(() => rmSync(folder, { recursive: true })))
   const last = () => readFileSync(join(folder, 'last'), 'utf8').trim()
   return {
@@ -52,7 +52,7 @@ test('a backup says so once, and then checks the hook each hour', async () => {
   expect(await next(BACKUP)).toBe('10 check')
   set('offline', true)
   expect(await next(BACKUP)).toBe('3600 check')
-  expect(hook.failure).toMatchObject({ isActive: false, detail: 'exit status 1' })
+  expect(hook.problem).toBe('exit status 1')
 })
 
 test('in a split, a balancer calls the visitors once, and again when the split is over', async () => {
@@ -66,8 +66,8 @@ test('in a split, a balancer calls the visitors once, and again when the split i
 })
 
 test('a balancer that is cut off from all servers does not call the visitors', async () => {
-  const { next, follow } = startHook()
-  expect(follow({ ...SPLIT, hasServers: false })).toBe(false)
+  const { next } = startHook()
+  expect(await next({ ...SPLIT, claimed: [] })).toBe('4 check')
   expect(await next(SPLIT)).toBe('0 activate')
 })
 
@@ -77,7 +77,7 @@ test('a balancer that was offline waits for the others before it calls the visit
   expect([await next(SPLIT), await next(SPLIT)]).toEqual(['0 activate', '1 check'])
   set('offline', false)
   expect([await next(SPLIT), hook.routedSinceMs]).toEqual(['2 check', undefined])
-  expect([await next(SPLIT), hook.failure]).toEqual(['10 activate', undefined])
+  expect([await next(SPLIT), hook.problem]).toEqual(['10 activate', undefined])
 })
 
 test('one failed call of a provider delays a failover only by a second', async () => {
@@ -100,9 +100,10 @@ test('a check that always fails does not end a failover after one failed call', 
 })
 
 test('no call begins while another balancer is active, and the winner calls at once', async () => {
-  const { next, follow } = startHook()
+  const { next, follow, hook } = startHook()
   await next(ACTIVE)
-  expect(follow({ ...ACTIVE, isContested: true })).toBe(false)
+  hook.forgetCalls()
+  expect(follow({ ...ACTIVE, claimed: undefined })).toBe(false)
   expect(await next(ACTIVE)).toBe('0 activate')
 })
 

@@ -7,7 +7,7 @@ import { DNS } from './schema.ts'
  * - `deactivate`: this balancer is not active. Only a router needs to know that.
  * - `check`: change nothing, and fail if `activate` would.
  */
-type HookAction = 'activate' | 'deactivate' | 'check'
+export type HookAction = 'activate' | 'deactivate' | 'check'
 
 /** The command, and all that it is told. */
 export interface HookInput {
@@ -21,41 +21,46 @@ export interface HookInput {
   readonly domains: readonly string[]
 }
 
-/** This balancer's place in the election. */
+/** This balancer's place in the election. Its lists have the address, and with DNS also names. */
 export interface HookRole {
   readonly isActive: boolean
-  /** True while another balancer may be active, too, and this one will soon know who stays. */
-  readonly isContested: boolean
-  /**
-   * True if a balancer is silent that has not left. It may be active behind a cut. False once it has failed, and
-   * most members are on this side.
-   */
+  /** True while a balancer is silent. It may be active behind a cut. */
   readonly isSplit: boolean
-  readonly hasServers: boolean
+  /** The names that should lead here. Each gets one call. Undefined while this balancer does not know them. */
+  readonly claimed: readonly string[] | undefined
+  /** The names that get a call again and again, if they are claimed. */
+  readonly repeated: readonly string[]
+  /** The start of the last probes, if no silent balancer has answered them. */
+  readonly unansweredAtMs?: number | undefined
 }
 
-/** The last call of the hook has failed. */
-export interface HookFailure {
-  readonly code: 'failover-hook-fails'
-  readonly ip: string
-  readonly isActive: boolean
-  /** The way in which the command has ended, with the last line of its output. */
-  readonly detail: string
+export interface HookDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly call: typeof callHook
+  /** Runs after each call, with the names that it has sent to this balancer. */
+  readonly onEnd: (routed: readonly string[]) => void
 }
 
-/** One message for the provider, and how far it has come. */
+/** The calls for one command and one role. */
 interface Task {
   readonly key: string
   readonly input: HookInput
   readonly isActive: boolean
-  isDone: boolean
+  /** The names that the provider has confirmed. For a backup, it has the address after `deactivate`. */
+  done: readonly string[]
   dueMs: number
   failures: number
   /** The action of the last call, if it has failed. */
   failed?: HookAction | undefined
+  /** The time at which a check has worked again. */
+  onlineAtMs?: number
 }
 
-const RETRY = { minMs: 1_000, maxMs: 30_000 }
+/** Visitors may wait for the active balancer's next try. */
+const RETRY_MS = { min: 1_000, activeMax: 5_000, backupMax: 30_000 }
+/** The other side of a split has made its one call after about this time. */
+const TAKEOVER_MS = 4_000
 /** The active balancer repeats its call, because a late call of another one may have undone it (keepalived#100). */
 const REPEAT_MS = 10_000
 /**
@@ -90,40 +95,55 @@ export function callHook(
   return runHook({ command, env, secrets, signal, timeoutMs: TIMEOUT_MS + namesMsOf(input) }, clock)
 }
 
-/**
- * Calls the hook for one address, one call at a time. In a split, both sides serve, and both may be active. So
- * each side calls once, and then only checks. Repeated calls would move the visitors back and forth. Only the side
- * with most of the members goes on, and a side without servers never calls.
- */
+/** Calls the hook for one address, one call at a time. With nothing to say, it checks the hook. */
 export class FailoverHook {
-  /** The time of the first successful call since this balancer became active. */
+  /** The time of the last call that has taken the visitors, and was no repeat. Undefined on a backup. */
   routedSinceMs: number | undefined
-  failure: HookFailure | undefined
-  readonly #deps: { readonly clock: Clock; readonly log: Log; readonly onEnd: () => void }
+  /** The way in which the last call has failed, with the last line of its output. */
+  problem: string | undefined
+  /** The number of calls with `activate` that have ended by themselves. */
+  activations = 0
+  readonly #deps: HookDeps
   #task: Task | undefined
   /** True if the last check as a backup has failed. Then a check cannot tell whether this host is offline. */
   #isCheckBroken = false
   #wasSplit = false
-  #call: { readonly action: HookAction; readonly ended: Promise<void>; kill(): void } | undefined
+  #call:
+    | {
+        readonly action: HookAction
+        readonly names: readonly string[]
+        readonly ended: Promise<void>
+        kill(): void
+      }
+    | undefined
 
-  constructor(deps: { readonly clock: Clock; readonly log: Log; readonly onEnd: () => void }) {
+  constructor(deps: HookDeps) {
     this.#deps = deps
   }
 
   /** Starts a call if one is due. Call it in each pass. @returns true if it has started one */
-  follow(input: HookInput, { isActive, isContested, isSplit, hasServers }: HookRole): boolean {
-    const task = this.#taskFor(input, isActive)
-    const mustWait = isActive && isContested
-    if (mustWait) Object.assign(task, { isDone: false, dueMs: 0 })
-    // The other side may have taken the visitors.
-    if (isActive && this.#wasSplit && !isSplit) task.dueMs = 0
-    this.#wasSplit = isSplit
-    const isCutOff = isActive && isSplit && !hasServers
-    if (isCutOff && this.#call?.action === 'activate') this.#call.kill()
-    if (mustWait || isCutOff || this.#call !== undefined || task.dueMs > this.#deps.clock.nowMs())
-      return false
-    void this.#start(actionFor(task, isSplit && !this.#isCheckBroken), task)
+  follow(input: HookInput, role: HookRole): boolean {
+    const task = this.#taskFor(input, role.isActive)
+    const nowMs = this.#deps.clock.nowMs()
+    if (role.isActive && role.isSplit !== this.#wasSplit)
+      task.dueMs = role.isSplit ? nowMs + TAKEOVER_MS : 0
+    this.#wasSplit = role.isSplit
+    if (role.isActive) return this.#followAsActive(task, input, role, nowMs)
+    if (this.#call !== undefined || task.dueMs > nowMs) return false
+    void this.#start(task.done.length > 0 ? 'check' : 'deactivate', task, input, [input.ip])
     return true
+  }
+
+  /** Makes each name get its call again, because another balancer may have taken it. */
+  forgetCalls(): void {
+    if (this.#task?.isActive) this.#task.done = []
+  }
+
+  /** Also ends the call that runs, and the pause after a failure. */
+  restart(): void {
+    if (!this.#task?.isActive) return
+    this.#task = undefined
+    this.#call?.kill()
   }
 
   /** Tells the hook that this balancer is no longer active, unless it knows that. Tries it once. */
@@ -132,7 +152,7 @@ export class FailoverHook {
     const task = this.#taskFor(this.#task.input, false)
     if (this.#call?.action === 'check') this.#call.kill()
     await this.#call?.ended
-    if (!task.isDone) await this.#start('deactivate', task)
+    if (task.done.length === 0) await this.#start('deactivate', task, task.input, [task.input.ip])
   }
 
   /** Kills the call that runs. The next agent calls the hook again. */
@@ -142,47 +162,68 @@ export class FailoverHook {
     await this.#call?.ended
   }
 
+  #followAsActive(task: Task, input: HookInput, role: HookRole, nowMs: number): boolean {
+    const { claimed, repeated, isSplit, unansweredAtMs = -Infinity } = role
+    const { names: running = [] } = this.#call ?? {}
+    if (isSplit && claimed !== undefined && running.some(name => !claimed.includes(name)))
+      this.#call?.kill()
+    if (claimed === undefined || this.#call !== undefined) return false
+    task.done = task.done.filter(name => claimed.includes(name))
+    const isNews = claimed.length > task.done.length && task.failed === undefined
+    const { onlineAtMs = -Infinity } = task
+    const awaitsOthers = isSplit && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
+    if (awaitsOthers || (task.dueMs > nowMs && !isNews)) return false
+    const names = claimed.filter(name => !task.done.includes(name) || repeated.includes(name))
+    // After a failure in a split, this host may be the one that is offline. A check shows when it is back.
+    const mayBeOffline = isSplit && task.failed !== undefined && !this.#isCheckBroken
+    const domains = input.domains.filter(name => input.ip !== DNS || names.includes(name))
+    if (names.length === 0 || mayBeOffline) void this.#start('check', task, input, [])
+    else void this.#start('activate', task, { ...input, domains }, names)
+    return true
+  }
+
   #taskFor(input: HookInput, isActive: boolean): Task {
-    const key = JSON.stringify([input, isActive])
+    // A new name must not make the active balancer call for the others again.
+    const key = JSON.stringify(isActive ? { ...input, domains: undefined } : input)
     const before = this.#task
-    if (before?.key === key) return before
+    if (before?.key === key) return Object.assign(before, { input })
     if (!isActive) this.routedSinceMs = undefined
     // A call that says the opposite is harmful now, and would hold up the right one.
     if (before?.isActive !== isActive) this.#call?.kill()
-    this.#task = { key, input, isActive, isDone: false, dueMs: 0, failures: 0 }
+    this.#task = { key, input, isActive, done: [], dueMs: 0, failures: 0 }
     return this.#task
   }
 
-  #start(action: HookAction, task: Task): Promise<void> {
+  #start(action: HookAction, task: Task, input: HookInput, names: readonly string[]): Promise<void> {
+    const { call, clock, onEnd } = this.#deps
     const abort = new AbortController()
-    const ended = callHook(action, task.input, this.#deps.clock, abort.signal).then(problem => {
+    const ended = call(action, input, clock, abort.signal).then(problem => {
       this.#call = undefined
-      if (this.#task === task && !abort.signal.aborted) {
-        if (action === 'check' && !task.isActive) this.#isCheckBroken = problem !== undefined
-        if (problem === undefined) this.#noteSuccess(action, task)
-        else this.#noteFailure(action, task, problem)
-      }
-      this.#deps.onEnd()
+      if (this.#task !== task || abort.signal.aborted) return onEnd([])
+      if (action === 'check' && !task.isActive) this.#isCheckBroken = problem !== undefined
+      if (action === 'activate') this.activations++
+      if (problem === undefined) this.#noteSuccess(action, task, names)
+      else this.#noteFailure(action, task, problem)
+      onEnd(action === 'activate' && problem === undefined ? names : [])
     })
-    this.#call = { action, ended, kill: () => abort.abort() }
+    this.#call = { action, names, ended, kill: () => abort.abort() }
     return ended
   }
 
-  #noteSuccess(action: HookAction, task: Task): void {
+  #noteSuccess(action: HookAction, task: Task, names: readonly string[]): void {
     const { clock, log } = this.#deps
     const nowMs = clock.nowMs()
-    const wasOffline = task.failed === 'check'
-    task.failed = undefined
-    if (action === 'check' && !task.isDone) {
-      task.dueMs = nowMs + (wasOffline ? REJOIN_MS : 0)
-      return
-    }
-    if (action === 'activate') this.routedSinceMs ??= nowMs
-    if (!task.isDone) log.info({ ip: task.input.ip, action }, 'failover.hook has run')
-    const isChecked = action === 'check' && !task.isActive
-    const pauseMs = isChecked ? BACKUP_CHECK_MS : Math.max(REPEAT_MS, namesMsOf(task.input))
-    Object.assign(task, { isDone: true, failures: 0, dueMs: nowMs + pauseMs })
-    this.failure = undefined
+    const { input, isActive, failed } = task
+    const isCheck = action === 'check'
+    if (isCheck && failed === 'check') task.onlineAtMs = nowMs
+    const added = names.filter(name => !task.done.includes(name))
+    if (action === 'activate' && added.includes(input.ip)) this.routedSinceMs = nowMs
+    if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook has run')
+    const pauseMs = isCheck && !isActive ? BACKUP_CHECK_MS : Math.max(REPEAT_MS, namesMsOf(input))
+    Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
+    if (isCheck && isActive && failed !== undefined) return // `activate` may still fail
+    task.failures = 0
+    this.problem = undefined
   }
 
   #noteFailure(action: HookAction, task: Task, detail: string): void {
@@ -190,18 +231,12 @@ export class FailoverHook {
     const { input, isActive } = task
     if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook has failed')
     // If this host was offline, another balancer may have taken the visitors, and died since.
-    if (isActive) task.isDone = false
+    if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action
-    const maxMs = Math.max(RETRY.maxMs, 2 * namesMsOf(input))
-    task.dueMs = clock.nowMs() + backoffMs({ ...RETRY, maxMs }, task.failures++)
-    this.failure = { code: 'failover-hook-fails', ip: input.ip, isActive, detail }
+    const maxMs = Math.max(isActive ? RETRY_MS.activeMax : RETRY_MS.backupMax, namesMsOf(input))
+    task.dueMs = clock.nowMs() + backoffMs({ minMs: RETRY_MS.min, maxMs }, task.failures++)
+    this.problem = detail
   }
-}
-
-/** After a failure in a split, this host may be the one that is offline. A check shows when it is back. */
-function actionFor({ isActive, isDone, failed }: Task, isSplit: boolean): HookAction {
-  if (!isActive) return isDone ? 'check' : 'deactivate'
-  return isSplit && (isDone || failed !== undefined) ? 'check' : 'activate'
 }
 
 function namesMsOf({ ip, domains }: HookInput): number {

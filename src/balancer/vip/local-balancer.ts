@@ -5,7 +5,9 @@
 import { Election, type Memory } from './election.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
 import { type BalancerMembers, OtherBalancers } from './other-balancers.ts'
-import { type VipReport, OTHERS_MAX, type Report, type Standing } from './report.ts'
+import { closedPortsOf } from './port-checks.ts'
+import { OTHERS_MAX, type PortReport, type Report, type Standing, type VipReport } from './report.ts'
+import type { Split } from './split.ts'
 import type { AddressProblem, AddressStatus, Participant } from './status.ts'
 import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 
@@ -21,6 +23,8 @@ export interface VipFacts {
   readonly configured: readonly string[]
   /** The facts about each address that was added. */
   readonly addresses: ReadonlyMap<string, AddressFacts>
+  readonly ports?: PortReport
+  readonly split?: Split | undefined
 }
 
 /** A claim to send by gossip: this balancer is active for `ips`. */
@@ -41,6 +45,7 @@ export class LocalBalancer {
   readonly #elections = new Map<string, Election>()
   readonly #meter = new HealthMeter()
   #self: Standing
+  #ports: PortReport | undefined
   #startedAtMs: number
   #isStarting = true
   #isLeaving = false
@@ -63,8 +68,10 @@ export class LocalBalancer {
     return this.#isStarting
   }
 
-  get livePools(): number {
-    return this.#self.livePools
+  /** True if the port is closed that most visitors need. */
+  get isUnreachable(): boolean {
+    const { httpPort, httpsPort = httpPort } = this.#ports ?? {}
+    return this.#closedPorts().some(port => port === httpsPort)
   }
 
   /** Begins to share an address. */
@@ -88,6 +95,7 @@ export class LocalBalancer {
   /** Makes one pass. An address that is missing in the result is no longer shared, and the host must release it. */
   decide(facts: VipFacts, nowMs: number): Map<string, WantedVip> {
     this.others.follow(facts.members, nowMs)
+    this.#ports = facts.ports
     this.#followStart(facts, nowMs)
     const canServe = this.#measure(facts, nowMs)
     const wanted = new Map<string, WantedVip>()
@@ -105,7 +113,8 @@ export class LocalBalancer {
   }
 
   report(nowMs: number): Omit<Report, 'version'> {
-    return { ...this.#self, addresses: [...this.#elections.values()].map(own => own.report(nowMs)) }
+    const addresses = [...this.#elections.values()].map(own => own.report(nowMs))
+    return { ...this.#self, addresses, ports: this.#ports, reached: this.others.reached(nowMs) }
   }
 
   /**
@@ -172,6 +181,20 @@ export class LocalBalancer {
     )
   }
 
+  portProblems(nowMs: number): AddressProblem[] {
+    const ports = this.#closedPorts()
+    if (ports.length === 0) return []
+    return [{ code: 'vip-port-closed', source: this.report(nowMs).addresses[0]?.source, ports }]
+  }
+
+  /** The last word of a silent balancer counts, too. */
+  #closedPorts(): number[] {
+    return closedPortsOf(
+      this.#self.node,
+      this.others.reports().filter(({ node }) => this.others.isMember(node)),
+    )
+  }
+
   #followStart({ failover, isJoining, members }: VipFacts, nowMs: number): void {
     const hasHook = failover.hook !== null
     const mayMissSome = isJoining || (hasHook && members.size === 0)
@@ -184,8 +207,9 @@ export class LocalBalancer {
   #measure(facts: VipFacts, nowMs: number): boolean {
     const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
     const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
+    const withData = Math.min(facts.health.livePools, facts.split?.found?.livePools ?? Infinity)
     const { health, livePools, canServe } = this.#meter.measure(
-      facts.health,
+      { ...facts.health, livePools: withData, isUnreachable: this.isUnreachable },
       this.#isLeaving,
       livePoolsElsewhere,
       nowMs,

@@ -21,7 +21,10 @@ const GOSSIP_CLAIM_MS = 4_000
 
 export class OtherBalancers {
   readonly #startedAtMs: number
-  readonly #known = new Map<string, { readonly report: Report; readonly heardAtMs: number }>()
+  readonly #known = new Map<
+    string,
+    { readonly report: Report; readonly heardAtMs: number; readonly reachedAtMs?: number | undefined }
+  >()
   readonly #gossipClaims = new Map<string, { readonly ips: readonly string[]; readonly atMs: number }>()
   #members: BalancerMembers = new Map()
 
@@ -44,16 +47,21 @@ export class OtherBalancers {
       if (nowMs - atMs > GOSSIP_CLAIM_MS) this.#gossipClaims.delete(node)
   }
 
-  /** @returns true if the report is new @throws if there are too many balancers */
-  takeReport(report: Report, nowMs: number): boolean {
+  /**
+   * @param isUnasked true if the other balancer has opened the connection
+   * @returns true if the report is new @throws if there are too many balancers
+   */
+  takeReport(report: Report, nowMs: number, isUnasked = false): boolean {
     if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
       const [oldest] = [...this.#known].sort(([, a], [, b]) => a.heardAtMs - b.heardAtMs)
       if (oldest === undefined || nowMs - oldest[1].heardAtMs < SILENT_AFTER_MS)
         throw new Error(`at most ${OTHERS_MAX + 1} balancers can share addresses`)
       this.#known.delete(oldest[0])
     }
-    const isNew = this.#known.get(report.node)?.report.version !== report.version
-    this.#known.set(report.node, { report, heardAtMs: nowMs })
+    const before = this.#known.get(report.node)
+    const isNew = before?.report.version !== report.version
+    const reachedAtMs = isUnasked ? before?.reachedAtMs : nowMs
+    this.#known.set(report.node, { report, heardAtMs: nowMs, reachedAtMs })
     this.#gossipClaims.delete(report.node)
     return isNew
   }
@@ -99,6 +107,13 @@ export class OtherBalancers {
     return this.#alive().filter(node => !this.#isFresh(node, nowMs))
   }
 
+  /** Returns the balancers that have answered a request in the last second. */
+  reached(nowMs: number): string[] {
+    return [...this.#known].flatMap(([node, { reachedAtMs = -Infinity }]) =>
+      nowMs - reachedAtMs < FRESH_MS ? node : [],
+    )
+  }
+
   /** True unless the balancer has left the cluster. */
   isMember(node: string): boolean {
     return (this.#members.get(node) ?? 'left') !== 'left'
@@ -106,7 +121,7 @@ export class OtherBalancers {
 
   /** True if each alive balancer has answered this agent. */
   haveAllAnswered(): boolean {
-    return this.#alive().every(node => this.#heardAtMs(node) > this.#startedAtMs)
+    return this.#alive().every(node => this.heardAtMs(node) > this.#startedAtMs)
   }
 
   #alive(): string[] {
@@ -114,10 +129,10 @@ export class OtherBalancers {
   }
 
   #isFresh(node: string, nowMs: number): boolean {
-    return nowMs - this.#heardAtMs(node) < FRESH_MS
+    return nowMs - this.heardAtMs(node) < FRESH_MS
   }
 
-  #heardAtMs(node: string): number {
+  heardAtMs(node: string): number {
     return this.#known.get(node)?.heardAtMs ?? -Infinity
   }
 }

@@ -9,6 +9,8 @@ import type { Standing } from './report.ts'
 export const FAULT = 0
 export const LISTENING = 1
 export const ACTIVE = 200
+/** Wins against a balancer that has taken over behind a cut. */
+export const LAST_WORD = 220
 /**
  * The highest priority that Muster uses. 255 is reserved for the owner of an address (RFC 5798, 5.2.4).
  */
@@ -20,6 +22,7 @@ const BACKUP: Readonly<Record<Health, number>> = {
   'some-pools-empty': 80,
   'all-pools-empty': 60,
   unresponsive: 40,
+  unreachable: 30,
   drained: 20,
   leaving: 20,
   down: FAULT,

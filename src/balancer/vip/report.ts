@@ -67,6 +67,17 @@ const addressReport = z.object({
 })
 export type VipReport = z.output<typeof addressReport>
 
+const port = z.int().min(1).max(65_535)
+const portReport = z.object({
+  httpPort: port.optional(),
+  httpsPort: port.optional(),
+  /** The public ports of the other balancers, as the sender has found them. */
+  others: z
+    .array(z.object({ node: name, open: z.array(port).max(2), closed: z.array(port).max(2) }))
+    .max(OTHERS_MAX),
+})
+export type PortReport = z.output<typeof portReport>
+
 export const report = z.object({
   node: name,
   /** Changes whenever any other field of the report changes, except for durations. */
@@ -76,11 +87,14 @@ export const report = z.object({
   livePools: z.int().min(0),
   obstacle: z.enum(OBSTACLES).optional(),
   addresses: z.array(addressReport).max(2 * ADDRESSES_MAX),
+  ports: portReport.optional(),
+  /** The balancers that answer the sender's requests. The others send it their reports unasked. */
+  reached: z.array(name).max(OTHERS_MAX).optional(),
 })
 export type Report = z.output<typeof report>
 
 /** The part of a report that is the same for all addresses. */
-export type Standing = Omit<Report, 'version' | 'addresses'>
+export type Standing = Omit<Report, 'version' | 'addresses' | 'ports' | 'reached'>
 
 /** Another balancer's last report, for one address. */
 export interface Other extends Standing, VipReport {

@@ -29,29 +29,24 @@ export class ReportedVrrp {
   }
 
   /**
-   * @param isSilentOneServing true if the active balancer sends no reports, but may still serve visitors
+   * @param mustWait true if the active balancer sends no reports, but this one must not take its visitors
    * @returns true if the facts have changed
    */
   step(
     { priority, isArmed }: Pick<WantedVip, 'priority' | 'isArmed'>,
     others: readonly Other[],
-    isSilentOneServing: boolean,
+    mustWait: boolean,
     nowMs: number,
   ): boolean {
     this.#faultSinceMs = priority === FAULT ? (this.#faultSinceMs ?? nowMs) : undefined
     const fresh = others.filter(({ isFresh }) => isFresh)
-    const state = this.#stateFor(priority, fresh, isSilentOneServing, nowMs)
+    const state = this.#stateFor(priority, fresh, mustWait, nowMs)
     if (state === this.#facts.state && isArmed === this.#facts.isArmed) return false
     this.#facts = { state, sinceMs: nowMs, isArmed }
     return true
   }
 
-  #stateFor(
-    priority: number,
-    fresh: readonly Other[],
-    isSilentOneServing: boolean,
-    nowMs: number,
-  ): VrrpState {
+  #stateFor(priority: number, fresh: readonly Other[], mustWait: boolean, nowMs: number): VrrpState {
     const isMaster = this.#facts.state === 'MASTER'
     if (this.#faultSinceMs !== undefined)
       return isMaster && nowMs - this.#faultSinceMs < FAULT_AFTER_MS ? 'MASTER' : 'FAULT'
@@ -62,6 +57,6 @@ export class ReportedVrrp {
     // Only the successor in a planned move takes over from a balancer that works.
     if (isMaster || priority > ACTIVE) return 'MASTER'
     const hasBetterBackup = fresh.some(other => other.role !== 'listening' && isAbove(other))
-    return active.length > 0 || isSilentOneServing || hasBetterBackup ? 'BACKUP' : 'MASTER'
+    return active.length > 0 || mustWait || hasBetterBackup ? 'BACKUP' : 'MASTER'
   }
 }

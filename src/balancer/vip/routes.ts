@@ -14,4 +14,12 @@ export const VIP_ROUTES = {
     isForBalancers: true,
     showsSecrets: true,
   },
+  /** Takes the report of a balancer that this one cannot ask. So a cut in one direction is no split. */
+  'POST /internal/address-report': {
+    rights: ['balancer'],
+    body: AnyReport,
+    response: async () => z.object({}),
+    isIdempotent: true,
+    isForBalancers: true,
+  },
 } as const satisfies InternalRoutes

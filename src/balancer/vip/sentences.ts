@@ -16,8 +16,9 @@ import {
 } from '../../base/tools/index.ts'
 import type {
   AddressProblem,
+  Arrival,
   Health,
-  HookFailure,
+  HookAlert,
   Move,
   MoveRefusal,
   Obstacle,
@@ -66,7 +67,7 @@ const BLOCKED = {
   subject: ({ balancer }: { readonly balancer: string }) => balancer,
 } as const
 
-export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
+export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'vip-two-active': {
     topic: 'host',
     // Afterwards, `status` still names both for some minutes.
@@ -160,9 +161,29 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
     next: ({ hasLog }) =>
       hasLog === false ? 'Remove that cause' : ['To see more', 'muster logs keepalived'],
   },
-  'failover-hook-fails': {
+  'vip-port-closed': {
     topic: 'host',
     severity: 'warning',
+    summary: ({ node }) => say`Visitors cannot reach ${node}`,
+    description: ({ node, source, ports }) =>
+      say`the other balancers cannot connect to ${node} at ${source}, port ${ports}. So a failover to ${node} would not work`,
+    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts"',
+  },
+  'failover-withheld': {
+    topic: 'host',
+    severity: 'warning',
+    forMs: 5_000, // this side may be starting a replica
+    summary: ({ node, names }) => say`${node} does not take over ${names}`,
+    description: ({ node, names, isUnreachable }) =>
+      say`the visitors of ${names} still go to a balancer that does not answer. ${node} does not take them, because ${isUnreachable ? HEALTH.unreachable : 'it lacks their servers or their data'}`,
+    next: ({ node, isUnreachable }) => [
+      `If that balancer is lost, ${isUnreachable ? 'open the port' : 'restore its data'}. To take the visitors now`,
+      shell`muster move-address ${node} --yes`,
+    ],
+  },
+  'failover-hook-fails': {
+    topic: 'host',
+    severity: ({ isMoving }) => (isMoving ? 'critical' : 'warning'),
     forMs: 5_000, // a provider's API fails now and then
     summary: ({ node }) => say`The failover hook of ${node} fails`,
     description: ({ ip, isActive, detail }) =>
@@ -173,7 +194,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
 
 export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'vip-moved': ({ ip, from, to, cause }) =>
-    say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, to, cause })}`}`,
+    say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, cause })}`}`,
   'move-not-active': ({ ip, active }) =>
     say`this balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
   'move-no-target': ({ ip, to }) =>
@@ -186,6 +207,9 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
     say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
   'move-not-taken': ({ ip, to }) =>
     say`${to} has not taken ${ip} in time, so the address stays where it was. On ${to}, run \`muster doctor\``,
+  'move-hook-fails': ({ detail }) =>
+    ifKnown`balancer.failover.hook has failed (${detail}). The agent keeps trying` ||
+    'balancer.failover.hook has not ended yet. It goes on, and muster status shows the result',
 }
 
 export const addressSentence = sentenceMaker<AddressMessage>({
@@ -198,6 +222,7 @@ const HEALTH: Readonly<Record<Health, string>> = {
   'some-pools-empty': 'some of its pools have no live server',
   'all-pools-empty': 'none of its pools has a live server',
   unresponsive: 'its HAProxy does not answer',
+  unreachable: 'its public port is closed',
   drained: 'an operator has drained it',
   leaving: 'it stops',
   down: 'its HAProxy does not run',
@@ -225,6 +250,12 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   bound:
     'HAProxy is bound to the shared address itself. In the template, write only the port: bind :80',
   hook: 'balancer.failover.hook moves the address, and such a network does not let Muster forward packets to the former active balancer',
+}
+
+/** Returns the message of `notify` about a move. */
+export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arrival): string {
+  const back = mayReturn ? ' If the other balancer still runs, it takes the address back.' : ''
+  return say`The visitors of ${names} go to ${to} now${ifKnown`, because ${moveCause({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
 }
 
 /** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
@@ -291,7 +322,7 @@ function textIn(table: Readonly<Record<string, string>>, code: unknown): string 
   return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
 }
 
-function moveCause({ from, cause }: Omit<Move, 'ip'>): string | undefined {
+function moveCause({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
   switch (cause) {
     case 'failover':
       return ifKnown`${from} fell silent, or gave it up`
@@ -302,7 +333,7 @@ function moveCause({ from, cause }: Omit<Move, 'ip'>): string | undefined {
     case 'leaving':
       return ifKnown`${from} stops`
     case 'unhealthy':
-      return ifKnown`${from} lacks servers, or its HAProxy does not answer`
+      return ifKnown`${from} lacks servers, or does not answer visitors`
     default:
       return undefined
   }

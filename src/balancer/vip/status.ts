@@ -77,6 +77,33 @@ export interface Move {
   readonly cause: MoveCause
 }
 
+/** Visitors have come to this balancer from another one. With a hook, the provider has confirmed that. */
+export interface Arrival extends Omit<Move, 'cause'> {
+  readonly cause: MoveCause | undefined
+  /** The names in DNS, or else the address. */
+  readonly names: readonly string[]
+  /** The names that need a host on the other side of a split. */
+  readonly lacking?: readonly string[]
+  /** True if that side can serve more, and so takes the address back if it still runs. */
+  readonly mayReturn?: boolean
+}
+
+export type HookAlert =
+  /** `detail` says how the last call has ended. `isMoving`: the visitors still go to another balancer. */
+  | {
+      readonly code: 'failover-hook-fails'
+      readonly ip: string
+      readonly isActive: boolean
+      readonly isMoving: boolean
+      readonly detail: string
+    }
+  /** These names stay with a balancer that may be dead. */
+  | {
+      readonly code: 'failover-withheld'
+      readonly names: readonly string[]
+      readonly isUnreachable: boolean
+    }
+
 /** Something that is wrong with a shared address. Times are in ms. */
 export type AddressProblem =
   /**
@@ -131,6 +158,12 @@ export type AddressProblem =
    * because the operator has chosen it.
    */
   | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: Obstacle }
+  /** Another balancer cannot connect to these ports at this balancer's own address. */
+  | {
+      readonly code: 'vip-port-closed'
+      readonly source: string | undefined
+      readonly ports: readonly number[]
+    }
   /** A member has the role of a balancer, but does not answer with the balancer key. It shares no address. */
   | { readonly code: 'vip-balancer-silent'; readonly balancer: string; readonly detail: string }
 
@@ -149,6 +182,8 @@ export interface MoveTarget {
   readonly to: string
   /** The former active balancer, if the move must wait for the end of its connections. */
   readonly waitsFor?: string | undefined
+  /** Only if this balancer is the target, and has a hook: the names that it does not take. */
+  readonly left?: readonly string[]
 }
 
 /**
@@ -173,6 +208,8 @@ export type MoveRefusal =
   /** The move from `from` to `to` has not ended. */
   | { readonly code: 'move-running'; readonly ip: string; readonly from: string; readonly to: string }
   | { readonly code: 'move-not-taken'; readonly ip: string; readonly to: string }
+  /** `detail` is undefined if the hook has not ended yet. */
+  | { readonly code: 'move-hook-fails'; readonly ip: string; readonly detail: string | undefined }
 
 /** The address has not moved. */
 export class MoveRefusedError extends MusterError {
@@ -198,6 +235,8 @@ export interface SharedAddresses {
    * @returns a function that removes the listener
    */
   onMove(listener: (move: Move) => void): () => void
+  /** @returns a function that removes the listener */
+  onArrival(listener: (arrival: Arrival) => void): () => void
   /**
    * Returns the balancer to which `move` would hand the address, or the reason why it would refuse.
    * Changes nothing.
@@ -205,7 +244,7 @@ export interface SharedAddresses {
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal
   /**
    * Hands over an address that this balancer holds. Resolves when the other balancer has it. The open
-   * connections stay here, and `status` counts them.
+   * connections stay here, and `status` counts them. If `to` is this balancer, it runs its hook.
    * @throws MoveRefusedError
    */
   move(request: MoveRequest): Promise<MoveTarget>

@@ -31,6 +31,8 @@ export interface AddressFacts {
   readonly obstacle: Obstacle | undefined
   /** The time at which `failover.hook` has sent the visitors to this balancer. */
   readonly routedSinceMs?: number | undefined
+  /** True if the hook has had the last word in a split: by its repeats, or for an operator. */
+  readonly hasLastWord?: boolean
 }
 
 /** The complete input of one `Election.decide`. */

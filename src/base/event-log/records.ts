@@ -118,6 +118,8 @@ export interface CommandEntry {
   /** Why the command was refused, as a text. `why` has the code. */
   readonly refusal?: string
   readonly why?: RecordedReason | undefined
+  /** True if agents do this by themselves, and only an audit needs it. */
+  readonly isRoutine?: boolean
   /** Only for the start and the end of a deploy. */
   readonly deploy?: RecordedDeploy | undefined
 }
@@ -127,6 +129,8 @@ export interface RecordedDeploy {
   readonly number: number
   readonly outcome: 'running' | 'complete' | 'failed' | 'unknown'
   readonly reason?: string | undefined
+  /** The last lines of a build that has failed. */
+  readonly buildLines?: readonly string[] | undefined
   /** The deploy as root has offered it to this host. Undefined if this host has no such offer. */
   readonly offer?:
     | {

@@ -100,7 +100,8 @@ interface ShownStep {
 
 /** Returns an alert as one line. People copy its command, so nothing follows that. */
 export function alertText(alert: { readonly description: string; readonly next: ShownStep }): string {
-  return `${alert.description}. ${stepText(alert.next)}`
+  const line = `${alert.description}. ${stepText(alert.next)}`
+  return line.replace(/^(«[^«»]*)» (\(says \S+\))\. «([^«»]*» \2)$/, '$1. $3') // one agent's words are one quote
 }
 
 export function stepText({ advice, command }: ShownStep): string {

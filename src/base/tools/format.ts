@@ -59,8 +59,20 @@ export function quoteLine(text: string | undefined): string | undefined {
 
 /** Marks a text as the words of another agent, so that nobody takes it for this agent's advice. */
 export function quoteAgent(node: string, text: string): string {
-  const line = toOneLine(text.replace(/\p{C}/gu, ' ').replace(/[«»]/g, '"'))
-  return `«${shorten(line, AGENT_QUOTE_LENGTH_MAX)}» (says ${node})`
+  const { text: plain, sources } = unquoteAgents(text)
+  const from = sources.length > 0 ? `, according to ${sources.join(' and ')}` : ''
+  const line = toOneLine(plain.replace(/\p{C}/gu, ' ').replace(/[«»]/g, '"'))
+  return `«${shorten(line, AGENT_QUOTE_LENGTH_MAX)}${shorten(from, QUOTE_LENGTH_MAX)}» (says ${node})`
+}
+
+/** Takes the marks of `quoteAgent` out of a text. Whoever shows the result must name `sources` beside it. */
+export function unquoteAgents(marked: string): { text: string; sources: string[] } {
+  const sources = new Set<string>()
+  const text = marked.replace(/«([^«»]*)» \(says ([\w.:-]+)\)/g, (_, words: string, node: string) => {
+    sources.add(node)
+    return words
+  })
+  return { text, sources: [...sources] }
 }
 
 /** Replaces each run of white space by one space. */

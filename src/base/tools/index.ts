@@ -63,6 +63,7 @@ export {
   printableLines,
   quote,
   quoteAgent,
+  unquoteAgents,
   quoteLine,
   shell,
   shellQuote,
@@ -170,3 +171,4 @@ export {
 export { ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
 export { ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
 export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'
+export { probePort } from './drivers/probe-port.ts'

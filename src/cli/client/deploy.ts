@@ -257,9 +257,9 @@ async function printEnd(
   const sentences: Record<Outcome, string> = {
     unchanged: options.remove
       ? `${application} is removed already`
-      : `${deployment.begun.some(({ kind }) => kind === 'backups') ? 'only the backups have changed' : 'nothing to do'}: ${before}`,
+      : `${deployment.begun.some(({ kind }) => kind === 'backups') ? 'only the backups have changed' : deployment.begun.some(({ kind }) => kind === 'public-ips') ? 'the release has not changed' : 'nothing to do'}: ${before}`,
     complete: options.remove
-      ? `${application} is removed. Its data stays on the hosts, also in its stopped containers. So DO NOT PRUNE Docker's containers or volumes there. To find or delete its volumes: muster volumes${fileOption}`
+      ? `${application} is removed. Its data stays on the hosts. To find or delete its volumes: muster volumes${fileOption}`
       : runs,
     incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
     failed: hasRun
@@ -270,6 +270,7 @@ async function printEnd(
   printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
+  if (options.remove && outcome === 'unchanged') await deployment.prune() // the last removal may have been cut off
   const kept = options.remove && isActive ? await deployment.volumes() : undefined
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =

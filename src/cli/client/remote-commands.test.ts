@@ -36,7 +36,7 @@ test.each([
   ['restart shop_web --on web-2', 'root@b: restart --on=web-2 shop_web'],
   ['restart web --host a --no-wait', 'root@a: restart --no-wait shop_web'],
   ['logs web -f --grep web', 'root@b: logs --follow --grep=web --all-hosts shop_web'],
-  ['status -o json', 'root@b: status --output=json shop'],
+  ['status blog -o json', 'root@b: status --output=json blog'],
   ['maintenance on --message soon', 'root@b: maintenance --message=soon on shop'],
   ['maintenance off web', 'root@b: maintenance off shop_web'],
   ['status --host a', 'root@a: status'],
@@ -94,5 +94,5 @@ test('a command asks the agent that a variable names', () => {
 
 test("root follows another user's file only if he names it", { tags: 'root' }, () => {
   expect(musterIn({}, 'status', {}, 65_534)).toMatchObject({ status: 2, stdout: '' })
-  expect(musterIn({}, 'status -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status shop\n')
+  expect(musterIn({}, 'status blog -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status blog\n')
 })

@@ -28,6 +28,8 @@ const LINK_WORDS = ['dashboard', '--view', '--output=text']
  * @throws UsageError or ConfigError before anything is changed; an error if no host answers
  */
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
+  if (command.opts()['host'] === undefined && (await remote.runHere?.(command.opts(), command.args)))
+    return
   const application = loadApplication(command.opts())
   const words = remoteWordsOf(command, remote, application)
   using session = new Session()

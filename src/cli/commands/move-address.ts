@@ -6,6 +6,7 @@ import {
   RefusedError,
 } from '../../cluster/api/index.ts'
 import {
+  ifKnown,
   ipFromBytes,
   ipToBytes,
   joinNames,
@@ -36,6 +37,7 @@ export const command: CommandSpec = {
   notes:
     'Without TO, the healthiest other balancer gets the address. Of several addresses, all go to TO; ' +
     'without TO, those move that this balancer holds. ' +
+    'With failover.hook, the hook also runs if TO is active already. ' +
     'A move to a third balancer first waits for the connections of the last move. ' +
     'Exit status 0: the former active balancer has no connection left. 4: refused. 5: timed out; the connections stay.',
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
@@ -65,14 +67,17 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   if (to === '') throw new UsageError('the name of the balancer is empty; muster status lists them')
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
   const chosen = await chooseAddresses(addresses, options, to)
-  const requests = chosen.map(address => ({
-    node: activeOf(address, to),
-    address: address.ip,
-    to,
-    yes: options.yes,
-    reason,
-    user: userName(),
-  }))
+  const requests = chosen.map(address => {
+    const target = to ?? survivorOf(address)
+    return {
+      node: activeOf(address, target),
+      address: address.ip,
+      to: target,
+      yes: options.yes,
+      reason,
+      user: userName(),
+    }
+  })
   const say = (text: string) => formatOf(options) === 'text' && printMessage(printable(text))
   const signal = interruptSignal()
   // If one of several moves would be refused, none begins.
@@ -129,6 +134,13 @@ async function chooseAddresses(
   throw new UsageError(`${node} holds none of ${known}; name one with --address, or name a balancer`)
 }
 
+/** Returns the only balancer that answers, if a hook moves the address and the others are silent. */
+function survivorOf({ ip, balancers }: AddressReport): string | undefined {
+  const [only, ...more] = balancers.filter(({ isSilent }) => !isSilent)
+  const hasHook = ip === 'DNS' || only?.obstacle === 'hook'
+  return hasHook && more.length === 0 && balancers.length > 1 ? only?.name : undefined
+}
+
 /**
  * Returns the name of the balancer that holds the address now.
  * @throws RefusedError if no balancer holds it, or several do. NotFoundError if `to` is not among the
@@ -141,6 +153,9 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
       `nothing has moved: ${to} is not among the balancers that share ${ip}: ${names.join(', ')}`,
     )
   const [first] = active
+  // A silent balancer hands nothing over. With a hook, the other one can take the visitors.
+  const isSilent = balancers.every(({ name, isSilent }) => isSilent || !active.includes(name))
+  if (to !== undefined && isSilent) return to
   if (first !== undefined && active.length === 1) return first
   const problem = addressSentence(
     first === undefined
@@ -150,7 +165,9 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
   throw new RefusedError(`nothing has moved: ${problem}`)
 }
 
-function movedText({ ip, from, to }: AddressMoved, isOneOfSeveral: boolean): string {
+function movedText({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean): string {
+  if (left !== undefined)
+    return `the hook has sent the visitors to ${to}${ifKnown`, except those of ${left}, which it cannot serve; to send them, too: --yes`}`
   if (from === to) return `${to} holds ${ip} already`
   const back = shell`muster move-address ${from}` + (isOneOfSeveral ? shell` --address ${ip}` : '')
   return `${ip} has moved from ${from} to ${to}; to move it back: ${back}`

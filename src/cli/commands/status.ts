@@ -30,9 +30,15 @@ import type { CommandSpec } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [],
+  notes:
+    "In an application's folder, it asks each balancer, and requests each domain from this computer.",
   examples: ['muster status shop', 'muster status -o json'],
   connection: 'api',
-  remote: { takesApplication: true },
+  remote: {
+    takesApplication: true,
+    runHere: async (options, [name]) =>
+      (await import('../client/outside.ts')).showStatus(options, name),
+  },
   run: (options, [name]) =>
     name === undefined ? runStatus(options) : runApplicationStatus(name, options),
 }

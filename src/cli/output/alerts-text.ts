@@ -1,9 +1,10 @@
-import { type Alert, alertHeadline, type Summary } from '../../cluster/api/index.ts'
+import { type Alert, alertHeadline, plainAlert, type Summary } from '../../cluster/api/index.ts'
 import {
   alertText,
   bySeverity,
   formatAge,
   groupBy,
+  ifKnown,
   isFault,
   printable,
   stepText,
@@ -30,11 +31,12 @@ export function alertsText(alerts: readonly Alert[], nowMs: number): string {
 }
 
 function linesOf(alert: Alert, nowMs: number): string[] {
-  const { severity, sinceMs, description, next } = alert
+  const { sources, ...plain } = plainAlert(alert)
+  const { severity, sinceMs, description, next } = plain
   if (!isFault(alert)) return [`${severity}: ${alertText(alert)}`]
   const since = sinceMs === undefined ? '' : `, for ${formatAge(Math.max(0, nowMs - sinceMs))}`
   return [
-    `${severity}${since}: ${alertHeadline(alert)}`,
+    `${severity}${since}${ifKnown`, as ${sources} reports`}: ${alertHeadline(plain)}`,
     `  ${description}`,
     `  Next: ${stepText(next)}`,
   ]

@@ -2,6 +2,7 @@
 import {
   type ApplicationStatus,
   deployOrigin,
+  deployOutcome,
   deployTitle,
   lastRunText,
   nextRunText,
@@ -18,10 +19,12 @@ import { formatTable } from './table.ts'
 
 const DEPLOYS_SHOWN = 4
 
+/** @param visits a table that replaces the list of domains */
 export function applicationText(
   application: ApplicationStatus,
   nowMs: number,
   list?: VolumeList,
+  visits = '',
 ): string {
   const { summary, alerts, domains, active, recent, services, deploys, backups = [] } = application
   const variables = [...new Set(services.flatMap(service => service.variables))]
@@ -30,7 +33,7 @@ export function applicationText(
     schedule ? { ...schedule, service: name } : [],
   )
   const facts = [
-    ['domains', domains.join(' ')],
+    ['domains', visits ? '' : domains.join(' ')],
     ['release', active ? `${deployTitle(active)} (${deployOrigin(active, nowMs)})` : 'none yet'],
     ['requests', recent ? countsText(recent) : ''],
     ['variables', variables.join(' ')],
@@ -38,6 +41,7 @@ export function applicationText(
   const parts = [
     headlineText(summary),
     alertsText(alerts, nowMs),
+    visits,
     formatTable(facts.filter(([, text]) => text !== '')),
     lasting.length > 0 &&
       formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...lasting.flatMap(serviceRows)]),
@@ -73,7 +77,11 @@ function serviceRows({ name, replicas }: ReportService): string[][] {
 }
 
 function deploysText(deploys: readonly ReportDeploy[], nowMs: number): string {
-  const rows = deploys.map(deploy => [deploy.outcome, deployOrigin(deploy, nowMs), deployTitle(deploy)])
+  const rows = deploys.map(deploy => [
+    deployOutcome(deploy),
+    deployOrigin(deploy, nowMs),
+    deployTitle(deploy),
+  ])
   const lines = formatTable([['DEPLOY', 'COMMIT', 'SUBJECT'], ...rows]).split('\n')
   const reasons = [undefined, ...deploys.map(({ reason }) => reason)]
   return lines

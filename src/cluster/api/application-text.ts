@@ -32,6 +32,10 @@ export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy):
   return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
 }
 
+export function deployOutcome({ outcome, buildLines }: ReportDeploy): string {
+  return outcome === 'running' && buildLines ? 'building' : outcome
+}
+
 /** Returns a text such as `3f9c2a7 by anna, 2 h ago`. */
 export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowMs: number): string {
   return `${commit ?? release} by ${user}, ${formatAge(nowMs - atMs)} ago`

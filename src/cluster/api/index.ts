@@ -44,6 +44,7 @@ export {
 } from './errors.ts'
 export {
   alertHeadline,
+  plainAlert,
   alertsIn,
   statusOf,
   summaryOf,
@@ -55,6 +56,7 @@ export {
   backupText,
   countsOf,
   deployOrigin,
+  deployOutcome,
   deployTitle,
   lastRunText,
   nextRunText,

@@ -135,6 +135,7 @@ const FOR_AGENTS = [
   'GET /internal/outlier',
   'GET /internal/own-scale',
   'GET /internal/own-volumes',
+  'GET /internal/own-usage',
   'GET /internal/own-data-findings',
   'GET /internal/usage',
   'GET /internal/counts',
@@ -173,6 +174,7 @@ test('the unix socket answers all requests, except a login and those for other a
   ).toEqual([
     'GET /internal/address-report',
     'GET /internal/backup-file',
+    'POST /internal/address-report',
     'POST /internal/certificates',
     'POST /v1/login',
   ])
@@ -198,7 +200,12 @@ test('no key reaches an internal route, even if its row names the role', async (
 test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
   expect(await allowedForAgent(CLUSTER_KEY)).toEqual(FOR_AGENTS.toSorted())
   expect(await allowedForAgent(BALANCER_KEY)).toEqual(
-    [...FOR_AGENTS, 'GET /internal/address-report', 'POST /internal/certificates'].sort(),
+    [
+      ...FOR_AGENTS,
+      'GET /internal/address-report',
+      'POST /internal/address-report',
+      'POST /internal/certificates',
+    ].sort(),
   )
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import { alertWith } from '../../../test/support/sample-facts.ts'
+import { alertText, quoteAgent } from '../../base/tools/index.ts'
 import type { Alert } from './responses/index.ts'
-import { summaryOf } from './summary.ts'
+import { plainAlert, summaryOf } from './summary.ts'
 
 const CRASH = alertWith('web', {
   summary: 'web keeps crashing on web-2',
@@ -73,4 +74,30 @@ test('an outage of the balancers is one of each pool, but that of a domain is no
 test('while HAProxy is down, the headline does not say that no request has failed', () => {
   const down = alertWith('down', { code: 'haproxy-down', summary: 'HAProxy is down' })
   expect(summaryOf(reportWith([down], { web: 0, blog: 0, total: 0 })).headline).toBe('HAProxy is down.')
+})
+
+test.for([
+  ['failover-hook-fails', 'lb-2', 'degraded'],
+  ['vip-port-closed', 'lb-2', 'degraded'],
+  ['host-failed', 'lb-2', 'degraded'],
+  ['host-failed', 'web-9', 'ok'],
+] as const)(
+  'with the alert %s of %s, which is about no pool, an application is %s',
+  ([code, subject, status]) => {
+    const alert = alertWith('a', { code, labels: { subject, pools: [], applications: [] } })
+    const report = {
+      ...reportWith([alert], { web: 0, blog: 0, total: 0 }),
+      balancers: [{ name: 'lb-2' }],
+    }
+    expect(summaryOf(report, { name: 'blog', pools: ['blog'] }).status).toBe(status)
+  },
+)
+
+test("another agent's alert names its source once, and no quote is inside another", () => {
+  const description = quoteAgent('lb-2', `web ended: ${quoteAgent('web-1', 'exit status 1')}`)
+  const alert = alertWith('a', { description, next: { advice: quoteAgent('lb-2', 'Read its log') } })
+  expect(alertText(alert)).toBe(
+    '«web ended: exit status 1, according to web-1. Read its log» (says lb-2)',
+  )
+  expect(plainAlert(alert)).toMatchObject({ next: { advice: 'Read its log' }, sources: ['lb-2'] })
 })

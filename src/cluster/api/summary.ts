@@ -1,6 +1,6 @@
 /** Makes the status and the headline from alerts and counts. The agent, the commands and the page use it. Pure. */
 import { alertText, bySeverity, isFault, type Severity } from '../../base/tools/alert-type.ts'
-import { formatCount, formatNumber, quoteLine } from '../../base/tools/format.ts'
+import { formatCount, formatNumber, quoteLine, unquoteAgents } from '../../base/tools/format.ts'
 import { ifKnown, say } from '../../base/tools/sentences.ts'
 import type {
   Alert,
@@ -19,12 +19,15 @@ export interface SummaryScope {
   readonly application?: string | undefined
 }
 
-type Counted = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> & {
-  readonly status?: Status | undefined
-  readonly recent: RecentCounts | undefined
-}
+type Counted = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> &
+  Partial<Pick<HealthReport, 'balancers'>> & {
+    readonly status?: Status | undefined
+    readonly recent: RecentCounts | undefined
+  }
 
 const STATUSES = { info: 'ok', warning: 'degraded', critical: 'outage' } as const
+const ON_THE_WAY = /^(vip-|failover-|haproxy-down|cut-off|connections-full)/
+const OF_LOST_HOST = ['host-failed', 'agent-silent']
 
 /** Returns the summary of the whole cluster, or of one application or pool. */
 export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
@@ -53,12 +56,16 @@ export function statusOf(alerts: readonly { readonly severity: Severity }[]): St
 /**
  * Picks the alerts about an application or a pool, and those that cause them. A critical alert about no pool,
  * such as one about the shared address, counts for all pools. One about a domain counts for that domain's pools.
+ * A fault on the visitors' way, such as a lost balancer or its hook, belongs to all that have a pool.
  */
 export function alertsIn(
-  { alerts, routes }: Pick<HealthReport, 'alerts' | 'routes'>,
+  { alerts, routes, balancers = [] }: Pick<Counted, 'alerts' | 'routes' | 'balancers'>,
   { pools, application = '' }: SummaryScope,
 ): Alert[] {
-  const poolsOf = ({ severity, labels }: Alert) => {
+  const poolsOf = ({ code, severity, labels }: Alert) => {
+    const isOfBalancer =
+      OF_LOST_HOST.includes(code) && balancers.some(({ name }) => name === labels.subject)
+    if (isFault({ severity }) && (isOfBalancer || ON_THE_WAY.test(code))) return pools
     if (labels.pools.length + labels.applications.length > 0) return labels.pools
     const ofDomain = routes.flatMap(({ host, pool }) => (host === labels.subject ? (pool ?? []) : []))
     return ofDomain.length === 0 && severity === 'critical' ? pools : ofDomain
@@ -76,13 +83,29 @@ export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'e
   return say`${summary}${ifKnown`: ${quoteLine(errorLine)}` || '.'}`
 }
 
+/** Returns an alert without the marks around the words of other agents. `sources` must be shown with it. */
+export function plainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
+  const [summary, description, advice] = [
+    unquoteAgents(alert.summary),
+    unquoteAgents(alert.description),
+    unquoteAgents(alert.next.advice),
+  ]
+  const sources = [...new Set([summary, description, advice].flatMap(part => part.sources))]
+  return {
+    ...alert,
+    summary: summary.text,
+    description: description.text,
+    next: { ...alert.next, advice: advice.text },
+    sources,
+  }
+}
+
 /** Returns for example `shop.example.org: 12 of 4,310 requests failed in the last 5 minutes.` */
 export function countText({ name, requests, failed, withoutPool = 0, missing }: SummaryCount): string {
   const count =
     requests === 0
       ? `${name === undefined ? 'No' : 'no'} request was counted`
       : `${formatNumber(failed)} of ${formatCount(requests, 'request')} failed`
-  // Scanners ask for names that no application has.
   const early =
     withoutPool > 0 ? `, ${formatNumber(withoutPool)} of them before they reached a pool` : ''
   return say`${ifKnown`${name}: `}${count} in the last 5 minutes${early}${ifKnown`, without those of ${missing}`}.`

@@ -3,10 +3,11 @@ import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { assert, groupBy, ifKnown, joinNames, messageOf } from '../../base/tools/index.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
-import { type Facts, type Intent, membersOf } from '../plan/facts.ts'
+import { type Facts, type Intent, labelsOf, membersOf } from '../plan/facts.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
 import { transferText } from '../plan/step-text.ts'
 import type { Entrance, Goal, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
+import { withProgress } from './build-progress.ts'
 import type { Outcome, World } from './execute.ts'
 import { changeAgent, connectTunnels, installAll, installWireGuard, joinCluster } from './install.ts'
 import { firstFacts, observe } from './observe.ts'
@@ -18,10 +19,12 @@ import { type Pace, runSwitch } from './switch.ts'
 import { needsStop, stage, stageAll } from './transfers.ts'
 import { Trees } from './trees.ts'
 import { visitSite } from './visit.ts'
+import { tryPorts } from './visitor.ts'
 import { call, onEach, type Output, type Work } from './work.ts'
 
 /** These steps leave a host's system as it is. */
 const OF_RELEASE: readonly Step['kind'][] = [
+  'public-ips',
   'build',
   'build-image',
   'store',
@@ -47,6 +50,7 @@ export class Deployment implements World, Disposable {
   /** The number of the deploy that has stopped the application. */
   #stopNumber = 0
   #facts = firstFacts()
+  #about = { commit: '', subject: '', user: '' }
 
   constructor(application: string, pace: Pace, output: Output, signal: AbortSignal) {
     const connectionTo = (host: string) => {
@@ -81,6 +85,8 @@ export class Deployment implements World, Disposable {
 
   async observe(intent: Intent): Promise<Facts> {
     this.#work.output.progress('asking the hosts')
+    if (intent.kind === 'deploy')
+      this.#about = { commit: intent.source.commit, subject: intent.source.subject, user: intent.user }
     const wanted = intent.application.hosts.map(({ destination }) => destination)
     this.#connections ??= await this.#session.connectAll(
       wanted.filter(
@@ -147,9 +153,18 @@ export class Deployment implements World, Disposable {
     for (const step of all('renew-join', 'promote', 'demote'))
       await onEach([step], () => changeAgent(step, work))
     await onEach(all('first-balancer', 'join'), step => joinCluster(step, hosts, work))
+    await onEach(all('public-ips'), step => this.#setPublicIps(step))
     for (const step of all('copy')) await this.#copy(step)
-    await onEach(all('build'), step => trees.build(step, holders))
-    for (const step of all('build-image')) await trees.buildImage(step)
+    if (all('build', 'build-image').length > 0)
+      await withProgress(
+        this.#about,
+        labelsOf(membersOf(hosts).filter(({ agent }) => agent.isBalancer)),
+        work,
+        async onLine => {
+          await onEach(all('build'), step => trees.build(step, holders, onLine))
+          for (const step of all('build-image')) await trees.buildImage(step, onLine)
+        },
+      )
     await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
     // Two hosts must not both make the repository.
     for (const { host, checks, input: settings } of all('backups'))
@@ -173,8 +188,32 @@ export class Deployment implements World, Disposable {
     return host && (await call(this.#work, host.label, 'volumes', {}).catch(() => undefined))
   }
 
+  /** Runs the operation `prune`. Never rejects. */
+  async prune(hosts = labelsOf(membersOf(this.#facts.hosts))): Promise<void> {
+    const pruneOn = async (host: string) =>
+      this.upgraded.push(...(await call(this.#work, host, 'prune', {}, { signal: undefined })).upgraded)
+    await onEach(hosts, pruneOn).catch(failure =>
+      this.note({ code: 'not-pruned', problem: messageOf(failure) }),
+    )
+  }
+
   [Symbol.dispose](): void {
     this.#session[Symbol.dispose]()
+  }
+
+  /** The hook sends the visitors of all applications there at once, so a typing error must not get through. */
+  async #setPublicIps({ host, ips, input }: StepOf<'public-ips'>): Promise<void> {
+    const { publicIps, httpPort, httpsPort } =
+      membersOf(this.#facts.hosts).find(({ label }) => label === host)?.agent ?? {}
+    const answersAt = async (all: readonly string[] = []) =>
+      (await tryPorts([{ host, ips: all.slice(0, 1), httpPort, httpsPort }])).some(
+        ({ isOpen }) => isOpen,
+      )
+    if ((await answersAt(publicIps?.ips)) && !(await answersAt(ips)))
+      throw new Error(
+        `it answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports there, or correct public_ip in "hosts"`,
+      )
+    await call(this.#work, host, 'setPublicIps', input)
   }
 
   /** Never fails. Only the other application's own deploy could repair a fault, and this one must go on. */
@@ -260,11 +299,7 @@ export class Deployment implements World, Disposable {
     const known = await readSinglePoints()
     const outcome = await runSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
-    const prune = async (host: string) =>
-      this.upgraded.push(...(await call(work, host, 'prune', {}, { signal: undefined })).upgraded)
-    await onEach(hosts, prune).catch(failure =>
-      this.note({ code: 'not-pruned', problem: messageOf(failure) }),
-    )
+    await this.prune(hosts)
     const lines = (await readSinglePoints()).filter(
       line => !known.map(withoutAge).includes(withoutAge(line)),
     )

@@ -15,6 +15,7 @@ import { backedUpVolumesOf, hostToListOffsite, offsiteOf } from '../plan/backups
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { neighboursToAsk } from '../plan/neighbours.ts'
 import { hostsToDial } from '../plan/network.ts'
+import { chosenIps } from '../plan/public-ips.ts'
 import { domainsToResolve } from '../plan/roles.ts'
 import { usualStateDirOf } from '../plan/setup.ts'
 import { type Site, siteOf } from '../plan/site.ts'
@@ -104,12 +105,10 @@ async function surveyHost(
     connection.endReceiver() // it may still run the former Muster
     ;[system, muster] = await ask()
   }
-  return {
-    ...host,
-    system,
-    muster,
-    publicIps: before?.publicIps ?? (await publicIpsOf(host, ipsOf({ system, muster }))),
-  }
+  const { name } = intent.application
+  const ips = [...(before?.publicIps ?? (await publicIpsOf(host, ipsOf({ system, muster }))))]
+  const found = { ips, writtenIn: host.publicIp === undefined ? undefined : name }
+  return { ...host, system, muster, publicIps: chosenIps(found, muster?.agent?.publicIps, name).ips }
 }
 
 async function surveySystem(connection: Connection, intent: Intent, { signal }: Work): Promise<System> {
@@ -153,13 +152,15 @@ async function surveyMuster(
 }
 
 /** Behind a cloud's NAT, a host does not know its public address, but `ssh` does. In a LAN, it has none. */
-async function publicIpsOf(
+export async function publicIpsOf(
   { destination, publicIp }: HostSpec,
   own: readonly string[],
 ): Promise<string[]> {
   const isIpv4 = (address: string) => !address.includes(':')
   const ofSsh = async () => {
-    const { address } = await lookup((await hostnameOf(destination)) ?? '', { family: 4 })
+    const { address } = await lookup((await hostnameOf(destination)) ?? labelOf(destination), {
+      family: 4,
+    })
     return isPublic(address) || own.includes(address) ? [address] : []
   }
   const known = [publicIp ?? [], own.filter(isPublic)].flat()

@@ -12,11 +12,21 @@ export class Session implements Disposable {
   /** The path of a socket has at most 104 bytes on macOS, whose own temporary folder has 50. */
   readonly #sockets = mkdtempSync('/tmp/muster-')
   readonly #open: Connection[] = []
+  readonly #connectSeconds: number | undefined
   #count = 0
+
+  constructor(connectSeconds?: number) {
+    this.#connectSeconds = connectSeconds
+  }
 
   /** Connects to one host. On a terminal, `ssh` may ask questions. @throws ConnectionError, ProgramError */
   async connect(destination: string, mayAsk = process.stdin.isTTY === true): Promise<Connection> {
-    const connection = await Connection.open(destination, `${this.#sockets}/${this.#count++}`, mayAsk)
+    const connection = await Connection.open(
+      destination,
+      `${this.#sockets}/${this.#count++}`,
+      mayAsk,
+      this.#connectSeconds,
+    )
     this.#open.push(connection)
     return connection
   }

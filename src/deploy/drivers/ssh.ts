@@ -16,7 +16,6 @@ import { type CallOptions, Receiver } from './receiver.ts'
 /** With these, `ssh` ends about 17 s after a silent cut. The master ends soon after this process, however that ends. */
 const MASTER_OPTIONS = [
   'ServerAliveInterval=5',
-  'ConnectTimeout=15',
   'ControlPersist=5',
   'RemoteCommand=none',
   'ClearAllForwardings=yes',
@@ -49,11 +48,17 @@ export class Connection implements Disposable {
    * @param mayAsk true lets `ssh` ask on the terminal, for example about an unknown host key
    * @throws ConnectionError
    */
-  static async open(destination: string, socket: string, mayAsk: boolean): Promise<Connection> {
-    const options = [...MASTER_OPTIONS, ...(mayAsk ? [] : ['BatchMode=yes'])].flatMap(option => [
-      '-o',
-      option,
-    ])
+  static async open(
+    destination: string,
+    socket: string,
+    mayAsk: boolean,
+    connectSeconds = 15,
+  ): Promise<Connection> {
+    const options = [
+      ...MASTER_OPTIONS,
+      `ConnectTimeout=${connectSeconds}`,
+      ...(mayAsk ? [] : ['BatchMode=yes']),
+    ].flatMap(option => ['-o', option])
     const master = spawn('ssh', ['-M', '-N', '-f', '-S', socket, ...options, '--', destination], {
       stdio: ['ignore', 'ignore', 'pipe'],
       detached: !mayAsk,

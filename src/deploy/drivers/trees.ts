@@ -34,14 +34,21 @@ export class Trees {
     return name
   }
 
-  async build({ host, input }: StepOf<'build'>, holders: Holders): Promise<void> {
+  async build(
+    { host, input }: StepOf<'build'>,
+    holders: Holders,
+    onLine: (line: string) => void,
+  ): Promise<void> {
     const { output } = this.#work
     await this.#prepare(host, input)
     await this.#bring(host, [input.code], holders)
     const startMs = performance.now()
     output.progress('building', host)
     const { tree } = await call(this.#work, host, 'build', input, {
-      onLine: line => output.progress(`building: ${line}`, host),
+      onLine: line => {
+        output.progress(`building: ${line}`, host)
+        onLine(line)
+      },
     })
     if (!tree.startsWith(`${input.prefix}.`))
       throw new Error('its build has another name than it should')
@@ -49,7 +56,7 @@ export class Trees {
     this.built.push(tree)
   }
 
-  async buildImage(step: StepOf<'build-image'>): Promise<void> {
+  async buildImage(step: StepOf<'build-image'>, onLine: (line: string) => void): Promise<void> {
     const { application, output, signal } = this.#work
     // Two builds of the same sources differ, so each has a tag of its own.
     const prefix = step.input.prefix + randomBytes(6).toString('hex')
@@ -58,7 +65,10 @@ export class Trees {
     await buildImage(step, imageNameOf(application, `${prefix}.`) ?? '', folder, {
       cwd,
       signal,
-      onLine: line => output.progress(line),
+      onLine: line => {
+        output.progress(line)
+        onLine(line)
+      },
     })
     this.built.push(this.add(prefix, new LocalTree(folder)))
   }

@@ -1,17 +1,25 @@
 /** Requests the application from this computer, as a visitor does. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { formatAddress, hostOf, messageOf, splitDomain } from '../../base/tools/index.ts'
+import {
+  alertText,
+  formatAddress,
+  hostOf,
+  messageOf,
+  splitDomain,
+  textsOf,
+} from '../../base/tools/index.ts'
+import { closedPortsIn, OUTSIDE_ALERTS, type Visit } from '../plan/outside-view.ts'
 import type { Entrance } from '../plan/steps.ts'
 import { hostnameOf } from './ssh.ts'
+import { tryPorts, visit } from './visitor.ts'
 import { call, type Work } from './work.ts'
 
-const REQUEST_MS = 15_000
 /** A balancer that is alone calls the hook after 30 s, and then the former records must expire. */
 const MOVE_MS = 90_000
 
 /**
  * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
- * else was to do, it also requests each, and prints the problems.
+ * else was to do, it also requests each, and prints the problems. It always tries the ports of several balancers.
  */
 export async function visitSite(
   entrance: Entrance,
@@ -20,7 +28,8 @@ export async function visitSite(
 ): Promise<{ addresses: string[]; works: boolean }> {
   const { balancers, httpPort, httpsPort, awaitsDns } = entrance
   const { fileOption } = work.output.wording
-  const host = (await hostnameOf(work.connectionTo(balancers[0] ?? '').destination)) ?? entrance.ip
+  const host =
+    (await hostnameOf(work.connectionTo(balancers[0]?.host ?? '').destination)) ?? entrance.ip
   const addresses = addressesOf(entrance, host)
   const isHttps = addresses.some(address => address.startsWith('https:'))
   const lacksCertificate = isHttps && (await awaitCertificates(entrance, work)) === false
@@ -30,16 +39,26 @@ export async function visitSite(
   const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
   let works = true
   for (const address of isRepeat || entrance.areDomainsNew ? addresses : []) {
-    const problem = await request(address, untilMs, work).then(
-      ({ status, headers }) =>
-        status >= 500 &&
-        !headers.has('muster-maintenance') &&
-        `it answers ${status}. To see why: muster logs${fileOption}`,
-      (failure: Error) =>
-        `${messageOf(failure.cause ?? failure)}. ${advice}. To check again: muster deploy${fileOption}`,
-    )
-    if (problem) work.output.say(`but ${address} does not work from here: ${problem}`)
-    works &&= !problem
+    const failed = await request(address, untilMs, work)
+    if (failed === undefined) continue
+    const problem =
+      failed.status === undefined
+        ? `${failed.result}. ${advice}. To check again: muster deploy`
+        : `it answers ${failed.status}. To see why: muster logs`
+    work.output.say(`but ${address} does not work from here: ${problem}${fileOption}`)
+    works = false
+  }
+  const tried =
+    balancers.length > 1
+      ? balancers.map(each => ({ ...each, httpPort, ...(isHttps && { httpsPort }) }))
+      : []
+  for (const closed of closedPortsIn(await tryPorts(tried))) {
+    const texts = textsOf(OUTSIDE_ALERTS['port-closed'], {
+      code: 'port-closed',
+      node: closed.host,
+      ...closed,
+    })
+    work.output.say(`warning: ${alertText(texts)}`, closed.host)
   }
   return { addresses, works }
 }
@@ -62,7 +81,7 @@ async function awaitCertificates(
   { balancers, domains, awaitsDns }: Entrance,
   work: Work,
 ): Promise<boolean | undefined> {
-  const [first = '', ...others] = balancers
+  const [first = '', ...others] = balancers.map(({ host }) => host)
   const waitOn = (host: string, show: 'say' | 'progress') =>
     call(
       work,
@@ -77,17 +96,17 @@ async function awaitCertificates(
   return areValid
 }
 
-async function request(address: string, untilMs: number, { signal, output }: Work): Promise<Response> {
-  for (; ; await pause(1_000))
-    try {
-      const response = await fetch(address, {
-        redirect: 'manual',
-        signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_MS)]),
-      })
-      await response.body?.cancel()
-      return response
-    } catch (failure) {
-      if (performance.now() >= untilMs || signal.aborted) throw failure
-      output.progress(`waiting until the hook has moved ${address}`)
-    }
+/** @returns a failed visit, unless one address of the name works */
+async function request(
+  address: string,
+  untilMs: number,
+  { signal, output }: Work,
+): Promise<Visit | undefined> {
+  for (; ; await pause(1_000)) {
+    const visits = await visit(address, signal)
+    if (visits.some(({ outcome }) => outcome === 'good')) return undefined
+    if (visits[0]?.status !== undefined || performance.now() >= untilMs || signal.aborted)
+      return visits[0]
+    output.progress(`waiting until the hook has moved ${address}`)
+  }
 }

@@ -14,6 +14,8 @@ export interface Output {
   say(text: string, host?: string): void
   /** Shows what happens now. */
   progress(text: string, host?: string): void
+  /** Masks the application's secrets, and makes the text printable. */
+  safe(text: string): string
   remark(remark: Remark): void
   /** @throws UsageError unless the user says yes */
   confirm(question: string): Promise<void>

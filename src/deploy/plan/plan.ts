@@ -7,6 +7,7 @@ import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, checkLanguages, planProtocolUpgrades } from './hosts.ts'
 import { planNeighbours } from './neighbours.ts'
+import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
 import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
@@ -80,6 +81,7 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   // From here on, the members are those that the set-up will leave.
   const ready = { ...site, members: yield* planSetup(site) }
   yield* checkLanguages(site, intent)
+  yield* planPublicIps(ready)
   yield* planNeighbours(ready)
   const awaitsList =
     offsiteOf(site.application) && backedUpVolumesOf(site.application).length > 0 && !site.facts.offsite

@@ -252,5 +252,13 @@ function entranceOf(
   const { ip, releases, httpPort = 80, httpsPort = 443 } = first.agent
   const domains = domainsIn(target.partOf(first).release)
   const areDomainsNew = !isDeepStrictEqual(domains, domainsIn(releases[0]))
-  return { balancers: labelsOf(balancers), ip, httpPort, httpsPort, domains, areDomainsNew, awaitsDns }
+  return {
+    balancers: balancers.map(({ label: host, publicIps: ips }) => ({ host, ips })),
+    ip,
+    httpPort,
+    httpsPort,
+    domains,
+    areDomainsNew,
+    awaitsDns,
+  }
 }

@@ -263,7 +263,7 @@ const NOTES = {
     `warning: the assets of the former release are missing here: ${problem}`,
   'not-demoted': ({ problem }: On<{ problem: string }>) => `warning: it stays a balancer: ${problem}`,
   'not-pruned': ({ problem }: { problem: string }) =>
-    `warning: old releases were not deleted: ${problem}`,
+    `warning: old releases were not deleted, and no data was set aside: ${problem}`,
   'single-points': ({ lines }: { lines: Names }) => lines.map(line => `note: ${line}`).join('\n'),
 } satisfies Table
 

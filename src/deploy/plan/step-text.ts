@@ -33,6 +33,8 @@ export function stepText(step: Step): string {
     case 'first-balancer':
     case 'join':
       return `start its agent as ${step.name}${step.isBalancer ? ', a balancer' : ''}`
+    case 'public-ips':
+      return `take ${joinNames(step.ips)} as its address for visitors`
     case 'copy':
       return `copy the application ${step.application} here`
     case 'build':

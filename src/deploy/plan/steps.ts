@@ -45,6 +45,7 @@ export type Step =
       isBalancer: boolean
       input: RequestFor<'init'>
     }
+  | { kind: 'public-ips'; host: string; ips: string[]; input: RequestFor<'setPublicIps'> }
   /** Brings another application. Its input is undefined until the host is set up. */
   | { kind: 'copy'; host: string; application: string; input: Copy | undefined }
   | { kind: 'build'; host: string; input: RequestFor<'build'> & RequestFor<'prepare'> }
@@ -145,7 +146,8 @@ export interface Goal {
 
 /** Says where visitors reach the application. */
 export interface Entrance {
-  readonly balancers: readonly string[]
+  /** Their labels, and their addresses for visitors. */
+  readonly balancers: readonly { readonly host: string; readonly ips: readonly string[] }[]
   readonly ip: string
   readonly httpPort: number
   readonly httpsPort: number

@@ -1,7 +1,17 @@
 /** The operations of `muster receive`. Each side checks what it gets. */
 import * as z from 'zod'
-import { VolumeList } from '../../replicas/applications/responses.ts'
-import { Deploy, Id, Release, TreeName, Volume } from '../../replicas/applications/schema.ts'
+import { Alert, ApplicationStatus } from '../../cluster/api/responses/index.ts'
+import type { Checks } from '../../operator/diagnostics/checks.ts'
+import { DataFindings, VolumeList } from '../../replicas/applications/responses.ts'
+import {
+  BuildProgress,
+  Deploy,
+  Id,
+  PublicIps,
+  Release,
+  TreeName,
+  Volume,
+} from '../../replicas/applications/schema.ts'
 import { BackupSettings, Location, Snapshot, SnapshotId } from '../../replicas/backups/schema.ts'
 import { DeployBegun, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { DEPLOY_ROUTES } from '../../replicas/rollout/routes.ts'
@@ -31,6 +41,39 @@ const Move = z.object({
 })
 export type Move = z.output<typeof Move>
 
+const ip = z.union([z.ipv4(), z.ipv6()])
+const checks: z.ZodType<Checks> = z.object({
+  alerts: z.array(Alert),
+  singlePoints: texts,
+  publicMembers: texts,
+  data: DataFindings.shape.findings,
+  needsKey: flag.optional(),
+})
+
+/** One host's part of `muster status` and `muster doctor`. */
+const Inspection = z.object({
+  node: text,
+  isBalancer: flag,
+  hasHook: flag,
+  httpPort: port.optional(),
+  httpsPort: port.optional(),
+  /** The addresses of its interfaces. */
+  ips: z.array(ip),
+  publicIps: PublicIps.shape.ips.optional(),
+  sharedIp: ip.optional(),
+  tunnelPort: port.optional(),
+  /** The members that it calls failed. */
+  failed: texts,
+  /** Its active deploy, with the labels of the balancers. Absent if the application is removed. */
+  deploy: z.object({ number: z.int(), balancers: texts }).optional(),
+  status: (ApplicationStatus as z.ZodType<ApplicationStatus>).optional(),
+  /** The reason why it has no status. */
+  problem: text.optional(),
+  volumes: (VolumeList as z.ZodType<VolumeList>).optional(),
+  checks: checks.optional(),
+})
+export type Inspection = z.output<typeof Inspection>
+
 function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request: In, response: Out) {
   return { request: z.object(request), response: z.object(response) }
 }
@@ -41,6 +84,7 @@ export const OPERATIONS = {
     { next: z.object({ named, volumes: z.record(text, texts), backedUp: texts }).optional() },
     Survey.shape,
   ),
+  inspect: operation({ withChecks: flag }, Inspection.shape),
   /** With `dial` on another host, this shows whether both share a private network. */
   listen: operation({ word: text }, { port }),
   dial: operation(
@@ -68,6 +112,7 @@ export const OPERATIONS = {
   promote: operation({ balancerKey: text, listen: text }, {}),
   demote: operation({}, {}),
   setJoinList: operation({ join: texts }, {}),
+  setPublicIps: operation(PublicIps.shape, {}),
   /** Makes the application's user and folders. `isClean` also deletes the caches of its builds. */
   prepare: operation({ salt: text.optional(), isClean: flag }, {}),
   listTree: operation({ tree }, { payload }),
@@ -90,6 +135,7 @@ export const OPERATIONS = {
     },
     { tree },
   ),
+  buildProgress: operation(BuildProgress.shape, {}),
   /** Writes a release, lets the agent check it, and makes it ready to start. */
   store: operation(
     {
@@ -152,7 +198,7 @@ export const OPERATIONS = {
   swap: operation({ volumes: z.array(z.object({ volume, isCurrent: flag })), stop: z.int() }, {}),
   /** Deletes all that is staged, and sets the former files of a swap aside. */
   unstage: operation({}, {}),
-  /** Deletes old releases, and sets their written files aside. `upgraded` has the databases that a failed deploy has not taken back. */
+  /** Deletes old releases, and sets their written files aside, and the data of a removed application. `upgraded` has the databases that a failed deploy has not taken back. */
   prune: operation({}, { upgraded: texts }),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },

@@ -10,6 +10,7 @@ import { ApplicationHost } from '../../replicas/applications/responses.ts'
 import {
   APPLICATION_NAME,
   hasRoutes,
+  PublicIps,
   Release,
   TreeName,
   VolumeTable,
@@ -119,6 +120,7 @@ const Agent = ApplicationHost.extend({
   clusterKey: z.base64().optional(),
   balancerKey: z.base64().optional(),
   wallMs: z.int(),
+  publicIps: PublicIps.optional(),
   salt: z.hex().length(64).optional(),
   trees: z.array(TreeName),
   /** True if any application has a database here. */

@@ -47,6 +47,7 @@ export {
   killScopes,
   memoryOf,
   pidsOf,
+  readSliceUsage,
   scopeOf,
   setFrozen,
 } from './drivers/process/slices.ts'

@@ -24,6 +24,7 @@ export type { Sources } from './why/sources.ts'
 export const loadReport = async () => ({
   ...(await import('./report/reporter.ts')),
   ...(await import('./report/applications.ts')),
+  ...(await import('./report/builds.ts')),
   ...(await import('./report/hosts.ts')),
   ...(await import('./report/cluster-traffic.ts')),
 })

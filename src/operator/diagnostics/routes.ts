@@ -1,5 +1,6 @@
 import * as z from 'zod'
 import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
+import { BuildProgress } from '../../replicas/applications/schema.ts'
 
 const responses = () => import('./responses.ts')
 
@@ -30,6 +31,13 @@ export const DIAGNOSTICS_ROUTES = {
     response: async () => (await responses()).ClusterView,
     hasSentences: true,
     responseBytesMax: 512 * KIB,
+    isForBalancers: true,
+  },
+  'POST /internal/build-progress': {
+    rights: ['socket'],
+    query: z.object({ application: params.text }),
+    body: BuildProgress,
+    response: async () => z.object({}),
     isForBalancers: true,
   },
   'POST /internal/notify-test': {

@@ -8,6 +8,7 @@ export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
 export {
   applicationsIn,
+  readPublicIps,
   readRelease,
   readReleaseIfAny,
   readRunning,
@@ -18,8 +19,10 @@ export {
 export { DataReports } from './drivers/data-reports.ts'
 export { findStoredVolumes, servicesOn } from './drivers/stored-volumes.ts'
 export { DiskWatch } from './drivers/disk-watch.ts'
+export { UsageMeter } from './drivers/usage.ts'
 export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
 export { singlePointsOf } from './single-points.ts'
+export type { Topology } from './topology.ts'
 export {
   databasesOf,
   domainsOf,

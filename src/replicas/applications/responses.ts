@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { boolean, type Infer, integer, text, texts } from '../../cluster/api/responses/common.ts'
-import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
+import { ApplicationReport, HostUsage } from '../../cluster/api/responses/applications.ts'
 import { STAGES } from '../../cluster/api/index.ts'
 
 const name = text.regex(/^[\w-]{1,48}$/)
@@ -111,3 +111,8 @@ export type DataFinding = Infer<typeof DataFinding>
 
 export const OwnDataFindings = z.object({ findings: z.array(DataFinding) })
 export const DataFindings = z.object({ findings: z.array(DataFinding.and(z.object({ node: text }))) })
+
+export const OwnUsage = HostUsage.omit({ host: true }).extend({
+  volumes: z.array(z.object({ name: text, bytes: integer.min(0) })).optional(),
+})
+export type OwnUsage = Infer<typeof OwnUsage>

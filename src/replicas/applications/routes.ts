@@ -55,6 +55,12 @@ export const APPLICATION_ROUTES = {
     response: async () => (await responses()).OwnVolumes,
     responseBytesMax: 256 * 1024,
   },
+  'GET /internal/own-usage': {
+    rights: ['socket', 'cluster'],
+    isCommand: false,
+    query: z.object({ application: params.text }),
+    response: async () => (await responses()).OwnUsage,
+  },
   /** Searches for data outside of the volumes, which is expensive. */
   'GET /internal/data-findings': {
     rights: ['socket'],

@@ -36,6 +36,36 @@ export const Deploy = z.object({
 })
 export type Deploy = z.output<typeof Deploy>
 
+export const BUILD_LINES_MAX = 15
+const shortText = z.string().transform(text => text.slice(0, 200))
+
+/** A build, as `muster deploy` tells the balancers of it. Its secrets are masked. */
+export const BuildProgress = z.object({
+  id: shortText,
+  commit: shortText,
+  subject: shortText,
+  user: shortText,
+  outcome: z.enum(['running', 'complete', 'failed']),
+  reason: shortText.optional(),
+  lines: z.array(shortText).max(BUILD_LINES_MAX).readonly(),
+})
+export type BuildProgress = z.output<typeof BuildProgress>
+
+/** The content of `public-ips.json`: this host's addresses for visitors, as the last deploy has confirmed them. */
+export const PublicIps = z.object({
+  ips: z
+    .array(z.union([z.ipv4(), z.ipv6()]))
+    .min(1)
+    .max(2),
+  /** The application whose file has them as `public_ip`. */
+  writtenIn: z.string().regex(APPLICATION_NAME).optional(),
+})
+export type PublicIps = z.output<typeof PublicIps>
+
+export function publicIpsFileOf(stateDir: string): string {
+  return `${stateDir}/public-ips.json`
+}
+
 /** The content of `state.json`. */
 export const SavedApplication = z.object({
   /** The last complete deploys that this host has, newest first. Each release is listed once. */
@@ -124,6 +154,8 @@ export const Origin = z.object({
       digest: z.string(),
       /** True if it writes to a volume, or has `data`. */
       hasVolumes: z.boolean().optional(),
+      /** True if other services reach it by name. */
+      hasAddress: z.boolean().optional(),
       /** The names in its `env`. */
       variables: z.array(z.string()).optional(),
       /** The service as it was written. If this host does not run it, its settings have only `pool`. */

@@ -164,6 +164,11 @@ async function useKeys(lb: string, ip: string): Promise<void> {
     'GET /internal/address-report',
     (await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, report)).body,
   )
+  const told = toRawRequest('POST /internal/address-report', { body: { node: 'lb-2', version: 1 } })
+  check(
+    'POST /internal/address-report',
+    (await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, told)).body,
+  )
 }
 
 async function read(socket: string): Promise<void> {
@@ -220,6 +225,11 @@ async function deployApplication(lb: string): Promise<void> {
   await ask(lb, 'POST /internal/deploy-interrupt', { id: 'shop' })
   await ask(lb, 'GET /v1/application', { name: application })
   await ask(lb, 'GET /internal/volumes', { application })
+  await ask(lb, 'GET /internal/own-usage', { application })
+  await ask(lb, 'POST /internal/build-progress', {
+    application,
+    body: { id: '1', commit: 'abc', subject: '', user, outcome: 'failed', lines: [] },
+  })
   await ask(lb, 'GET /internal/own-volumes', { application })
   await ask(lb, 'GET /internal/data-findings', {})
   await ask(lb, 'GET /internal/own-data-findings', {})

@@ -64,7 +64,7 @@ async function untilCounted(tier: Tier, lb: TierAgent): Promise<void> {
   }
 }
 
-test.concurrent("refused connections and requests without a route have failed, but not those that the operator's rules deny", {
+test.concurrent("refused connections have failed, but neither requests for foreign names nor those that the operator's rules deny", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -86,9 +86,9 @@ test.concurrent("refused connections and requests without a route have failed, b
   for (const socket of sockets) socket.on('close', () => refused++)
   await eventually(
     async () => ({ refused, failed: (await failuresOf(lb)).failed }),
-    counts => counts.refused >= 30 && counts.failed === counts.refused + 1,
+    counts => counts.refused >= 30 && counts.failed === counts.refused,
   )
-  const failed = refused + 1
+  const failed = refused
   await eventually(
     () => tier.ask(lb, 'status'),
     text =>
@@ -102,14 +102,11 @@ test.concurrent("refused connections and requests without a route have failed, b
   expect(await failuresOf(lb)).toMatchObject({
     failed,
     others: 0,
-    requests: [
-      { pool: '', count: failed - 1, what: expect.stringContaining('refused the connection') },
-      { pool: '', count: 1, status: 503, path: '/lost', what: 'no route fits the request' },
-    ],
+    requests: [{ pool: '', count: failed, what: expect.stringContaining('refused the connection') }],
   })
-  expect(await historyOf(lb)).toMatchObject({ requests: failed + 3, failed })
+  expect(await historyOf(lb)).toMatchObject({ requests: failed + 4, failed })
   expect(await recentOf(lb)).toMatchObject({
-    total: { requests: failed + 3, failed },
+    total: { requests: failed + 4, failed },
     pools: { web: { requests: 3, failed: 0 } },
   })
   expect(await metricsOf(lb)).toContain(`muster_requests_failed_total{pool=""} ${failed}\n`)

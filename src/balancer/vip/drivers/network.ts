@@ -1,11 +1,11 @@
 /** Reads and changes this host's network, with `ip`, `ss` and `nft`. */
 import { createSocket } from 'node:dgram'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { type Address, type Clock, runProgram, sleep } from '../../../base/tools/index.ts'
+import { type Clock, probePort, runProgram, sleep } from '../../../base/tools/index.ts'
 import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
 import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
+import type { Probes } from '../split.ts'
 
 const NET_ADMIN = 1n << 12n
 const NET_RAW = 1n << 13n
@@ -72,24 +72,12 @@ export async function addAddress(ip: string, to: string): Promise<void> {
   await runProgram('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', to, ...options)
 }
 
-/** HAProxy answers this with its settings (RFC 9113, section 3.4). A request would count as one of a visitor. */
-const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0'
+/** A lost SYN is sent again after 1 s. */
+const PROBE_MS = 1_500
 
-/**
- * Tells whether HAProxy works at an address. Any response counts, and so does the end of the connection, as on a
- * port for TLS. The kernel of a host whose HAProxy hangs only accepts the connection.
- */
-export function answersVisitors({ ip, port }: Address, timeoutMs: number): Promise<boolean> {
-  return new Promise(resolve => {
-    let isConnected = false
-    const signal = AbortSignal.timeout(timeoutMs)
-    const socket = connect({ host: ip, port, signal }, () => (isConnected = true))
-    // With `accept_proxy`, HAProxy resets the connection, perhaps before this process has seen it open.
-    socket.on('error', ({ code }: NodeJS.ErrnoException) => (isConnected ||= code === 'ECONNRESET'))
-    socket.on('data', () => socket.destroy())
-    socket.on('close', () => resolve(isConnected && (socket.bytesRead > 0 || !signal.aborted)))
-    socket.write(HTTP2_PREFACE)
-  })
+export const PROBES: Probes = {
+  answersVisitors: async address => (await probePort(address, true, PROBE_MS)) === 'answers',
+  isOpen: async (address, isHttp) => (await probePort(address, isHttp, PROBE_MS)) !== 'closed',
 }
 
 /** Does nothing if the interface lacks the address. */

@@ -1,7 +1,7 @@
 /** Asks the other balancers for their reports. Each is asked again as soon as it has answered. */
 import { type Clock, messageOf, sleep } from '../../../base/tools/index.ts'
 import { type OtherBalancers, SILENT_AFTER_MS } from '../other-balancers.ts'
-import { OTHERS_MAX, report } from '../report.ts'
+import { OTHERS_MAX, type Report, report } from '../report.ts'
 import type { AddressProblem } from '../status.ts'
 
 /**
@@ -14,6 +14,9 @@ export type AskForReport = (
   since: number | undefined,
   signal: AbortSignal,
 ) => Promise<unknown>
+
+/** The next request waits for its end. */
+type OnReport = (report: Report, isNew: boolean, signal: AbortSignal) => Promise<void>
 
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
@@ -34,12 +37,12 @@ export class ReportPoller {
   readonly #others: OtherBalancers
   readonly #ask: AskForReport
   readonly #clock: Clock
-  readonly #onReport: () => void
+  readonly #onReport: OnReport
   readonly #failures = new Map<string, Failure>()
   readonly #asked = new Set<string>()
   #abort = new AbortController()
 
-  constructor(others: OtherBalancers, ask: AskForReport, clock: Clock, onReport: () => void) {
+  constructor(others: OtherBalancers, ask: AskForReport, clock: Clock, onReport: OnReport) {
     this.#others = others
     this.#ask = ask
     this.#clock = clock
@@ -90,7 +93,7 @@ export class ReportPoller {
         if (response.data.node !== node) throw new Error('another balancer has answered')
         const isNew = this.#others.takeReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)
-        if (isNew) this.#onReport()
+        await this.#onReport(response.data, isNew, signal)
         since = response.data.version
         await sleep(this.#clock, 5, signal) // a limit for a balancer that always answers at once
       }

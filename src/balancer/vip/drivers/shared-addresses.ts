@@ -16,24 +16,28 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
-import { HookedAddress, type HookedAddressDeps, SPREAD_MS } from './hooked-address.ts'
+import { HookedAddress, type HookedAddressDeps } from './hooked-address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
-import { hasNetworkRights, hostAddresses, releaseAddress } from './network.ts'
+import { hasNetworkRights, hostAddresses, PROBES, releaseAddress } from './network.ts'
 import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
 import { writeNow } from './write-now.ts'
 import { type Election, memory } from '../election.ts'
 import { ANY_SUCCESSOR_MS } from '../planned-move.ts'
 import { FAULT } from '../priority.ts'
 import type { HealthFacts } from '../health.ts'
-import type { HookFailure } from '../hook.ts'
+import { SPREAD_MS } from '../hook-failover.ts'
 import { type GossipClaim, LocalBalancer, withoutDurations } from '../local-balancer.ts'
 import type { BalancerMembers } from '../other-balancers.ts'
 import { type HostAddress, placeOf, routerIdsOf } from '../place.ts'
+import { PortChecks } from '../port-checks.ts'
 import { type Report, report } from '../report.ts'
 import { type AddressSettings, DNS, electedAddressesOf } from '../schema.ts'
+import { type Split, type SplitDeps, SplitDetector } from '../split.ts'
 import {
   type AddressProblem,
   type AddressStatus,
+  type Arrival,
+  type HookAlert,
   type Move,
   type MoveRefusal,
   MoveRefusedError,
@@ -48,9 +52,9 @@ export interface BalancerCluster {
   balancers(): BalancerMembers
   /** True if this node wants to join a cluster, and has found no member yet. */
   isJoining(): boolean
-  /** True if more than half of the members that have not left are alive. Only one side of a split can say so. */
-  hasMajority(): boolean
   readonly ask: AskForReport
+  /** Sends this balancer's report to another one, which calls `takeReport`. Never rejects. */
+  tell(node: string, report: Report, signal: AbortSignal): Promise<unknown>
   /** Tells other balancers by gossip that this one is active. They call `takeGossipClaim`. */
   gossip(claim: GossipClaim): void
 }
@@ -59,7 +63,8 @@ export interface SharingDeps
   extends Omit<Deps, 'random'>,
     KeepalivedDeps,
     Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'>,
-    Pick<HookedAddressDeps, 'node' | 'settings' | 'domains' | 'port' | 'dependentIpOf'> {
+    Pick<HookedAddressDeps, 'node' | 'settings' | 'domains'>,
+    Pick<SplitDeps, 'hosts' | 'pools' | 'ports'> {
   /** A directory in `run_dir`. */
   readonly directory: string
   readonly cluster: BalancerCluster
@@ -84,6 +89,8 @@ const FOREIGN_CHECK_EVERY_MS = 10_000
 const FAILURE_SHOWN_MS = 60_000
 /** A balancer that stops gives the hook of its successor this long. */
 const HOOK_MS = 30_000
+/** An operator waits this long for the hook. Another agent may have passed his request on, and gives up after 9 s. */
+const OWN_HOOK_MS = 8_000
 
 /**
  * Cleans up a host that is no longer a balancer: stops keepalived, and removes the shared addresses and
@@ -105,10 +112,14 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   readonly #balancer: LocalBalancer
   readonly #poller: ReportPoller
   readonly #moves: Listeners<Move>
+  readonly #arrivals: Listeners<Arrival>
+  readonly #detector: SplitDetector
+  readonly #portChecks: PortChecks
   readonly #passes: Listeners
   readonly #stopReports: () => void
   readonly #releases = new Set<Promise<void>>()
   #state: 'adopting' | 'running' | 'stopped' | 'ended' = 'adopting'
+  #split: Split | undefined
   #version: number
   #versionJson = ''
   #savedJson = ''
@@ -140,10 +151,18 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#deps = deps
     this.#version = Math.floor(clock.wallMs()) // so that it differs from the previous agent's
     this.#moves = new Listeners('moves', log)
+    this.#arrivals = new Listeners('arrivals', log)
     this.#passes = new Listeners('addresses', log)
     this.#keepalived = new Keepalived(deps.directory, former?.keepalived, deps, this.wake)
     this.#balancer = new LocalBalancer(node.name, former?.others ?? [], clock.nowMs())
-    this.#poller = new ReportPoller(this.#balancer.others, deps.cluster.ask, clock, this.wake)
+    const { others } = this.#balancer
+    this.#poller = new ReportPoller(others, deps.cluster.ask, clock, async (theirs, isNew, signal) => {
+      if (isNew) this.wake()
+      if (theirs.reached?.includes(node.name) === false && theirs.addresses.length > 0)
+        await deps.cluster.tell(theirs.node, await this.report(undefined), signal)
+    })
+    this.#detector = new SplitDetector(others, { ...deps, probes: PROBES, wake: this.wake })
+    this.#portChecks = new PortChecks(others, { ...deps, probes: PROBES })
     // A restarted container has its old files, but a new network.
     const isStillHere = (ip: string) => ip === DNS || hostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? []) {
@@ -175,6 +194,19 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 
   onMove(listener: (move: Move) => void): () => void {
     return this.#moves.add(listener)
+  }
+
+  onArrival(listener: (arrival: Arrival) => void): () => void {
+    return this.#arrivals.add(listener)
+  }
+
+  /** Takes a report that has come unasked. It is ignored while its balancer answers, because it could be the older one. */
+  takeReport(given: unknown): void {
+    const [{ others }, nowMs] = [this.#balancer, this.#deps.clock.nowMs()]
+    const { data } = report.safeParse(given)
+    if (data === undefined || [this.#deps.node.name, ...others.reached(nowMs)].includes(data.node))
+      return
+    if (others.takeReport(data, nowMs, true)) this.wake()
   }
 
   /**
@@ -211,20 +243,23 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       ...this.#keepalivedProblems(nowMs),
       ...this.#poller.problems(nowMs),
       ...this.#balancer.obstacles(nowMs),
+      ...this.#balancer.portProblems(nowMs),
     ]
   }
 
-  hookFailures(): HookFailure[] {
-    return this.#ofHook().flatMap(({ failure }) => failure ?? [])
+  hookAlerts(): HookAlert[] {
+    return this.#ofHook().flatMap(({ failover }) => failover.alerts())
   }
 
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
+    if (request.to === this.#deps.node.name) return this.#checkTake(request)
     const { ip } = request
     const election = this.#addresses.get(ip)?.election
     return election?.checkMove(request) ?? { code: 'move-not-active', ip, active: [] }
   }
 
   async move(request: MoveRequest): Promise<MoveTarget> {
+    if (request.to === this.#deps.node.name) return await this.#take(request)
     const { ip } = request
     const election = this.#addresses.get(ip)?.election
     if (election === undefined) throw new MoveRefusedError({ code: 'move-not-active', ip, active: [] })
@@ -307,6 +342,38 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#save()
   }
 
+  #checkTake({ ip, isForced }: MoveRequest): MoveTarget | MoveRefusal {
+    const [address, to] = [this.#addresses.get(ip), this.#deps.node.name]
+    const notActive = {
+      code: 'move-not-active',
+      ip,
+      active: address?.election.active.names ?? [],
+    } as const
+    if (!(address instanceof HookedAddress)) return address?.election.isActive ? { to } : notActive
+    const others = this.#balancer.others.of(ip, this.#deps.clock.nowMs())
+    if (others.some(({ isFresh, role }) => isFresh && role === 'active')) return notActive
+    const left = address.failover.leftBy(isForced)
+    const health = this.#balancer.isUnreachable ? 'unreachable' : 'all-pools-empty'
+    return left === undefined ? { code: 'move-to-worse', ip, to, health } : { to, left }
+  }
+
+  /** Only the provider knows where the visitors go. So the hook runs, also if this balancer is active. */
+  async #take(request: MoveRequest): Promise<MoveTarget> {
+    const { ip, isForced } = request
+    const [address, target] = [this.#addresses.get(ip), this.#checkTake(request)]
+    if ('code' in target) throw new MoveRefusedError(target)
+    if (!(address instanceof HookedAddress)) return target
+    const { hook } = address.failover
+    const before = hook.activations
+    address.failover.take(isForced)
+    this.wake()
+    await this.#waitUntil(() => hook.activations > before, OWN_HOOK_MS)
+    if (!address.election.isActive)
+      throw new MoveRefusedError({ code: 'move-not-taken', ip, ...target })
+    if (hook.activations > before && hook.problem === undefined) return target
+    throw new MoveRefusedError({ code: 'move-hook-fails', ip, detail: hook.problem })
+  }
+
   #pass(nowMs: number): void {
     const { cluster, settings, health, learningFrom } = this.#deps
     const { failover } = settings()
@@ -318,8 +385,18 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     }
     const addresses = this.#observe(nowMs)
     const inCluster = { members: cluster.balancers(), isJoining: cluster.isJoining() }
+    this.#split = failover.hook === null ? undefined : this.#detector.follow(nowMs)
+    const probed = { split: this.#split, ports: this.#portChecks.follow(nowMs) }
     const decided = this.#balancer.decide(
-      { ...inCluster, health: health(), learningFrom: learningFrom(), failover, configured, addresses },
+      {
+        ...inCluster,
+        ...probed,
+        health: health(),
+        learningFrom: learningFrom(),
+        failover,
+        configured,
+        addresses,
+      },
       nowMs,
     )
     const canWork = this.#host.problems.length === 0 && this.#state === 'running'
@@ -333,7 +410,18 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#poller.refresh()
     this.#configure(nowMs)
     this.#publish(nowMs)
-    for (const { move } of decided.values()) if (move !== undefined) this.#moves.notify(move)
+    for (const { move } of decided.values()) if (move !== undefined) this.#tellOf(move)
+  }
+
+  #tellOf(move: Move): void {
+    const { ip, from, to } = move
+    this.#moves.notify(move)
+    if (
+      from !== undefined &&
+      to === this.#deps.node.name &&
+      this.#addresses.get(ip) instanceof SharedAddress
+    )
+      this.#arrivals.notify({ ...move, names: [ip] })
   }
 
   #observe(nowMs: number): Map<string, AddressFacts> {
@@ -364,7 +452,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       keepalived: this.#keepalived,
       balancer: this.#balancer,
       wake: this.wake,
-      hasMajority: () => this.#deps.cluster.hasMajority(),
+      split: () => this.#split,
+      onArrival: (arrival: Arrival) => this.#arrivals.notify(arrival),
     }
     const hasHook = election.ip === DNS || deps.settings().failover.hook !== null
     const address = new (hasHook ? HookedAddress : SharedAddress)(election, deps)

@@ -6,7 +6,7 @@ export const AddressBalancer = z
     name: text,
     role: text.describe('`active`, `taking`, `backup`, `listening` or `fault`.'),
     health: text.describe(
-      'The best first: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `drained`, `leaving`, `down`.',
+      'The best first: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `unreachable`, `drained`, `leaving`, `down`.',
     ),
     isSilent: boolean.describe('True if its agent does not answer. The other fields may be outdated.'),
     isDraining: boolean.describe('True if it was active, and may still have connections.'),
@@ -37,7 +37,12 @@ export type AddressList = Infer<typeof AddressList>
 export const AddressMoved = z.object({
   ip: text,
   from: text,
-  to: text.describe('The same as `from` if that balancer was asked for. Then nothing has changed.'),
+  to: text.describe('The same as `from` if that balancer was asked for.'),
+  left: texts
+    .optional()
+    .describe(
+      'Only if that balancer has run its hook: the names that it cannot serve, and has left alone.',
+    ),
   waitsFor: text
     .optional()
     .describe('Only in a dry run: the balancer whose connections from the last move must end first.'),

@@ -49,7 +49,7 @@ export const SummaryCount = z
     withoutPool: integer
       .min(0)
       .optional()
-      .describe('The failed requests that fit no route, and the refused connections.'),
+      .describe('The requests for a known name that has lost its pool, and the refused connections.'),
     missing: texts.describe('The balancers whose requests are not in the count.'),
   })
   .describe('The requests of the last 5 minutes.')

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, text, texts } from './common.ts'
+import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { STAGES } from './constants.ts'
 import { ScheduleReport } from './schedules.ts'
 
@@ -50,6 +50,11 @@ export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
         '`rolled back`: it was complete, and a rollback has left it. `unknown`: this balancer has missed its end.',
       ),
     reason: text.optional().describe('Why it is not complete.'),
+    buildLines: texts
+      .optional()
+      .describe(
+        'The last lines of a build that runs, or has failed. Such a deploy has no release. Empty in the report.',
+      ),
   })
   .describe('A deploy, and how it has ended.')
 export type ReportDeploy = Infer<typeof ReportDeploy>
@@ -58,7 +63,7 @@ export const ReportApplication = z
   .object({
     name: text,
     domains: texts.describe('For example `https://shop.example.org`. `*` stands for any name.'),
-    pools: texts,
+    pools: texts.describe('Those with static files are last.'),
     active: ReportDeploy.optional().describe('Absent until a deploy is complete.'),
     newer: ReportDeploy.optional().describe('The last deploy, if it is not the active one.'),
   })
@@ -77,6 +82,7 @@ export type ReportReplica = Infer<typeof ReportReplica>
 export const ReportService = z
   .object({
     name: text.describe("As in the application's file."),
+    pool: text.optional(),
     variables: texts.describe('Only their names.'),
     replicas: z.array(ReportReplica).describe('Sorted by host.'),
     schedule: ScheduleReport.optional().describe('Only for a scheduled service. It has no replicas.'),
@@ -89,6 +95,7 @@ export const VolumeReport = z
     application: text,
     name: text,
     host: text.describe("Its name in the application's file."),
+    bytes: integer.optional(),
     snapshotMs: integer
       .optional()
       .describe('The snapshot on its own host has all writes before this time.'),
@@ -97,3 +104,19 @@ export const VolumeReport = z
   })
   .describe('A volume that is in use, and its backups.')
 export type VolumeReport = Infer<typeof VolumeReport>
+
+export const HostUsage = z
+  .object({
+    host: text,
+    cpus: number.min(0).optional().describe('1 is one whole core. Absent without a slice.'),
+    memoryBytes: integer
+      .min(0)
+      .optional()
+      .describe('Without the cache of files. Absent without a slice.'),
+    diskBytes: integer
+      .min(0)
+      .optional()
+      .describe('Its releases, volumes and backups. Counted at most each 5 minutes.'),
+  })
+  .describe('The resources that an application takes on one host.')
+export type HostUsage = Infer<typeof HostUsage>

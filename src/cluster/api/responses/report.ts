@@ -4,7 +4,13 @@
  */
 import * as z from 'zod'
 import { Alert, Status, Summary } from './alerts.ts'
-import { ReportApplication, ReportDeploy, ReportService, VolumeReport } from './applications.ts'
+import {
+  HostUsage,
+  ReportApplication,
+  ReportDeploy,
+  ReportService,
+  VolumeReport,
+} from './applications.ts'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { ResponseTimes, MissingBalancer } from './metrics.ts'
 import { ScaleReport } from './scale.ts'
@@ -282,6 +288,8 @@ export const ApplicationStatus = ReportApplication.extend({
     'Of its pools in the last 5 minutes. `times` are those of its slowest pool.',
   ),
   services: z.array(ReportService),
+  asleep: texts.optional().describe('The `domains` at which a request would start a replica.'),
+  usage: z.array(HostUsage).optional(),
   backups: z.array(VolumeReport).optional(),
   deploys: z.array(ReportDeploy).describe('The newest is first. At most 10.'),
 }).describe('One application on all its hosts.')

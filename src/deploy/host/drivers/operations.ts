@@ -35,18 +35,25 @@ import { applicationOf, isBalancer, shortNameOf } from '../../../cluster/tags/ta
 import {
   applicationsIn,
   findWrittenFiles,
+  readPublicIps,
   readRelease,
   readReleaseIfAny,
   readRunning,
   readSaved,
   readVolumes,
 } from '../../../replicas/applications/index.ts'
-import { EMPTY_RELEASE, isPartial, type Release } from '../../../replicas/applications/schema.ts'
+import {
+  EMPTY_RELEASE,
+  isPartial,
+  publicIpsFileOf,
+  type Release,
+} from '../../../replicas/applications/schema.ts'
 import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summaryOf, type Survey } from '../../protocol/survey.ts'
 import { HostFiles } from './host-files.ts'
+import { inspectHost } from './inspection.ts'
 import {
   awaitHandshakes,
   configureTunnel,
@@ -55,6 +62,7 @@ import {
   makeTunnelKey,
   observeNetwork,
 } from './network.ts'
+import { dropStaleCopies, keepFromPrune, removalOf, undoPrune } from './removed-data.ts'
 import { demote, promote, readJoinList, setJoinList } from './role.ts'
 import { INSTALL_LOCK, ownDigest } from '../../protocol/drivers/own-files.ts'
 import { sentenceFor } from '../../../init/sentences.ts'
@@ -116,6 +124,7 @@ type Handler<Name extends Operation> = (
 
 export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   survey,
+  inspect: ({ withChecks }, { socket, application }) => inspectHost(socket, application, withChecks),
   listen: ({ word }, { host }) => listenForDial(word, (host.listening = new AbortController()).signal),
   dial: async ({ ips, port, word }) => ({ way: await dial(ips, port, word) }),
   stopListening: async (_, { host }) => host.listening.abort(),
@@ -126,6 +135,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   promote: (request, context) => alone(context, () => promote(request, context)),
   demote: (_, context) => alone(context, () => demote(context)),
   setJoinList: (request, context) => alone(context, () => setJoinList(request, context)),
+  setPublicIps,
   async prepare({ salt, isClean }, context) {
     const files = await context.host.files()
     await files.prepare(salt, isClean)
@@ -147,6 +157,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   build: async ({ code, commands, prefix }, context) => ({
     tree: await (await context.host.files()).build(code, commands, prefix, context),
   }),
+  buildProgress: async (body, { application, socket }) =>
+    void (await apiRequest(socket, 'POST /internal/build-progress', { application, body })),
   store,
   offer: async (request, { application, socket }) =>
     void (await apiRequest(socket, 'POST /internal/offer', { ...request, application })),
@@ -196,8 +208,10 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   load: async (request, context) => (await context.host.files()).staging.load(request, context),
   swap: async (request, context) => (await context.host.files()).staging.swap(request, context),
   unstage: async (_, { host, onLine }) => (await host.files()).staging.close(onLine),
-  async prune(_, { host, application, onLine, signal }) {
+  async prune(_, context) {
+    const { host, application, onLine, signal } = context
     const files = await host.files()
+    await keepIfRemoved(context)
     await files.prune(onLine)
     await files.staging.sweep({ onLine, signal })
     return {
@@ -242,6 +256,7 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
   const agent = {
     ...host,
     wallMs: Date.now(),
+    publicIps: readPublicIps(stateDir),
     salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
     trees: files.trees.names(),
     hasDatabase: applicationsIn(stateDir).some(name => readRunning(stateDir, name)?.databases.length),
@@ -290,6 +305,26 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
   return { wasSetUp: false }
 }
 
+async function setPublicIps(
+  request: RequestFor<'setPublicIps'>,
+  context: OperationContext,
+): Promise<void> {
+  const { stateDir } = await hostOf(context)
+  await writeFileAtomic(publicIpsFileOf(stateDir), JSON.stringify(request))
+  context.onLine(`its address for visitors is ${request.ips.join(' and ')}`)
+  // The agent reads the file together with the release that has the hook.
+  for (const application of applicationsIn(stateDir)) {
+    if (readRunning(stateDir, application)?.settings.balancer?.['failover'] === undefined) continue
+    const release = readSaved(stateDir, application).complete[0]?.release ?? ''
+    await apiRequest(context.socket, 'POST /internal/offer', {
+      application,
+      release,
+      keepsDatabases: true,
+      isReplaced: true,
+    })
+  }
+}
+
 async function store(request: RequestFor<'store'>, context: OperationContext): Promise<void> {
   const { application, socket } = context
   const { id, release, keepsDatabases } = request
@@ -310,6 +345,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     if (stored !== undefined && isReplaced) await write(stored)
     throw failure
   }
+  if (release.origin !== undefined) await undoPrune(files.data, context.onLine)
   await files.data.prepare(request)
   await files.activate(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
@@ -319,17 +355,10 @@ async function vacate(
   { isClean, moves, named }: RequestFor<'vacate'>,
   context: OperationContext,
 ): Promise<void> {
-  const { application, socket, signal, onLine } = context
+  const { signal, onLine } = context
   const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
-  const hasStopped = async () => {
-    const { services } = await apiRequest(socket, 'GET /v1/status')
-    return (
-      releasesOfRuns(stateDir, application).length === 0 &&
-      services.every(({ name }) => applicationOf(name) !== application)
-    )
-  }
   const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
-    const result = await poll(hasStopped, { pauseMs: 200, timeoutMs, signal })
+    const result = await poll(() => isStopped(context, stateDir), { pauseMs: 200, timeoutMs, signal })
     signal.throwIfAborted()
     return result
   }
@@ -337,6 +366,40 @@ async function vacate(
   if (isClean) await files.clean()
   await waitForStop()
   await files.vacate({ moves, named, onLine })
+}
+
+/** True if neither a service nor a scheduled run of the application is left. */
+async function isStopped(
+  { application, socket }: OperationContext,
+  stateDir: string,
+): Promise<boolean> {
+  const { services } = await apiRequest(socket, 'GET /v1/status')
+  return (
+    releasesOfRuns(stateDir, application).length === 0 &&
+    services.every(({ name }) => applicationOf(name) !== application)
+  )
+}
+
+async function keepIfRemoved(context: OperationContext): Promise<void> {
+  const { host, signal, onLine } = context
+  const { data } = await host.files()
+  if (removalOf(data) === undefined) return await dropStaleCopies(data)
+  if (!existsSync(data.socket)) return
+  try {
+    if (
+      !(await poll(() => isStopped(context, data.stateDir), {
+        pauseMs: 200,
+        timeoutMs: 2 * AGENT_WAIT_MS,
+        signal,
+      }))
+    )
+      throw new Error('its services have not stopped yet')
+    await keepFromPrune(data, onLine)
+  } catch (failure) {
+    onLine(
+      `warning: DO NOT PRUNE Docker's containers or volumes here, until a repeat of the removal has copied their data: ${messageOf(failure)}`,
+    )
+  }
 }
 
 /** An agent that answers must have seen the fence, or it would start the services again. */

@@ -104,6 +104,8 @@ export interface ClusterFacts {
   readonly routedApplications: readonly string[]
   /** True if Traefik fetches the cluster's servers from an alive member. */
   readonly hasTraefik?: boolean
+  /** True if this node reaches others through WireGuard. Only known while a member has failed. */
+  readonly hasTunnel?: boolean
   /** True if this node has a join list, but no other member was found. */
   readonly isAlone: boolean
 }

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 
 /**
@@ -17,4 +18,9 @@ export function watchLink(ip: string): () => boolean {
       return false // no file descriptor is free
     }
   }
+}
+
+/** True if `muster deploy` has set WireGuard up on this host. */
+export function hasTunnel(): boolean {
+  return existsSync('/etc/muster/tunnel.json')
 }

@@ -23,11 +23,13 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import { domainsOf } from '../../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Release, releaseNameOf } from '../../../replicas/applications/schema.ts'
 import type { HostFacts } from '../responses.ts'
+import type { Builds } from './builds.ts'
 
 interface ApplicationListDeps {
   readonly serf: Pick<Serf, 'members'>
   readonly peers: Pick<Peers, 'askEach'>
   readonly eventLog: Pick<EventLog, 'read' | 'listeners'>
+  readonly builds: Pick<Builds, 'deploysOf'>
   readonly reports: () => readonly ApplicationReport[]
   readonly schedules: () => readonly ScheduleReport[]
   readonly volumes: () => readonly VolumeReport[]
@@ -77,13 +79,34 @@ export class ApplicationList {
     if (own.isFenced)
       throw new NotFoundError(`${report.node} has missed a restore of it. Ask another balancer`)
     const scope = { name, pools: application.pools, application: name }
+    const hosts = this.#hostsOf(own)
+    const asked = hosts.filter(({ isAlive }) => isAlive).map(host => host.name)
+    const { peers } = this.#deps
+    const [facts, { responses: usage }] = await Promise.all([
+      peers.askEach(asked, 'GET /internal/facts', {}, { timeoutMs: ASK_MS }),
+      peers.askEach(asked, 'GET /internal/own-usage', { application: name }, { timeoutMs: ASK_MS }),
+    ])
+    const bytesOf = (volume: VolumeReport) =>
+      usage
+        .get(hosts.find(({ label }) => label === volume.host)?.name ?? '')
+        ?.volumes?.find(each => each.name === volume.name)?.bytes
+    const sleeps = (pool: string) =>
+      report.scale?.some(each => each.pool === pool && each.min === 0 && each.desired === 0)
     return {
       ...application,
       summary: summaryOf({ ...report, recent: traffic?.recent }, scope),
       alerts: alertsIn(report, scope),
       recent: countsOf(traffic?.recent, application.pools),
-      services: await this.#servicesOf(own, report.pools),
-      backups: this.#deps.volumes().filter(volume => volume.application === name),
+      services: this.#servicesOf(own, report.pools, facts.responses),
+      asleep: this.#domainsOf(own).flatMap(({ pool, url }) => (sleeps(pool) ? url : [])),
+      usage: hosts.flatMap(({ name: host }) => {
+        const { cpus, memoryBytes, diskBytes } = usage.get(host) ?? {}
+        return usage.has(host) ? { host, cpus, memoryBytes, diskBytes } : []
+      }),
+      backups: this.#deps
+        .volumes()
+        .filter(volume => volume.application === name)
+        .map(volume => ({ ...volume, bytes: bytesOf(volume) })),
       deploys: this.#deploysOf(own),
     }
   }
@@ -91,24 +114,28 @@ export class ApplicationList {
   /** @param isOld true for a record of an earlier agent. If its deploy still runs, a new record follows */
   #add(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
     if (record.kind !== 'command' || record.deploy === undefined) return
-    const { application, number, offer, reason } = record.deploy
+    const { application, number, offer, reason, buildLines } = record.deploy
     const known = this.#recorded.get(application) ?? []
     // At its end, a deploy is no longer offered.
     const begun = offer ?? known.find(deploy => deploy.number === number)
     if (begun === undefined) return
     const outcome = isOld && record.deploy.outcome === 'running' ? 'unknown' : record.deploy.outcome
-    this.#recorded.set(application, newestOf([...known, { ...begun, number, outcome, reason }]))
+    this.#recorded.set(
+      application,
+      newestOf([...known, { ...begun, number, outcome, reason, buildLines }]),
+    )
   }
 
   /** The host's own list of complete deploys counts more than what a job has reported. */
   #deploysOf({ name, complete }: ApplicationReport): ReportDeploy[] {
+    const building = this.#deps.builds.deploysOf(name)
     const sure = complete.map(
       ({ isLeft, ...deploy }): ReportDeploy => ({
         ...deploy,
         outcome: isLeft ? 'rolled back' : 'complete',
       }),
     )
-    return newestOf([...(this.#recorded.get(name) ?? []), ...sure])
+    return newestOf([...(this.#recorded.get(name) ?? []), ...building, ...sure])
   }
 
   /** Returns undefined for an application that is removed, or was never deployed. */
@@ -119,18 +146,32 @@ export class ApplicationList {
     const isActive = complete !== undefined && !complete.release.startsWith(EMPTY_RELEASE)
     if (!isActive && newer === undefined) return undefined
     const release = this.#releaseOf(own)
-    const { httpPort = 80, httpsPort = 443 } = this.#deps.ports()
+    const isStatic = (pool: string) =>
+      Number(
+        release?.origin?.services.some(
+          ({ name, written }) => written.static && fullNameOf(own.name, name) === pool,
+        ) ?? 0,
+      )
     return {
       name: own.name,
-      domains: (release ? domainsOf(release) : []).map(({ name, isHttps }) =>
-        isHttps
-          ? urlOf('https', name, httpsPort === 443 ? '' : `:${httpsPort}`)
-          : urlOf('http', name, httpPort === 80 ? '' : `:${httpPort}`),
+      domains: this.#domainsOf(own).map(({ url }) => url),
+      pools: Object.keys(release?.settings.balancer?.pools ?? {}).sort(
+        (a, b) => isStatic(a) - isStatic(b),
       ),
-      pools: Object.keys(release?.settings.balancer?.pools ?? {}),
       active: isActive ? newestOf([{ ...complete, outcome: 'complete' }])[0] : undefined,
-      newer,
+      newer: newer && { ...newer, buildLines: newer.buildLines && [] },
     }
+  }
+
+  #domainsOf(own: ApplicationReport): { pool: string; url: string }[] {
+    const release = this.#releaseOf(own)
+    const { httpPort = 80, httpsPort = 443 } = this.#deps.ports()
+    return (release ? domainsOf(release) : []).map(({ name, isHttps, pool }) => ({
+      pool,
+      url: isHttps
+        ? urlOf('https', name, httpsPort === 443 ? '' : `:${httpsPort}`)
+        : urlOf('http', name, httpPort === 80 ? '' : `:${httpPort}`),
+    }))
   }
 
   #releaseOf({ name, complete: [active] }: ApplicationReport): Release | undefined {
@@ -145,26 +186,32 @@ export class ApplicationList {
     }
   }
 
-  async #servicesOf(own: ApplicationReport, pools: readonly ReportPool[]): Promise<ReportService[]> {
-    const { serf, peers } = this.#deps
-    const { origin, hosts: ips = {} } = this.#releaseOf(own) ?? {}
-    const hosts = Object.entries(ips).map(([label, ip]) => {
-      const members = serf.members().filter(member => member.ip === ip)
-      const alive = members.find(({ status }) => status === 'alive')
-      return { label, name: (alive ?? members[0])?.name ?? label, isAlive: alive !== undefined }
-    })
-    const asked = hosts.filter(({ isAlive }) => isAlive).map(({ name }) => name)
-    const { responses } = await peers.askEach(asked, 'GET /internal/facts', {}, { timeoutMs: ASK_MS })
+  #hostsOf(own: ApplicationReport) {
+    return Object.entries(this.#releaseOf(own)?.hosts ?? {})
+      .map(([label, ip]) => {
+        const members = this.#deps.serf.members().filter(member => member.ip === ip)
+        const alive = members.find(({ status }) => status === 'alive')
+        return { label, name: (alive ?? members[0])?.name ?? label, isAlive: alive !== undefined }
+      })
+      .sort((a, b) => (a.name < b.name ? -1 : 1))
+  }
+
+  #servicesOf(
+    own: ApplicationReport,
+    pools: readonly ReportPool[],
+    responses: ReadonlyMap<string, HostFacts>,
+  ): ReportService[] {
+    const [origin, hosts] = [this.#releaseOf(own)?.origin, this.#hostsOf(own)]
     const schedules = this.#deps.schedules()
-    return (origin?.services ?? []).map(({ name, variables = [], hosts: labels }) => {
+    return (origin?.services ?? []).map(({ name, variables = [], hosts: labels, written }) => {
       const fullName = fullNameOf(own.name, name)
       const schedule = schedules.find(({ service }) => service === fullName)
       if (schedule !== undefined) return { name, variables, replicas: [], schedule }
       const replicas = hosts
         .filter(({ label }) => labels?.includes(label) ?? true)
-        .sort((a, b) => (a.name < b.name ? -1 : 1))
         .flatMap(host => replicasOn(host.name, responses.get(host.name), fullName, pools))
-      return { name, variables, replicas }
+      const pool = written.settings.pool ?? (written.domains && name)
+      return { name, pool: pool && fullNameOf(own.name, pool), variables, replicas }
     })
   }
 }

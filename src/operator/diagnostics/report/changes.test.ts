@@ -78,3 +78,21 @@ test('a container that the balancer refuses is not said to have stopped', () => 
     containers.since([{ ...labeled, reason: { code: 'container-stopped' } }], ['a'], 61_000),
   ).toHaveLength(1)
 })
+
+test('neither the copy of a certificate is a change, nor the end of a crash that a failed deploy has brought', () => {
+  const command = { kind: 'command', actor: 'ann', command: 'deploy shop', outcome: 'done' }
+  const deploy = (outcome: string) => ({
+    ...command,
+    deploy: { application: 'shop', number: 1, outcome },
+  })
+  const crash = { id: 'fault shop_web host-1', sinceMs: 3_000 }
+  expect(
+    rowsOf(
+      [1, { ...command, command: 'copy certificate', isRoutine: true }],
+      [2, deploy('running')],
+      [3, alert('firing', crash)],
+      [4, deploy('failed')],
+      [8, alert('resolved', crash)],
+    ),
+  ).toEqual(['web has crashed', 'deploy shop failed'])
+})

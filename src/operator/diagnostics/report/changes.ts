@@ -7,6 +7,7 @@ import {
 } from '../../../cluster/api/index.ts'
 import { formatAge } from '../../../base/tools/index.ts'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
+import { applicationOf } from '../../../cluster/tags/tags.ts'
 import { NOTIFY } from './notifier.ts'
 
 export const CHANGE_KINDS = ['alert', 'command', 'agent', 'member', 'scale', 'address'] as const
@@ -27,8 +28,11 @@ type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 export class Changes {
   /** The newest is first. */
   #list: (Change & { readonly times: number })[] = []
+  /** The last deploys that are not complete. The newest is first. */
+  #tries: { readonly application: string; readonly startMs: number; readonly endMs: number }[] = []
 
   add(record: EventLogRecord): void {
+    if (record.kind === 'command') this.#followDeploy(record)
     const change = this.#changeOf(record)
     if (change !== undefined) this.addChange({ ...change, atMs: record.at })
   }
@@ -55,12 +59,39 @@ export class Changes {
     )
   }
 
+  #followDeploy({ deploy, at }: RecordOf<'command'>): void {
+    if (deploy === undefined) return
+    const { application, outcome } = deploy
+    const last = this.#tries.find(each => each.application === application)
+    const span =
+      outcome === 'running'
+        ? { startMs: at, endMs: Infinity }
+        : { startMs: last?.endMs === Infinity ? last.startMs : at, endMs: at }
+    const others = this.#tries.filter(each => each !== last)
+    this.#tries =
+      outcome === 'complete' ? others : [{ application, ...span }, ...others].slice(0, CHANGES_MAX)
+  }
+
+  /** The crash of a release that is tried ends because the hosts go back. Nobody has resolved it. */
+  #endsWithDeploy({ event, alert, at }: RecordOf<'alert'>): boolean {
+    const { id = '', sinceMs = at } = (alert ?? {}) as Partial<Alert>
+    const names = id.split(' ').map(applicationOf)
+    return (
+      event === 'resolved' &&
+      this.#tries.some(
+        ({ application, startMs, endMs }) =>
+          names.includes(application) && sinceMs >= startMs && sinceMs <= endMs,
+      )
+    )
+  }
+
   #changeOf(record: EventLogRecord): Omit<Change, 'atMs'> | undefined {
     const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
     if (record.kind === 'command' && record.actor === NOTIFY)
       return record.outcome === 'done'
         ? undefined
         : { what: 'notify could not send its message', why: how, who: '', isFault: true }
+    if (record.kind === 'command' && record.isRoutine) return undefined
     // A deploy that runs is a job, and a complete one has a record of its release.
     if (record.kind === 'command' && record.deploy !== undefined) {
       const { outcome, reason = '' } = record.deploy
@@ -97,7 +128,7 @@ export class Changes {
     }
     if (record.kind === 'agent' && record.event === 'absent')
       return { what: `${record.node}: ${what}`, why, who: '', isFault: false }
-    return record.kind === 'alert' ? alertChange(record) : undefined
+    return record.kind === 'alert' && !this.#endsWithDeploy(record) ? alertChange(record) : undefined
   }
 }
 

@@ -460,6 +460,8 @@ export class Reporter {
     const evidence = this.#isLinkDown()
       ? 'the network: its interface is down, or has no cable'
       : hearsNoBalancer &&
+        // Of two hosts, the other one may just as well be dead.
+        facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
         'the network: no server and no other balancer answers it'
     this.#cutOff = evidence ? [{ code: 'cut-off', evidence }] : []

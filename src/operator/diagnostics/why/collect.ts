@@ -1,5 +1,6 @@
 /** Collects the facts for a question from this node and from other agents. */
 import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster/api/index.ts'
+import { hasTunnel } from '../drivers/link.ts'
 import type { HostFacts } from '../responses.ts'
 import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
 import { addressUseOf } from '../../../balancer/drain/index.ts'
@@ -327,6 +328,7 @@ function clusterFacts(sources: Sources): ClusterFacts {
       members.filter(({ status, tags }) => status === 'alive' && isBalancer(tags)),
     ),
     ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
+    ...(failed.length > 0 && hasTunnel() && { hasTunnel: true }),
     isAlone: members.length <= 1 && hasJoinList,
   }
 }

@@ -19,11 +19,13 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
+import { type Topology, topologyOf } from '../topology.ts'
 import {
   applicationsIn,
   hasFence,
   noteWorkers,
   readRelease,
+  readReleaseIfAny,
   savedOrNothing,
   upgradedBy,
 } from './files.ts'
@@ -102,6 +104,7 @@ export class Applications {
   readonly #deps: ApplicationsDeps
   readonly #inCluster: CompleteReleases
   readonly #moved: MovedVolumes
+  readonly #topologies = new WeakMap<Deploy, Topology | undefined>()
   readonly #all = new Map<string, Application>()
   readonly #changes: Listeners
   /** The applications whose former releases may have left processes behind. */
@@ -222,6 +225,25 @@ export class Applications {
       }
     }
     return new Map([...this.#all.values()].flatMap(read))
+  }
+
+  /** Returns the hosts of the complete releases. The failover asks four times a second, so each file is read once. */
+  topologies(): Topology[] {
+    return [...this.#all.values()].flatMap(
+      ({
+        name,
+        saved: {
+          complete: [deploy],
+        },
+      }) => {
+        if (deploy === undefined) return []
+        if (!this.#topologies.has(deploy)) {
+          const release = readReleaseIfAny(this.#deps.stateDir, name, deploy.release)
+          this.#topologies.set(deploy, release && topologyOf(name, release))
+        }
+        return this.#topologies.get(deploy) ?? []
+      },
+    )
   }
 
   findOffer(name: string, number: number): Deploy | undefined {

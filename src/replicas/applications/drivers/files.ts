@@ -8,6 +8,8 @@ import {
   APPLICATION_NAME,
   applicationsFolderOf,
   pathsOf,
+  PublicIps,
+  publicIpsFileOf,
   Release,
   SavedApplication,
   VolumeTable,
@@ -154,5 +156,14 @@ function readJson<T>(path: string, schema: { parse(json: unknown): T }): T | und
     if (hasCode(cause, 'ENOENT')) return undefined
     const isSystemError = cause instanceof Error && 'errno' in cause
     throw new Error(isSystemError ? messageOf(cause) : `${path} is damaged`, { cause })
+  }
+}
+
+/** Returns undefined if the file is missing or damaged. The addresses in the release count then. */
+export function readPublicIps(stateDir: string): PublicIps | undefined {
+  try {
+    return PublicIps.parse(JSON.parse(readFileSync(publicIpsFileOf(stateDir), 'utf8')))
+  } catch {
+    return undefined
   }
 }

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { hasCode, isRoot, readProc, systemProgram } from '../../../../base/tools/index.ts'
+import { hasCode, isRoot, readProc, sumOf, systemProgram } from '../../../../base/tools/index.ts'
 import { hasLimits, type ServiceSpec } from '../../spec.ts'
 
 const CGROUPS = '/sys/fs/cgroup'
@@ -107,6 +107,24 @@ export function memoryOf(scope: string): number | undefined {
   const ofKernel = Math.max(0, bytesOf('kernel') - bytesOf('slab_reclaimable')) + bytesOf('sock')
   const inSwap = bytesOf('swap') + Number(read('swap.current'))
   return bytesOf('(?:anon|rss)') + bytesOf('shmem') + ofKernel + inSwap
+}
+
+/** Returns the CPU time of an application's slice since its start, and its memory. Undefined without a slice. @param bytesOf counts where the kernel does not */
+export function readSliceUsage(
+  application: string,
+  bytesOf: (pids: readonly number[]) => number,
+): {
+  cpuMs: number | undefined
+  memoryBytes: number | undefined
+} {
+  const slice = `${ALL}/${sliceOf(application)}`
+  const micros = /^usage_usec (\d+)/.exec(readText(`${treeOf()}/${slice}/cpu.stat`))?.[1]
+  const nanos = readText(`${CGROUPS}/cpuacct/${slice}/cpuacct.usage`)
+  const sizes = groupsIn(slice).map(scope => memoryOf(scope) ?? bytesOf(pidsOf(scope)))
+  return {
+    cpuMs: micros ? Number(micros) / 1e3 : nanos ? Number(nanos) / 1e6 : undefined,
+    memoryBytes: sizes.length === 0 ? undefined : sumOf(sizes, bytes => bytes),
+  }
 }
 
 /** Counts the processes and threads of a slice or a scope. Undefined if the kernel does not count them, and so does not limit them. */

@@ -60,8 +60,8 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
         server.why === 'failed-silent' ? say`, and the server does not answer ${facts.node}` : ''
       return say`${about.name} ${trafficState(about)}: its member ${start}${checks}${probes}`
     },
-    next: ({ member }) => [
-      'Check that host. If it does not come back',
+    next: ({ member, facts }) => [
+      `Check that host${facts.cluster.hasTunnel ? ", and the tunnel's UDP port in both directions" : ''}. If it does not come back`,
       shell`muster force-leave ${member.name}`,
     ],
   },

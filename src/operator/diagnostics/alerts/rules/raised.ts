@@ -10,7 +10,7 @@ import type { SerfAlert } from '../../../../gossip/serf/index.ts'
 import { SERF_ALERTS } from '../../../../gossip/serf/sentences.ts'
 import { FIREWALL_ALERTS, type FirewallAlert } from '../../../../host/firewall/sentences.ts'
 import { type ServiceAlert, SUPERVISOR_ALERTS } from '../../../../host/supervisor/sentences.ts'
-import type { AddressProblem, HookFailure } from '../../../../balancer/vip/index.ts'
+import type { AddressProblem, HookAlert } from '../../../../balancer/vip/index.ts'
 import { ADDRESS_ALERTS } from '../../../../balancer/vip/sentences.ts'
 import {
   APPLICATION_ALERTS,
@@ -28,7 +28,7 @@ export type ModuleAlert =
   | BalancerAlert
   | CertificateAlert
   | AddressProblem
-  | HookFailure
+  | HookAlert
   | RouteAlert
   | RegistryAlert
   | DrainAlert

@@ -1,0 +1,69 @@
+/** Tells the failover which hosts there are, and which of them each pool needs. */
+import type { hostNamesOf } from '../../balancer/haproxy/index.ts'
+import type { ClusterHost, PoolHosts } from '../../balancer/vip/index.ts'
+import { networkTest, parseHostPort } from '../../base/tools/index.ts'
+import { localReplicasIn, poolsIn } from '../../cluster/tags/index.ts'
+import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
+import type { Topology } from '../../replicas/applications/index.ts'
+import type { Balancing } from './balancing.ts'
+
+/** Returns the hosts of the releases first, because no member can invent those. */
+export function clusterHostsOf(serf: Serf, topologies: readonly Topology[]): ClusterHost[] {
+  const members = serf.members().filter(({ status }) => status !== 'left')
+  const { port } = serf.local()
+  const released = new Set(topologies.flatMap(({ hosts }) => hosts))
+  const named = new Set(topologies.flatMap(({ balancers }) => balancers))
+  const unknown = [...released].filter(ip => members.every(member => member.ip !== ip))
+  return [
+    ...unknown.map(ip => ({ node: undefined, ip, port, isAlive: ip === serf.local().ip })),
+    ...members.map(({ name, ip, port, status }) => ({
+      node: name,
+      ip,
+      port,
+      isAlive: status !== 'failed',
+    })),
+  ]
+    .map(host => ({ ...host, isNamedBalancer: named.has(host.ip) }))
+    .sort((a, b) => Number(released.has(b.ip)) - Number(released.has(a.ip)))
+}
+
+export function poolHostsOf(
+  balancing: Balancing,
+  serf: Serf,
+  topologies: readonly Topology[],
+  namesOf: typeof hostNamesOf,
+): PoolHosts[] {
+  const released = new Map(topologies.flatMap(({ pools }) => [...pools]))
+  const members = serf
+    .members()
+    .filter(({ status }) => status !== 'left')
+    .map(member => ({
+      ip: member.ip,
+      pools: poolsIn(member),
+      asleep: sleepingPoolsOf(member),
+    }))
+  return balancing.balancer.status().pools.map(({ name: pool, servers, staticServers }) => {
+    const settings = balancing.settings().pools[pool]
+    const isAllowed = networkTest(settings?.allow_servers)
+    const ipsWith = (key: 'pools' | 'asleep') =>
+      members.flatMap(member => (member[key].includes(pool) && isAllowed(member.ip) ? member.ip : []))
+    const { hosts = [], backing = [] } = released.get(pool) ?? {}
+    const fixed = staticServers.map(({ address, state }) => ({
+      ip: parseHostPort(address, 0)?.host ?? '',
+      state,
+    }))
+    return {
+      pool,
+      names: namesOf({ [pool]: settings ?? {} }),
+      servers: [...servers, ...fixed].map(({ ip, state }) => ({ ip, isReady: state === 'ready' })),
+      hosts: [...hosts, ...ipsWith('pools')],
+      wakesOn: ipsWith('asleep'),
+      backing,
+    }
+  })
+}
+
+/** Returns the pools in which a request can start a member's first replica. */
+export function sleepingPoolsOf(member: SerfMember): string[] {
+  return [...localReplicasIn(member).values()].flatMap(({ min, pool = [] }) => (min === 0 ? pool : []))
+}

@@ -1,0 +1,251 @@
+/**
+ * The rules for one address that `failover.hook` moves (docs/decisions/0075). The agent and the simulator run them.
+ *
+ * A cut path looks like a dead host, so in a split both sides can be active. Each takes only what it can serve, and
+ * only once. The side that can serve more repeats its calls, and so has the last word.
+ */
+import type { Election } from './election.ts'
+import { FailoverHook, type HookDeps, type HookInput } from './hook.ts'
+import type { LocalBalancer } from './local-balancer.ts'
+import type { Other } from './report.ts'
+import { ReportedVrrp } from './reported-vrrp.ts'
+import { DNS } from './schema.ts'
+import type { Found, Split } from './split.ts'
+import type { Arrival, HookAlert, MoveCause } from './status.ts'
+import type { AddressFacts, WantedVip } from './view.ts'
+
+export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
+  readonly node: { readonly name: string }
+  readonly balancer: Pick<LocalBalancer, 'others' | 'isStarting' | 'isUnreachable'>
+  /** Asks for another pass. */
+  readonly wake: () => void
+  readonly onArrival: (arrival: Arrival) => void
+}
+
+/** The time that a provider gets to spread a change after the hook has ended. */
+export const SPREAD_MS = 10_000
+/** A silent balancer that has answered at its public address counts as dead after this time without a response. */
+const DEAD_AFTER_MS = 3_000
+
+export class HookFailover {
+  readonly hook: FailoverHook
+  readonly #election: Election
+  readonly #deps: HookFailoverDeps
+  readonly #vrrp: ReportedVrrp
+  #wanted: WantedVip | undefined
+  #split: Split | undefined
+  /** The address, and with DNS all names. */
+  #all: readonly string[] = []
+  /** The part of `#all` that may lead to another balancer. */
+  #away: {
+    readonly names: readonly string[]
+    readonly from?: string | undefined
+    readonly cause?: MoveCause
+  } = { names: [] }
+  /** The names that stay with a balancer that may be dead. */
+  #withheld: readonly string[] = []
+  /** The operator's word for this split. */
+  #chosen: { readonly isForced: boolean } | undefined
+  #answeredAtMs: number | undefined
+  #hasLastWord = false
+
+  constructor(election: Election, deps: HookFailoverDeps) {
+    this.#election = election
+    this.#deps = deps
+    this.#vrrp = new ReportedVrrp(deps.node.name, election.isActive, deps.clock.nowMs())
+    this.hook = new FailoverHook({ ...deps, onEnd: names => this.#afterCall(names) })
+  }
+
+  /** @param ttlMs the time for which visitors keep a record of DNS */
+  observe(source: string | undefined, ttlMs: number, nowMs: number): AddressFacts {
+    const { forwardTo } = this.#wanted ?? {}
+    const { ip } = this.#election
+    const isDns = ip === DNS
+    const haveVisitorsMoved = this.#deps.balancer.others
+      .of(ip, nowMs)
+      .some(
+        ({ isFresh, active }) =>
+          isFresh && (active?.routedForMs ?? -1) >= SPREAD_MS + (isDns ? ttlMs : 0),
+      )
+    return {
+      vrrp: this.#vrrp.facts,
+      hasAddress: this.#vrrp.hasAddress,
+      source,
+      hasSource: true,
+      isUnanswered: true, // a provider's network does not answer ARP truly
+      // With DNS, old connections need no help. A provider would drop forwarded packets.
+      forwarding: forwardTo && { to: forwardTo.node, works: isDns },
+      counted: haveVisitorsMoved ? { open: 0, atMs: nowMs } : undefined,
+      oldestSinceMs: undefined,
+      obstacle: isDns ? undefined : 'hook',
+      routedSinceMs: this.hook.routedSinceMs,
+      hasLastWord: this.#hasLastWord,
+    }
+  }
+
+  /** Carries out the election's decision. @param input undefined if the hook must not run */
+  apply(
+    wanted: WantedVip,
+    split: Split | undefined,
+    input: HookInput | undefined,
+    nowMs: number,
+  ): void {
+    const { balancer, clock, wake } = this.#deps
+    const { ip, isActive } = this.#election
+    const others = balancer.others.of(ip, nowMs)
+    const rival = others.find(({ isFresh, role }) => isFresh && role === 'active')
+    this.#all = ip === DNS ? [ip, ...(input?.domains ?? [])] : [ip]
+    this.#followSplit(split)
+    this.#followVisitors(rival)
+    const former = this.#silentFormer(others)
+    const claimed = this.#mustLeaveTo(former) ? [] : this.#servable(this.#chosen?.isForced)
+    const hasChanged = this.#vrrp.step(wanted, others, former !== undefined && !claimed?.length, nowMs)
+    if (hasChanged || wanted.forwardTo?.node !== this.#wanted?.forwardTo?.node) clock.after(0, wake)
+    this.#wanted = wanted
+    const found = this.#isSplit ? split?.found : undefined
+    const unansweredAtMs = found?.answering.length === 0 ? found.atMs : undefined
+    const mayBeDead = former !== undefined && unansweredAtMs !== undefined
+    this.#withheld = mayBeDead ? this.#away.names.filter(name => !claimed?.includes(name)) : []
+    if (input === undefined) return
+    const isContested = isActive && (balancer.isStarting || rival !== undefined)
+    if (isContested) this.hook.forgetCalls()
+    this.hook.follow(input, {
+      isActive,
+      isSplit: this.#isSplit,
+      claimed: isContested ? undefined : claimed,
+      repeated: found === undefined ? this.#all : this.#repeatedIn(found),
+      unansweredAtMs,
+    })
+  }
+
+  /** Returns the names that `take` would leave where they are. Undefined if it would take nothing. */
+  leftBy(isForced: boolean): string[] | undefined {
+    const claimed = this.#servable(isForced)
+    return claimed?.length ? this.#all.filter(name => !claimed.includes(name)) : undefined
+  }
+
+  /** Runs the hook now, also if this balancer should have the visitors already. @param isForced also takes what it cannot serve */
+  take(isForced: boolean): void {
+    this.#chosen = { isForced }
+    this.#away = { names: this.#all, cause: 'operator' }
+    this.hook.restart()
+  }
+
+  alerts(): HookAlert[] {
+    const { ip, isActive } = this.#election
+    const { problem: detail } = this.hook
+    const isMoving = isActive && this.#away.names.includes(ip)
+    const names = this.#namesIn(this.#withheld)
+    return [
+      ...(detail === undefined
+        ? []
+        : [{ code: 'failover-hook-fails', ip, isActive, isMoving, detail } as const]),
+      ...(names.length === 0
+        ? []
+        : [
+            {
+              code: 'failover-withheld',
+              names,
+              isUnreachable: this.#deps.balancer.isUnreachable,
+            } as const,
+          ]),
+    ]
+  }
+
+  get #isSplit(): boolean {
+    return (this.#split?.silent.length ?? 0) > 0
+  }
+
+  #followSplit(split: Split | undefined): void {
+    if (split?.silent.join() !== this.#split?.silent.join())
+      this.#chosen = this.#answeredAtMs = undefined
+    this.#split = split
+    const found = split?.found
+    if (found?.answering.length) this.#answeredAtMs = found.atMs
+    if (found === undefined || found.atMs - (this.#answeredAtMs ?? Infinity) < DEAD_AFTER_MS) return
+    const wasRouted = (this.hook.routedSinceMs ?? Infinity) < (this.#answeredAtMs ?? 0)
+    this.#answeredAtMs = undefined
+    if (!wasRouted) return
+    // The other side may have taken the visitors before it died.
+    this.hook.forgetCalls()
+    if (found.lacking.length > 0)
+      this.#away = { names: this.#all, from: split?.silent[0], cause: 'failover' }
+  }
+
+  #followVisitors(rival: Other | undefined): void {
+    const { isActive, active } = this.#election
+    const routedAtMs =
+      rival === undefined ? -Infinity : rival.heardAtMs - (rival.active?.routedForMs ?? Infinity)
+    if (rival !== undefined) this.#chosen = undefined
+    if (!isActive && active.last !== undefined && this.#chosen === undefined)
+      this.#away = { names: this.#all, from: active.last }
+    else if (routedAtMs > (this.hook.routedSinceMs ?? Infinity)) this.#away = { names: this.#all }
+    if (!isActive || (!this.#isSplit && rival === undefined)) this.#hasLastWord = false
+  }
+
+  /** Returns the balancer that had the visitors when it fell silent. */
+  #silentFormer(others: readonly Other[]): Other | undefined {
+    const { memory, active } = this.#election
+    const name = memory.active === undefined ? active.last : memory.active.former?.node
+    return others.find(({ node, isFresh, role }) => node === name && !isFresh && role === 'active')
+  }
+
+  /** Only its agent or the tunnel may be down. Then it keeps the visitors, unless they gain by a move. */
+  #mustLeaveTo(former: Other | undefined): boolean {
+    const found = this.#split?.found
+    if (former === undefined || !found?.answering.includes(former.node)) return false
+    if (this.#chosen !== undefined || this.hook.routedSinceMs !== undefined) return false
+    return this.#election.ip === DNS ? found.exclusive.length === 0 : found.lead <= 0
+  }
+
+  /** Returns the part of `#all` that this balancer may take. Undefined while it does not know. */
+  #servable(isForced = false): readonly string[] | undefined {
+    const { ip } = this.#election
+    if (isForced || this.#split === undefined || (ip !== DNS && !this.#isSplit)) return this.#all
+    const served = this.#split.found?.served
+    if (served === undefined) return undefined
+    if (served.length === 0 || (this.#isSplit && this.#deps.balancer.isUnreachable)) return []
+    return this.#all.filter(name => name === ip || served.includes(name))
+  }
+
+  /** Only one side repeats, also with DNS, because a hook may move all names at once. */
+  #repeatedIn({ lead, hasMajority, exclusive }: Found): readonly string[] {
+    if (hasMajority && lead >= 0) return this.#all
+    return lead > 0 ? [this.#election.ip, ...exclusive] : []
+  }
+
+  #afterCall(routed: readonly string[]): void {
+    const { ip, memory } = this.#election
+    const { node, onArrival, wake } = this.#deps
+    const found = this.#isSplit ? this.#split?.found : undefined
+    if (found !== undefined && routed.length > 0) {
+      const repeated = this.#repeatedIn(found)
+      this.#hasLastWord ||=
+        this.#chosen !== undefined || this.#all.every(name => repeated.includes(name))
+    }
+    const {
+      names: away,
+      from,
+      cause = from === undefined ? undefined : memory.active?.cause,
+    } = this.#away
+    const names = this.#namesIn(away.filter(name => routed.includes(name)))
+    if (names.length > 0) {
+      this.#away = { names: away.filter(name => !routed.includes(name)) }
+      const lacking = found?.lacking ?? []
+      onArrival({
+        ip,
+        from,
+        to: node.name,
+        cause,
+        names,
+        lacking,
+        mayReturn: ip !== DNS && (found?.lead ?? 0) < 0,
+      })
+    }
+    wake()
+  }
+
+  #namesIn(all: readonly string[]): readonly string[] {
+    return all.length > 1 ? all.filter(name => name !== DNS) : all
+  }
+}

@@ -1,0 +1,91 @@
+/**
+ * Tries the public ports of the other balancers, so that a closed one is found before a failover needs it. A port
+ * counts as closed only if that balancer finds the same port open here. A firewall may let only a CDN in.
+ */
+import type { OtherBalancers } from './other-balancers.ts'
+import type { PortReport, Report } from './report.ts'
+import type { SplitDeps } from './split.ts'
+
+const PAUSE_MS = { open: 30_000, failing: 3_000 }
+const FAILURES_MIN = 3
+
+interface Check {
+  /** Maps each port to the number of its failed probes in a row. */
+  failures: ReadonlyMap<number, number>
+  /** The other balancer's own results. If they change, the firewalls of both may have changed. */
+  key: string
+  dueMs: number
+  /** A result counts when a later report shows that the balancer has run meanwhile. */
+  result?: { readonly open: ReadonlyMap<number, boolean>; seenAtMs?: number } | undefined
+}
+
+type Deps = Pick<SplitDeps, 'node' | 'probes' | 'ports'>
+
+export class PortChecks {
+  readonly #others: OtherBalancers
+  readonly #deps: Deps
+  readonly #checks = new Map<string, Check>()
+
+  constructor(others: OtherBalancers, deps: Deps) {
+    this.#others = others
+    this.#deps = deps
+  }
+
+  /** Starts the probes that are due. Call it in each pass. @returns this balancer's findings, for its report */
+  follow(nowMs: number): PortReport {
+    const sharing = this.#others.reports().filter(({ addresses }) => addresses.length > 0)
+    for (const name of this.#checks.keys())
+      if (sharing.every(({ node }) => node !== name)) this.#checks.delete(name)
+    return { ...this.#deps.ports(), others: sharing.map(report => this.#followOne(report, nowMs)) }
+  }
+
+  #followOne(report: Report, nowMs: number): PortReport['others'][number] {
+    const { node, health, ports, addresses } = report
+    const check: Check = this.#checks.get(node) ?? { failures: new Map(), key: '', dueMs: 0 }
+    this.#checks.set(node, check)
+    const openHere = ports?.others.find(other => other.node === this.#deps.node.name)?.open ?? []
+    const key = JSON.stringify([openHere, ports?.httpPort, ports?.httpsPort, addresses[0]?.source])
+    const isRunning = !['down', 'unresponsive', 'leaving'].includes(health)
+    if (!isRunning || !this.#others.reached(nowMs).includes(node))
+      this.#checks.set(node, { failures: check.failures, key, dueMs: 0 })
+    else if (check.result !== undefined) this.#count(check, this.#others.heardAtMs(node), nowMs)
+    else if (nowMs >= check.dueMs || (key !== check.key && check.dueMs < Infinity))
+      void this.#probe(Object.assign(check, { key, dueMs: Infinity }), report)
+    const portsWith = (test: (failures: number) => boolean) =>
+      [...check.failures].flatMap(([port, failures]) => (test(failures) ? port : []))
+    return {
+      node,
+      open: portsWith(failures => failures === 0),
+      closed: portsWith(failures => failures >= FAILURES_MIN).filter(port => openHere.includes(port)),
+    }
+  }
+
+  async #probe(check: Check, { ports, addresses }: Report): Promise<void> {
+    const ip = addresses[0]?.source
+    const tries = [ports?.httpPort, ports?.httpsPort].flatMap(port =>
+      ip === undefined || port === undefined
+        ? []
+        : this.#deps.probes
+            .isOpen({ ip, port }, port === ports?.httpPort)
+            .then(isOpen => [port, isOpen] as const),
+    )
+    check.result = { open: new Map(await Promise.all(tries)) }
+  }
+
+  #count(check: Check, heardAtMs: number, nowMs: number): void {
+    const { result, failures } = check
+    if (result === undefined || heardAtMs <= (result.seenAtMs ??= nowMs)) return
+    check.failures = new Map(
+      [...result.open].map(([port, isOpen]) => [port, isOpen ? 0 : (failures.get(port) ?? 0) + 1]),
+    )
+    check.dueMs = nowMs + PAUSE_MS[[...result.open.values()].every(Boolean) ? 'open' : 'failing']
+    check.result = undefined
+  }
+}
+
+/** Returns the ports of a balancer that another one has found closed, and none open. */
+export function closedPortsOf(node: string, reports: readonly Pick<Report, 'ports'>[]): number[] {
+  const all = reports.flatMap(({ ports }) => ports?.others.find(other => other.node === node) ?? [])
+  const ports = new Set(all.flatMap(({ closed }) => closed))
+  return [...ports].filter(port => all.every(({ open }) => !open.includes(port)))
+}

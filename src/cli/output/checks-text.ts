@@ -1,0 +1,29 @@
+import { alertText, isFault, joinNames, printableLines } from '../../base/tools/index.ts'
+import { IN_CLEAR } from '../../init/sentences.ts'
+import type { Checks } from '../../operator/diagnostics/checks.ts'
+import { findingText } from './data-text.ts'
+import { EXIT } from './exit.ts'
+import { formatOf, type OutputOptions, print, printJson, printMessage } from './output.ts'
+
+export const NEEDS_KEY =
+  'other hosts were not asked: agents ask each other only with a cluster key (muster keygen, cluster.encrypt) and with api.peer_port'
+
+/** Prints the result of `muster doctor`. A warning makes the exit status 1. @param more further fields for `-o json` */
+export function printChecks(
+  { needsKey, ...checks }: Checks,
+  options: OutputOptions,
+  more: object = {},
+): void {
+  const { alerts, singlePoints, publicMembers, data } = checks
+  const hasWrittenFiles = data.some(({ code }) => code === 'written-files')
+  if (alerts.some(isFault) || publicMembers.length > 0 || hasWrittenFiles)
+    process.exitCode = EXIT.failed
+  if (formatOf(options) === 'json') return printJson({ ...checks, ...more })
+  const sentences = alerts.map(alert => `${alert.severity}: ${alertText(alert)}`)
+  if (publicMembers.length > 0)
+    sentences.push(`warning: this host reaches ${joinNames(publicMembers)} ${IN_CLEAR}`)
+  if (sentences.length === 0 && !hasWrittenFiles) sentences.push('The agent has found no problems')
+  sentences.push(...new Set(data.map(findingText)), ...singlePoints.map(line => `note: ${line}`))
+  print(sentences.map(printableLines).join('\n'))
+  if (needsKey) printMessage(NEEDS_KEY)
+}

@@ -1,0 +1,46 @@
+/** Tells the balancers of a build, for their page. Only this computer sees all builds, and knows all their secrets. */
+import { randomUUID } from 'node:crypto'
+import { messageOf, shorten } from '../../base/tools/index.ts'
+import { BUILD_LINES_MAX, type BuildProgress } from '../../replicas/applications/schema.ts'
+import { call, type Work } from './work.ts'
+
+const PAUSE_MS = 2_000
+const TELL_MS = 5_000
+
+/** Runs a build. A balancer that does not answer changes nothing about it. @throws the error of `build` */
+export async function withProgress(
+  about: Pick<BuildProgress, 'commit' | 'subject' | 'user'>,
+  balancers: readonly string[],
+  work: Work,
+  build: (onLine: (line: string) => void) => Promise<void>,
+): Promise<void> {
+  const id = randomUUID()
+  const safe = (text: string) => work.output.safe(text).split('\n')[0]?.slice(0, 200) ?? ''
+  let lines: string[] = []
+  const tell = (outcome: BuildProgress['outcome'], reason?: string) => {
+    const progress = { ...about, id, outcome, reason, lines: lines.map(safe) }
+    const signal = AbortSignal.timeout(TELL_MS)
+    return Promise.allSettled(
+      balancers.map(host => call(work, host, 'buildProgress', progress, { signal })),
+    )
+  }
+  let told = tell('running')
+  const timer = setInterval(() => void (told = tell('running')), PAUSE_MS)
+  const end = async (outcome: BuildProgress['outcome'], reason?: string) => {
+    clearInterval(timer)
+    await told
+    await tell(outcome, reason)
+  }
+  try {
+    await build(line => (lines = [...lines, line].filter(each => each.trim()).slice(-BUILD_LINES_MAX)))
+  } catch (failure) {
+    await end(
+      'failed',
+      work.signal.aborted
+        ? 'the build was interrupted'
+        : shorten(safe(messageOf(failure)).replace(/:$/, ''), 120),
+    )
+    throw failure
+  }
+  await end('complete')
+}

@@ -1,0 +1,133 @@
+/** Collects the facts for `muster status` and `doctor` in an application's folder. It changes nothing. */
+import { type ApplicationSpec, type HostSpec, labelOf } from '../../application/index.ts'
+import { PROBE_PATH } from '../../balancer/haproxy/index.ts'
+import { JobQueue, messageOf, splitDomain } from '../../base/tools/index.ts'
+import { BALANCERS_DEFAULT } from '../plan/balancers.ts'
+import { type OutsideFacts, type Visit, withoutIpv6 } from '../plan/outside-view.ts'
+import type { Inspection } from '../protocol/operations.ts'
+import { publicIpsOf } from './observe.ts'
+import { Session } from './session.ts'
+import { type PublicBalancer, tryPorts, visit } from './visitor.ts'
+
+/** A deploy waits longer for a host. Here, the visitors may be waiting, too. */
+const CONNECT_SECONDS = 6
+const INSPECT_MS = 40_000
+const VISITS_AT_ONCE = 16
+
+/** @param withChecks true for `doctor` */
+export async function inspect(
+  application: ApplicationSpec,
+  withChecks: boolean,
+): Promise<OutsideFacts> {
+  const { hosts, problems, balancers } = await askBalancers(application, withChecks)
+  const all = await Promise.all(
+    application.hosts.map(async (spec): Promise<PublicBalancer> => {
+      const host = labelOf(spec.destination)
+      const { httpPort, httpsPort, publicIps, ips = [] } = hosts.get(host) ?? {}
+      return {
+        host,
+        httpPort,
+        httpsPort,
+        ips: publicIps ?? (balancers.includes(host) ? await publicIpsOf(spec, ips) : []),
+      }
+    }),
+  )
+  const isDeployed = [...hosts.values()].some(({ deploy }) => deploy !== undefined)
+  const silent = balancers.flatMap(host => {
+    const problem = problems.get(host) ?? (isDeployed ? hosts.get(host)?.problem : undefined)
+    return problem === undefined ? [] : { host, problem }
+  })
+  const anyIp =
+    [...hosts.values()].find(({ sharedIp }) => sharedIp)?.sharedIp ??
+    all.find(({ httpPort }) => httpPort)?.ips[0]
+  const queue = new JobQueue(VISITS_AT_ONCE)
+  const visitOne = async ({ url, mayWake }: Page): Promise<Visit[]> => {
+    const real = withoutWildcard(url, anyIp)
+    const visits = real
+      ? await queue.run(() => visit(mayWake ? new URL(PROBE_PATH, real).href : real))
+      : []
+    // The names of a wildcard may have a record each.
+    return visits
+      .filter(({ ip }) => ip !== undefined || real === url)
+      .map(each => ({
+        ...each,
+        url,
+        host: all.find(({ ips }) => ips.includes(each.ip ?? ''))?.host,
+      }))
+  }
+  const pages = isDeployed || silent.length > 0 ? pagesOf(application, [...hosts.values()]) : []
+  const [ports, ...visits] = await Promise.all([tryPorts(all), ...pages.map(visitOne)])
+  return {
+    application: application.name,
+    hosts,
+    silent,
+    ports,
+    visits: withoutIpv6(visits.flat(), ports),
+  }
+}
+
+/** Asks the likely balancers first. Their newest release names the real ones. */
+async function askBalancers(application: ApplicationSpec, withChecks: boolean) {
+  using session = new Session(CONNECT_SECONDS)
+  const [hosts, problems] = [new Map<string, Inspection>(), new Map<string, string>()]
+  const labelsOf = (specs: readonly HostSpec[]) => specs.map(({ destination }) => labelOf(destination))
+  const ask = async (labels: readonly string[]) => {
+    const isDue = (label: string) => labels.includes(label) && !hosts.has(label) && !problems.has(label)
+    const due = application.hosts
+      .map(({ destination }) => destination)
+      .filter(each => isDue(labelOf(each)))
+    const asked = [...(await session.connectAll(due))].map(async ([label, connection]) => {
+      const signal = AbortSignal.timeout(INSPECT_MS)
+      const got =
+        connection instanceof Error
+          ? messageOf(connection)
+          : await connection
+              .call(application.name, 'inspect', { withChecks }, { signal })
+              .catch(messageOf)
+      return [label, got] as const
+    })
+    for (const [label, got] of await Promise.all(asked))
+      if (typeof got === 'string') problems.set(label, got.replace(/\.?\s*\n\s*/g, '. '))
+      else hosts.set(label, got)
+  }
+  const likely =
+    application.balancers?.map(labelOf) ?? labelsOf(application.hosts.slice(0, BALANCERS_DEFAULT))
+  await ask(likely)
+  if (![...hosts.values()].some(({ isBalancer }) => isBalancer)) await ask(labelsOf(application.hosts))
+  const [newest] = [...hosts.values()]
+    .flatMap(({ deploy }) => deploy ?? [])
+    .sort((a, b) => b.number - a.number)
+  const running = [...hosts].flatMap(([label, { isBalancer }]) => (isBalancer ? label : []))
+  const balancers = [...new Set([...(newest?.balancers ?? likely), ...running])]
+  await ask(balancers)
+  return { hosts, problems, balancers }
+}
+
+interface Page {
+  readonly url: string
+  readonly mayWake: boolean
+}
+
+/** Takes the domains of the newest release. Without a report, it takes those of the file. */
+function pagesOf({ services }: ApplicationSpec, hosts: readonly Inspection[]): Page[] {
+  const all = hosts.flatMap(({ status }) => (status?.active ? status : []))
+  const [newest] = all.toSorted((a, b) => (b.active?.number ?? 0) - (a.active?.number ?? 0))
+  if (newest !== undefined)
+    return newest.domains.map(url => ({
+      url,
+      mayWake: all.some(({ asleep }) => asleep?.includes(url)),
+    }))
+  return services.flatMap(({ domains = [], settings: { scale } }) =>
+    domains.map(splitDomain).map(({ host, path, isHttps }) => ({
+      url: `${isHttps ? 'https' : 'http'}://${host}${path}`,
+      mayWake: typeof scale === 'object' && scale.min === 0,
+    })),
+  )
+}
+
+/** Returns undefined if there is nothing to request. */
+function withoutWildcard(url: string, ip: string | undefined): string | undefined {
+  const named = url.replace('//*.', '//muster-probe.')
+  const real = named.replace('//*', ip?.includes(':') ? `//[${ip}]` : `//${ip ?? '*'}`)
+  return /^https?:\/\/[^*]/.test(real) && URL.canParse(real) ? real : undefined
+}

@@ -1,0 +1,144 @@
+import { expect, test } from 'vitest'
+import { alertWith } from '../../../test/support/sample-facts.ts'
+import { alertText } from '../../base/tools/index.ts'
+import type { Alert } from '../../cluster/api/index.ts'
+import type { Inspection } from '../protocol/operations.ts'
+import { type OutsideFacts, outsideViewOf, type Visit } from './outside-view.ts'
+import { chosenIps } from './public-ips.ts'
+
+function balancer(
+  node: string,
+  { number = 2, alerts = [] as Alert[], failed = [] as string[] } = {},
+): [string, Inspection] {
+  const active = { number, release: `v${number}`, user: 'anna', atMs: 0, outcome: 'complete' } as const
+  const summary = { status: 'ok', headline: '' } as const
+  const status = {
+    name: 'shop',
+    domains: [],
+    pools: [],
+    services: [],
+    deploys: [],
+    active,
+    summary,
+    alerts,
+  }
+  return [node, { node, isBalancer: true, hasHook: true, ips: [], failed, tunnelPort: 51_820, status }]
+}
+
+const at = (host: string | undefined, outcome: Visit['outcome']): Visit => ({
+  url: 'https://shop.example.org',
+  ip: host ?? '192.0.2.1',
+  host,
+  outcome,
+  result: outcome,
+  status: 200,
+})
+const openOn = (...open: string[]) =>
+  ['a', 'b'].map(host => ({ host, ip: host, port: 443, isHttps: true, isOpen: open.includes(host) }))
+const WELL: OutsideFacts = {
+  application: 'shop',
+  hosts: new Map([balancer('a'), balancer('b')]),
+  silent: [],
+  visits: [at('a', 'good')],
+  ports: openOn('a', 'b'),
+}
+const WITHOUT_B = {
+  hosts: new Map([balancer('a')]),
+  silent: [{ host: 'b', problem: 'timed out' }],
+  ports: openOn('a').slice(0, 1),
+}
+const EMPTY = alertWith('pool', { severity: 'critical' })
+
+test.for<[string, string, Partial<OutsideFacts>, string]>([
+  ['all balancers report, and the name works', 'ok', {}, ''],
+  [
+    'the name leads to a balancer that answers 503',
+    'outage',
+    { visits: [at('b', 'bad')] },
+    'at b: bad',
+  ],
+  [
+    'the name leads to closed ports',
+    'outage',
+    { visits: [at('b', 'blocked')], ports: openOn('a') },
+    'muster move-address a',
+  ],
+  [
+    'the name leads to a dead host',
+    'outage',
+    { ...WITHOUT_B, visits: [at('b', 'blocked')] },
+    'muster move-address a',
+  ],
+  ['a balancer does not report', 'degraded', WITHOUT_B, 'b does not report: timed out'],
+  [
+    'the ports of the backup are closed',
+    'degraded',
+    { ports: openOn('a') },
+    'cannot connect to b, port 443',
+  ],
+  [
+    'one of two addresses fails',
+    'degraded',
+    { visits: [at('a', 'good'), at(undefined, 'blocked')] },
+    '192.0.2.1',
+  ],
+  ['the firewalls let only a CDN in', 'ok', { visits: [at(undefined, 'good')], ports: openOn() }, ''],
+  [
+    'the firewalls keep this computer out',
+    'unknown',
+    { visits: [at('a', 'blocked')], ports: openOn() },
+    'as one of your visitors',
+  ],
+  [
+    'only port 80 is open to all',
+    'unknown',
+    {
+      visits: [at('a', 'blocked')],
+      ports: openOn('a', 'b').map(each => ({ ...each, isHttps: false })),
+    },
+    '',
+  ],
+  ['no balancer reports', 'unknown', { ...WITHOUT_B, hosts: new Map() }, 'does not report'],
+  [
+    'only a balancer without visitors lacks servers',
+    'degraded',
+    { hosts: new Map([balancer('a'), balancer('b', { alerts: [EMPTY] })]) },
+    '',
+  ],
+  [
+    'each host calls the other dead',
+    'degraded',
+    { hosts: new Map([balancer('a', { failed: ['b'] }), balancer('b', { failed: ['a'] })]) },
+    'their tunnel. Open UDP port 51820',
+  ],
+])('if %s, the status is %s', ([, status, facts, words]) => {
+  const { summary, alerts } = outsideViewOf({ ...WELL, ...facts })
+  expect(summary.status).toBe(status)
+  expect(alerts.map(alertText).join()).toContain(words)
+})
+
+test('in a split, nobody is advised to restore the data of a host that serves it', () => {
+  const alerts = [alertWith('notes', { code: 'data-host-silent' })]
+  const hosts = new Map([balancer('a'), balancer('b', { failed: ['a'], alerts })])
+  expect(outsideViewOf({ ...WELL, hosts }).alerts).toMatchObject([{ code: 'hosts-split' }])
+})
+
+test('the status has the newest release, also if the first host has missed it', () => {
+  const hosts = new Map([balancer('a', { number: 1 }), balancer('b')])
+  expect(outsideViewOf({ ...WELL, hosts }).status?.active?.release).toBe('v2')
+})
+
+test.for([
+  ['a new address', { ips: ['203.0.113.2'] }, undefined, '203.0.113.2'],
+  ['a written address', { ips: ['203.0.113.2'], writtenIn: 'blog' }, 'shop', '203.0.113.2'],
+  ['a file that says nothing', { ips: ['203.0.113.2'] }, 'shop', '203.0.113.1'],
+  ['a file that has lost its public_ip', { ips: ['203.0.113.2'] }, 'blog', '203.0.113.2'],
+  ['a laptop in a VPN', { ips: ['10.0.0.2'] }, undefined, '203.0.113.1'],
+] as const)(
+  'after a deploy of blog with %s, the hook gets the last confirmed address',
+  ([, found, writtenIn, ip]) => {
+    expect(
+      chosenIps({ ...found, ips: [...found.ips] }, { ips: ['203.0.113.1'], writtenIn }, 'blog').ips,
+    ).toEqual([ip])
+  },
+)

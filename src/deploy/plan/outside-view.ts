@@ -1,0 +1,267 @@
+/** Joins what the balancers report with what this computer has seen as a visitor (docs/decisions/0076). Pure. */
+import {
+  type AlertType,
+  type AlertTypes,
+  bySeverity,
+  groupBy,
+  ifKnown,
+  isFault,
+  say,
+  shell,
+  textsOf,
+  unquoteAgents,
+  valueFor,
+} from '../../base/tools/index.ts'
+import {
+  type Alert,
+  type ApplicationStatus,
+  type Summary,
+  summaryWith,
+} from '../../cluster/api/index.ts'
+import type { Inspection } from '../protocol/operations.ts'
+
+/** One request for a domain, to one of its addresses. */
+export interface Visit {
+  readonly url: string
+  readonly ip?: string | undefined
+  /** The label of the host with that address. */
+  readonly host?: string | undefined
+  /**
+   * - `good`: any response that is no failure. A password or an allow list may have refused the request.
+   * - `bad`: each visitor would see a fault.
+   * - `blocked`: no connection. A firewall may let other visitors in.
+   * - `unclear`: the cause may be on this computer.
+   */
+  readonly outcome: 'good' | 'bad' | 'blocked' | 'unclear'
+  /** Such as `200 OK`, or `no connection in 5 s`. */
+  readonly result: string
+  /** Undefined for a response that needs no server. */
+  readonly status?: number
+}
+
+export interface TriedPort {
+  readonly host: string
+  readonly ip: string
+  readonly port: number
+  readonly isHttps: boolean
+  readonly isOpen: boolean
+}
+
+export interface OutsideFacts {
+  readonly application: string
+  /** The hosts that have answered, by their labels. */
+  readonly hosts: ReadonlyMap<string, Inspection>
+  /** The balancers that have no status of the application. */
+  readonly silent: readonly { readonly host: string; readonly problem: string }[]
+  readonly visits: readonly Visit[]
+  readonly ports: readonly TriedPort[]
+}
+
+export interface OutsideView {
+  /** The report with the newest release. Undefined if no balancer has one. */
+  readonly status: ApplicationStatus | undefined
+  /** The host that it comes from, or else any that has answered. */
+  readonly source: Inspection | undefined
+  readonly summary: Summary
+  /** The alerts of the application. */
+  readonly alerts: readonly Alert[]
+  /** The alerts of the whole cluster, if the hosts were asked for them. */
+  readonly allAlerts: readonly Alert[]
+}
+
+type OutsideAlert =
+  | {
+      readonly code: 'site-down'
+      readonly visit: Visit
+      readonly isPartial: boolean
+      readonly other: string | undefined
+    }
+  | { readonly code: 'site-unverified'; readonly visit: Visit }
+  | { readonly code: 'balancer-silent'; readonly host: string; readonly problem: string }
+  | ({ readonly code: 'port-closed' } & ClosedPorts)
+  | {
+      readonly code: 'hosts-split'
+      readonly nodes: readonly string[]
+      readonly tunnelPort: number | undefined
+    }
+
+interface ClosedPorts {
+  readonly host: string
+  readonly ip: string
+  readonly ports: readonly number[]
+}
+
+const WARNING = { topic: 'host', severity: 'warning' } as const
+const OF_VISIT = {
+  ...WARNING,
+  subject: ({ visit }: { visit: Visit }) => visit.url,
+  description: ({ visit: { url, ip, result } }: { visit: Visit }) =>
+    say`this computer has requested ${url}${ifKnown` at ${ip}`}: ${result}`,
+}
+
+export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
+  'site-down': {
+    ...OF_VISIT,
+    severity: ({ isPartial }) => (isPartial ? 'warning' : 'critical'),
+    summary: ({ visit, isPartial }) =>
+      say`${visit.url} does not work${isPartial ? say` at ${visit.ip}` : ''}`,
+    next: ({ visit, other }) =>
+      other !== undefined
+        ? [say`${other} answers. To send the visitors there`, shell`muster move-address ${other}`]
+        : visit.outcome === 'bad' && visit.ip !== undefined
+          ? 'See the other alerts, and the log of the application'
+          : 'Its name must lead to a balancer that runs, and whose ports are open',
+  },
+  'site-unverified': {
+    ...OF_VISIT,
+    summary: ({ visit }) => say`This computer cannot tell whether ${visit.url} works`,
+    next: 'Try it as one of your visitors. If that fails, too, check the hosts, their firewalls and DNS',
+  },
+  'balancer-silent': {
+    ...WARNING,
+    subject: ({ host }) => host,
+    summary: ({ host }) => say`The balancer ${host} does not report`,
+    description: ({ host, problem }) => say`the balancer ${host} does not report: ${problem}`,
+    next: 'Check that host. If it has an older Muster, or lacks the application, deploy again',
+  },
+  'port-closed': {
+    ...WARNING,
+    subject: ({ ip }) => ip,
+    summary: ({ ip }) => say`Visitors cannot reach ${ip}`,
+    description: ({ ip, ports }) =>
+      say`this computer cannot connect to ${ip}, port ${ports}, but to another balancer. Visitors who are sent there get no page`,
+    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts"',
+  },
+  'hosts-split': {
+    ...WARNING,
+    subject: ({ nodes }) => nodes.join(),
+    summary: ({ nodes, tunnelPort }) =>
+      say`The ${tunnelPort ? 'tunnel' : 'path'} between ${nodes} is cut`,
+    description: ({ nodes, tunnelPort }) =>
+      say`${nodes} both run, but do not hear each other${tunnelPort ? ' through their tunnel' : ''}`,
+    next: ({ tunnelPort }) =>
+      say`Open ${ifKnown`UDP port ${tunnelPort}` || 'port 7946, for TCP and UDP,'} between them, in both directions`,
+  },
+}
+
+export function outsideViewOf(facts: OutsideFacts): OutsideView {
+  const { application, hosts, visits } = facts
+  const isVisited = (label: string) => visits.some(({ host }) => host === label)
+  const numberOf = ({ status }: Inspection) => (status ? (status.active?.number ?? 0) : -1)
+  const all = [...hosts].sort(
+    ([a, x], [b, y]) => numberOf(y) - numberOf(x) || Number(isVisited(b)) - Number(isVisited(a)),
+  )
+  const isServed =
+    visits.length > 0 &&
+    visits.every(
+      ({ outcome, status, host = '' }) => outcome === 'good' && status && hosts.get(host)?.status,
+    )
+  // In a split, a balancer without visitors takes its own empty pool for an outage.
+  const reported = all.flatMap(([label, { status }]) =>
+    (status?.alerts ?? []).map(
+      (alert): Alert =>
+        isServed && !isVisited(label) && isFault(alert) ? { ...alert, severity: 'warning' } : alert,
+    ),
+  )
+  const own = [...conditionsOf(facts)].map(condition => alertOf(condition, application))
+  // Each side of a split advises to give the other one up, and to restore its data.
+  const isSplit = own.some(({ code }) => code === 'hosts-split')
+  const isTrue = ({ code, labels }: Alert) =>
+    code === 'host-failed'
+      ? !isSplit || all.every(([, { node }]) => node !== labels.subject)
+      : !(isSplit && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
+  const alerts = merged([...own, ...reported].filter(isTrue))
+  const source = all[0]?.[1]
+  const status = source?.status
+  const summary = summaryWith(alerts, status?.summary.count)
+  const lacksEvidence =
+    status?.active === undefined || own.some(({ code }) => code === 'site-unverified')
+  const headline =
+    status?.active === undefined && summary.status === 'ok'
+      ? `${application} does not run.`
+      : summary.headline
+  return {
+    status,
+    source,
+    summary:
+      lacksEvidence && summary.status !== 'outage'
+        ? { ...summary, headline, status: 'unknown' }
+        : summary,
+    alerts,
+    allAlerts: merged(
+      [...own, ...all.flatMap(([, { checks }]) => checks?.alerts ?? [])].filter(isTrue),
+    ),
+  }
+}
+
+/** Leaves out the IPv6 addresses of names that also have others, if this computer seems to lack IPv6. */
+export function withoutIpv6(visits: readonly Visit[], ports: readonly TriedPort[]): readonly Visit[] {
+  const isIpv6 = ({ ip }: Pick<Visit, 'ip'>) => ip?.includes(':') === true
+  const connected = [
+    ...visits.filter(({ outcome }) => outcome === 'good' || outcome === 'bad'),
+    ...ports.filter(({ isOpen }) => isOpen),
+  ]
+  if (connected.some(isIpv6)) return visits
+  return visits.filter(
+    visit => !isIpv6(visit) || visits.filter(({ url }) => url === visit.url).every(isIpv6),
+  )
+}
+
+/** A port that is closed on all balancers is left out. A firewall may let only a CDN in, and this computer may lack IPv6. */
+export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
+  const kindOf = ({ ip, port }: TriedPort) => `${ip.includes(':')} ${port}`
+  const open = tried.filter(({ isOpen }) => isOpen).map(kindOf)
+  const closed = tried.filter(each => !each.isOpen && open.includes(kindOf(each)))
+  return [...groupBy(closed, ({ ip }) => ip)].map(([ip, own]) => ({
+    host: own[0]?.host ?? ip,
+    ip,
+    ports: own.map(({ port }) => port),
+  }))
+}
+
+function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generator<OutsideAlert> {
+  for (const visit of visits.filter(({ outcome }) => outcome !== 'good')) {
+    // Port 80 may be open for ACME alone.
+    const open = ports.filter(
+      ({ isOpen, isHttps }) => isOpen && isHttps === visit.url.startsWith('https:'),
+    )
+    const isBlocked = visit.outcome === 'blocked'
+    const isPartial = visits.some(({ url, outcome }) => url === visit.url && outcome === 'good')
+    const other = hosts.get(open.find(({ host }) => host !== visit.host)?.host ?? '')
+    if (visit.outcome === 'unclear' || (isBlocked && open.length === 0 && !isPartial))
+      yield { code: 'site-unverified', visit }
+    else
+      yield {
+        code: 'site-down',
+        visit,
+        isPartial,
+        other: isBlocked && other?.hasHook ? other.node : undefined,
+      }
+  }
+  for (const { node, failed, tunnelPort } of hosts.values())
+    for (const other of hosts.values())
+      if (failed.includes(other.node))
+        yield { code: 'hosts-split', nodes: [node, other.node].sort(), tunnelPort }
+  for (const balancer of silent) yield { code: 'balancer-silent', ...balancer }
+  for (const closed of closedPortsIn(ports)) yield { code: 'port-closed', ...closed }
+}
+
+function alertOf(condition: OutsideAlert, application: string): Alert {
+  const type = OUTSIDE_ALERTS[condition.code] as AlertType<OutsideAlert>
+  const subject = type.subject?.(condition) ?? application
+  return {
+    id: `${condition.code} ${subject}`,
+    code: condition.code,
+    severity: valueFor(type.severity, condition),
+    labels: { subject, pools: [], applications: [application] },
+    summary: valueFor(type.summary, condition),
+    ...textsOf(type, condition),
+  }
+}
+
+/** Keeps the worst alert with each id. A balancer's own words go before another one's quote of them. */
+function merged(alerts: readonly Alert[]): Alert[] {
+  const quotesIn = ({ next }: Alert) => unquoteAgents(next.advice).sources.length
+  const sorted = alerts.toSorted((a, b) => bySeverity(a, b) || quotesIn(a) - quotesIn(b))
+  return [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
+}

@@ -1,0 +1,74 @@
+/** The builds that `muster deploy` tells this balancer of. One that fails becomes a deploy in the event log. */
+import type { EventLog } from '../../../base/event-log/index.ts'
+import { type Clock, shell } from '../../../base/tools/index.ts'
+import type { ReportDeploy, ReportJob } from '../../../cluster/api/index.ts'
+import type { BuildProgress } from '../../../replicas/applications/schema.ts'
+
+interface Build extends BuildProgress {
+  readonly application: string
+  readonly atMs: number
+  readonly heardAtMs: number
+}
+
+/** A build reports each 2 s. It ends with its command. */
+const SILENCE_MS = 30_000
+const BUILDS_MAX = 100
+
+export class Builds {
+  readonly #deps: { readonly clock: Clock; readonly eventLog: Pick<EventLog, 'append'> }
+  readonly #running = new Map<string, Build>()
+
+  constructor(deps: { readonly clock: Clock; readonly eventLog: Pick<EventLog, 'append'> }) {
+    this.#deps = deps
+  }
+
+  take(application: string, progress: BuildProgress): void {
+    const { clock } = this.#deps
+    const atMs = this.#running.get(progress.id)?.atMs ?? Math.round(clock.wallMs())
+    const build = { ...progress, application, atMs, heardAtMs: clock.nowMs() }
+    this.#running.delete(build.id)
+    if (build.outcome === 'failed') this.#record(build, 'failed')
+    if (build.outcome === 'running' && this.#running.size < BUILDS_MAX)
+      this.#running.set(build.id, build)
+  }
+
+  deploysOf(application: string): ReportDeploy[] {
+    return this.#all()
+      .filter(build => build.application === application)
+      .map(build => ({ ...offerOf(build), outcome: 'running', buildLines: build.lines }))
+  }
+
+  jobs(): ReportJob[] {
+    return this.#all().map(({ application, commit, user }) => ({
+      title: `Building ${application}`,
+      note: `${commit} by ${user}`,
+    }))
+  }
+
+  #all(): Build[] {
+    for (const build of this.#running.values()) {
+      if (this.#deps.clock.nowMs() - build.heardAtMs < SILENCE_MS) continue
+      this.#running.delete(build.id)
+      this.#record({ ...build, reason: 'its build no longer reports' }, 'unknown')
+    }
+    return [...this.#running.values()]
+  }
+
+  #record(build: Build, outcome: 'failed' | 'unknown'): void {
+    const { application, user: actor, reason, lines: buildLines } = build
+    const offer = offerOf(build)
+    const deploy = { application, number: offer.number, outcome, reason, offer, buildLines }
+    this.#deps.eventLog.append({
+      kind: 'command',
+      actor,
+      command: shell`deploy ${application}`,
+      outcome: reason ?? outcome,
+      deploy,
+    })
+  }
+}
+
+/** A build has no release yet. Its number is its time, like that of a deploy. */
+function offerOf({ commit, subject, user, atMs }: Build) {
+  return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }
+}

@@ -1,0 +1,36 @@
+/** Says on which hosts the requests of an application depend. Pure. */
+import { groupBy } from '../../base/tools/index.ts'
+import { fullNameOf } from '../../cluster/tags/tags.ts'
+import type { Release } from './schema.ts'
+
+/** The hosts of a release, by their addresses in the cluster. */
+export interface Topology {
+  readonly hosts: readonly string[]
+  readonly balancers: readonly string[]
+  /** `backing` has the hosts of the services that others reach by name, such as a database. */
+  readonly pools: ReadonlyMap<
+    string,
+    { readonly hosts: readonly string[]; readonly backing: readonly string[] }
+  >
+}
+
+/** Nobody declares which service uses which. So each one needs all backing services, unless it has only static files. */
+export function topologyOf(
+  application: string,
+  { origin, hosts: ips = {}, balancers = [] }: Release,
+): Topology {
+  const { services = [], ports = {} } = origin ?? {}
+  const ipsOf = (some: typeof services) =>
+    some.flatMap(({ hosts = Object.keys(ips) }) => hosts.flatMap(label => ips[label] ?? []))
+  const backing = ipsOf(
+    services.filter(({ name, hasAddress }) => hasAddress ?? Object.hasOwn(ports, name)),
+  )
+  const byPool = groupBy(services, ({ name, written }) =>
+    fullNameOf(application, written.settings.pool ?? name),
+  )
+  const pools = [...byPool].map(([pool, own]) => {
+    const isStatic = own.every(({ written }) => written.static !== undefined)
+    return [pool, { hosts: ipsOf(own), backing: isStatic ? [] : backing }] as const
+  })
+  return { hosts: Object.values(ips), balancers, pools: new Map(pools) }
+}

@@ -1,0 +1,68 @@
+/** `muster status` in an application's folder, and the hook's address, with real agents, HAProxy and SSH. */
+import { writeFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+import { linesOf } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
+
+async function open(settings = {}) {
+  const fleet = await DeployTier.open([1], settings)
+  const muster = async (name: string, line: string, status = 0) => {
+    const ended = await fleet.muster(name, line.split(' '))
+    expect(ended.status, ended.output).toBe(status)
+    return ended.output
+  }
+  const deploy = (name: string, services: object, more: object = {}, status = 0) => {
+    fleet.configure(name, [1], services, more)
+    fleet.commit(name, 'v1')
+    return muster(name, 'deploy --watch-for 0', status)
+  }
+  const web = { command: 'node app.js', env: fleet.env, domains: `http://${fleet.tier.ip(1)}` }
+  return { fleet, muster, deploy, web, [Symbol.asyncDispose]: () => fleet[Symbol.asyncDispose]() }
+}
+
+test('the status visits each domain, wakes no service, and takes an allow list for no outage', {
+  tags: 'system',
+}, async () => {
+  await using site = await open()
+  const { fleet, muster, deploy, web } = site
+  const admin = { ...web, domains: `${web.domains}/admin`, ip_allow_list: ['192.0.2.1'] }
+  await deploy('shop', {
+    web: { ...web, scale: { min: 0, max: 1, concurrency: 5, down_after: '3s' } },
+    admin,
+  })
+  const isAsleep = async () =>
+    (await fleet.agent(1).status()).services.every(({ name }) => !name.startsWith('shop_web'))
+  await eventually(isAsleep, Boolean)
+  expect(await muster('shop', 'status')).toMatch(/status: ok.*403 Forbidden.*no service was woken/s)
+  expect(await muster('shop', 'status')).toMatch(/^web +none/m)
+
+  // The balancer is well, but the name leads elsewhere.
+  await deploy('blog', { web: { ...web, domains: 'http://127.0.0.9' } }, {}, 1)
+  expect(await muster('blog', 'status')).toMatch(/status: outage.*127\.0\.0\.9 +no connection/s)
+  expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: this computer has requested/m)
+})
+
+test("the hook gets the address from any application's deploy, and move-address runs it", {
+  tags: 'slow',
+}, async () => {
+  await using site = await open({ cluster: { balancer_key: Buffer.alloc(32, 7).toString('base64') } })
+  const { fleet, muster, deploy, web } = site
+  const calls = `${fleet.tier.directory}/calls`
+  const hook = `[ $MUSTER_ACTION != activate ] || { ! cat ${calls}.error && echo $MUSTER_PUBLIC_IPV4 >>${calls}; }`
+  const hostsAt = (ip: string) => ({ [fleet.destination(1)]: { public_ip: ip } })
+  await deploy('shop', { web }, { balancer: { failover: { hook } }, hosts: hostsAt('198.51.100.1') })
+  await deploy('blog', { jobs: { command: 'sleep 1d' } }, { hosts: hostsAt('198.51.100.2') })
+  await eventually(
+    () => linesOf(calls),
+    all => all.at(-1) === '198.51.100.2',
+  )
+
+  expect(await muster('blog', 'move-address host-1')).toContain('the hook has sent the visitors')
+  writeFileSync(`${calls}.error`, 'too many requests')
+  expect(await muster('blog', 'move-address host-1', 4)).toContain('too many requests')
+  await eventually(
+    () => muster('shop', 'status'),
+    output => output.includes('The failover hook of host-1 fails'),
+  )
+})
