@@ -48,6 +48,7 @@ export async function startScene(scope: Scope): Promise<Scene> {
       command: 'sleep 1d',
       hosts: [fleet.destination(3)],
       env: { SMTP_URL: 'smtp://mail' },
+      data: true,
     }
     fleet.configure(name, HOSTS, name === 'shop' ? { web, mailer } : { web })
     copyFileSync(join(import.meta.dirname, 'app.mjs'), join(fleet.folderOf(name), 'app.mjs'))

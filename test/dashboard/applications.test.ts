@@ -1,4 +1,5 @@
 /** A deployed application in the report, in `muster status`, and on the page. */
+import { writeFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { axeFindings, openPage, startBrowser } from '../../lab/harness/browser.ts'
 import { DeployTier } from '../../lab/harness/deploy-tier.ts'
@@ -95,4 +96,50 @@ test('a good and a failed deploy show in the report, in muster status and on the
   // Without a balancer, the user still gets the status of a host.
   await fleet.tier.signal('host-1', 'KILL')
   await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(/cannot show shop/)
+})
+
+test('the page shows a build with its last lines, and opens on the service that is in trouble', {
+  tags: 'slow',
+}, async () => {
+  await using fleet = await DeployTier.open([1], { dashboard: { listen: '0.0.0.0:7375' } })
+  const [domain, gate] = [`http://${fleet.tier.ip(1)}`, `${fleet.tier.directory}/gate`]
+  const web = { command: 'node app.js', domains: domain, env: { ...fleet.env, TOKEN: '${TOKEN}' } }
+  const deploy = (services: object) => {
+    fleet.configure('shop', [1], services)
+    fleet.commit('shop', 'v1')
+    return fleet.muster('shop', ['deploy', '--watch-for', '0'], { TOKEN: SECRET })
+  }
+  const { secret: code } = await apiRequest(fleet.agent(1).socket, 'POST /v1/keys', {
+    role: 'viewer',
+    user: 'ben',
+  })
+  await using browser = await startBrowser()
+  await using page = await openPage(browser, `http://${fleet.tier.ip(1)}:7375/#code=${code}`)
+  const until = (selector: string, hasText: string | RegExp) =>
+    page.locator(selector, { hasText }).waitFor()
+
+  const build = `echo "compiling with $TOKEN"; until [ -e ${fleet.onHosts(gate)} ]; do sleep 0.2; done; echo no such module; exit 1`
+  const building = deploy({ web: { ...web, build } })
+  await until('.jobs', 'Building shop')
+  await page.getByRole('link', { name: 'shop', exact: true }).click()
+  await until('.deploys', /building.*compiling with \*\*\*/)
+  writeFileSync(gate, '')
+  expect((await building).status).toBe(1)
+  await until('.deploys .look', /failed.*no such module/s)
+  await until('h1', 'shop does not run: its deploy has failed')
+  expect(await axeFindings(page)).toEqual([])
+
+  const server = `require('http').createServer(({ url }, to) => to.writeHead(url === '/api/bad' ? 500 : 200).end()).listen(process.env.PORT, () => console.log('the API listens'))`
+  const ended = await deploy({
+    web,
+    api: { command: ['node', '-e', server], domains: `${domain}/api`, data: true },
+  })
+  expect(ended.status, ended.output).toBe(0)
+  await until('h1', /^shop runs\./)
+  await until('.resources', /host-1.*\d [KM]iB/)
+  await until('.volumes', /DATA_DIR.*Last backup/)
+  await fetch(`${fleet.tier.site}api/bad`)
+  await until('.failures', /500.*api\/bad/)
+  await until('.service-log', 'the API listens')
+  expect(await page.content()).not.toContain(SECRET)
 })

@@ -202,7 +202,8 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   await untilSummary(page, /web does not run on web-2/)
   const words =
     /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/s
-  await page.locator('.card .lead', { hasText: words }).waitFor()
+  const onPage = /ago: exit status 0; .* muster restart web --on web-2.*\(says web-2\)/s
+  await page.locator('.card .lead', { hasText: onPage }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(words)
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)
   expect(await shop.tier.ask(shop.agents['web-2'], 'status')).toMatch(

@@ -1,4 +1,4 @@
-/** The rows of the front page. Only the alerts say which of them are in trouble. */
+/** The rows of the front page. Only the alerts, and a failed first deploy, say which of them are in trouble. */
 import { computed } from '@preact/signals'
 import type {
   Alert,
@@ -53,7 +53,13 @@ export const foundEntries = computed(() =>
   ),
 )
 
-function entriesOf({ applications = [], pools, routes, alerts: all }: HealthReport): Entry[] {
+function entriesOf({
+  applications = [],
+  pools,
+  routes,
+  balancers,
+  alerts: all,
+}: HealthReport): Entry[] {
   const owned = new Set(applications.flatMap(application => application.pools))
   const ofApplications = applications.map(application => ({
     scope: { name: application.name, pools: application.pools, application: application.name },
@@ -73,8 +79,12 @@ function entriesOf({ applications = [], pools, routes, alerts: all }: HealthRepo
       ),
     }))
   return [...ofApplications, ...ofPools].map(entry => {
-    const alerts = alertsIn({ alerts: all, routes }, entry.scope)
+    const alerts = alertsIn({ alerts: all, routes, balancers }, entry.scope)
     const own = pools.filter(({ name }) => entry.scope.pools.includes(name))
-    return { ...entry, pools: own, alerts, status: statusOf(alerts) }
+    const { active, newer } =
+      applications.find(({ name }) => 'application' in entry && name === entry.scope.name) ?? {}
+    const status = statusOf(alerts)
+    const hasNeverRun = status === 'ok' && !active && newer?.outcome === 'failed'
+    return { ...entry, pools: own, alerts, status: hasNeverRun ? 'degraded' : status }
   })
 }

@@ -1,7 +1,8 @@
 /** The pools of the report, their servers and their traffic. */
 import { computed } from '@preact/signals'
+import { SEVERITIES } from '../../base/tools/alert-type.ts'
 import type { TrafficMetrics, ReportPool, ReportServer } from '../../cluster/api/index.ts'
-import { isDown, isFound, minute, place, report, search, traffic } from './state.ts'
+import { isDown, isFound, minute, place, report, sample, search, traffic } from './state.ts'
 
 /** The front page draws up to this many pools as a traffic map. */
 const MAP_POOLS_MAX = 3
@@ -19,10 +20,21 @@ const newSamples = computed(() => {
   ]
 })
 
-/** The name of the pool whose charts and servers are shown. An application opens with its first pool. */
+let chosenPool: string | undefined
+
+/** The name of the pool whose charts and servers are shown. An application opens on its trouble, and stays until there is worse. */
 export const openPool = computed(() => {
   const { application, pool } = place.value
-  return pool ?? report.value?.applications?.find(({ name }) => name === application)?.pools[0]
+  const { applications, alerts = [] } = report.value ?? {}
+  const pools = applications?.find(({ name }) => name === application)?.pools ?? []
+  const troubleOf = (name: string) => {
+    const own = alerts.filter(({ labels }) => labels.pools.includes(name))
+    const severity = Math.max(0, ...own.map(alert => SEVERITIES.indexOf(alert.severity)))
+    return 2 * severity + Math.sign(sample.value?.recent?.pools[name]?.failed ?? 0)
+  }
+  const candidates = [...pools.filter(name => name === chosenPool), ...pools]
+  chosenPool = candidates.sort((a, b) => troubleOf(b) - troubleOf(a))[0]
+  return pool ?? chosenPool
 })
 
 /** Returns the traffic of a pool in the last ten seconds. Undefined if it was not measured. */

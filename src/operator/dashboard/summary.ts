@@ -3,8 +3,9 @@ import type { Summary } from '../../cluster/api/index.ts'
 import { summaryOf } from '../../cluster/api/summary.ts'
 import { openEntry } from './entries.ts'
 import {
-  type Contact,
   contact,
+  type Contact,
+  details,
   liveReport,
   liveTraffic,
   nowMs,
@@ -42,6 +43,28 @@ export const summary = computed((): Shown => {
   if (report.value === undefined)
     return unknown(`Nothing is known of ${clock(then?.atMs ?? 0, nowMs.peek())}.`, then?.error ?? '')
   return summaryOf({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
+})
+
+/** Says whether the open application runs, such as `shop runs.` Undefined on all other pages. */
+export const runState = computed((): string | undefined => {
+  const { application, alerts = [], status } = openEntry.value ?? {}
+  if (application === undefined || past.value || contact.value !== 'live') return undefined
+  const { name, active, newer } = application
+  if (active === undefined)
+    return `${name} does not run${newer?.outcome === 'failed' ? ': its deploy has failed' : ' yet'}.`
+  if (status === 'outage') return `${name} has an outage.`
+  if (alerts.some(({ code }) => code === 'maintenance')) return `${name} is in maintenance.`
+  const { services = [], asleep = [] } = details.value.response ?? {}
+  const lasting = services.filter(({ schedule }) => schedule === undefined)
+  const placed = lasting.filter(({ replicas }) => replicas.length > 0)
+  const down = placed.filter(({ replicas }) => replicas.every(({ state }) => state !== 'ready'))
+  if (lasting.length > 0 && down.length === placed.length)
+    return asleep.length > 0 && down.length === 0
+      ? `${name} sleeps until the next request.`
+      : `${name} has no replica that is ready.`
+  return down.length === 0
+    ? `${name} runs.`
+    : `${name} runs, but without ${down.map(service => service.name).join(', ')}.`
 })
 
 /** The CSS class for the numbers of failed or waiting requests. */

@@ -1,7 +1,7 @@
 /** Formats numbers, times and untrusted texts for display. */
 
 import type { Range } from '../../cluster/api/index.ts'
-import { shorten } from '../../base/tools/format.ts'
+import { shorten, unquoteAgents } from '../../base/tools/format.ts'
 
 export const RANGE_NAMES: Readonly<Record<Range, string>> = {
   '10m': '10 min',
@@ -18,6 +18,14 @@ export function printable(text: string): string {
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
     .replace(/[\t\r\n]/g, ' ')
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')
+}
+
+/** Names the agents whose words a text has once, at its end. */
+export function withOneSource(marked: string): string {
+  const { text, sources } = unquoteAgents(marked)
+  return sources.length === 0
+    ? text
+    : `${shorten(text, CHARACTERS_MAX / 2)} (says ${sources.join(', ')})`
 }
 
 /** Returns `14:02:11` in the browser's time zone, or `Dec 18` for a time long before `nowMs`. */

@@ -3,8 +3,10 @@ import { effect } from '@preact/signals'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
-import { printable } from '../words.ts'
+import { printable, withOneSource } from '../words.ts'
 
+/** An alert names its sources once for all its texts, and a line of a log has none. */
+const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
 const STORED = 'muster-login'
 
 /** The agent has answered with an error. `status` is the HTTP status. */
@@ -66,7 +68,10 @@ export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
 
 /** Parses JSON from the agent, and makes each string safe to show. So no view has to clean strings. */
 export function parse<T>(json: string): T {
-  return JSON.parse(json, (_key, value) => (typeof value === 'string' ? printable(value) : value)) as T
+  return JSON.parse(json, (key, value) => {
+    if (typeof value !== 'string') return value
+    return printable(KEPT_AS_SENT.includes(key) ? value : withOneSource(value))
+  }) as T
 }
 
 /**

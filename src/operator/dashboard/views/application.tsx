@@ -1,5 +1,6 @@
-/** The parts that only an application's page has: its services, its volumes, its log and its deploys. */
+/** The parts that only an application's page has: its services, its log, its deploys, its resources and its volumes. */
 import { useSignal } from '@preact/signals'
+import { formatBytes } from '../../../base/tools/format.ts'
 import type {
   ApplicationStatus,
   ReportDeploy,
@@ -9,13 +10,15 @@ import type {
 import {
   backupText,
   deployOrigin,
+  deployOutcome,
   deployTitle,
   lastRunText,
   nextRunText,
 } from '../../../cluster/api/application-text.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { openPool } from '../pools.ts'
 import { details, past, shownMs } from '../state.ts'
-import { sentence } from '../words.ts'
+import { percent, sentence } from '../words.ts'
 import { useFirst } from './lists.tsx'
 import { Log } from './log.tsx'
 import { Mark, type SHAPES } from './mark.tsx'
@@ -23,6 +26,7 @@ import { Mark, type SHAPES } from './mark.tsx'
 type Shape = keyof typeof SHAPES
 
 const DEPLOYS_SHOWN = 5
+const HOSTS_SHOWN = 5
 const OUTCOME_SHAPES: Readonly<Record<ReportDeploy['outcome'], Shape>> = {
   running: 'draining',
   complete: 'ready',
@@ -60,31 +64,78 @@ export function Services() {
           </div>
         ))}
       </section>
-      <Volumes {...response} />
-      <ServiceLog {...response} />
+      <ServiceLog key={response.name} {...response} />
     </>
   )
 }
 
-function Volumes({ backups = [] }: ApplicationStatus) {
-  if (backups.length === 0) return null
+export function Resources() {
+  const { usage = [] } = details.value.response ?? {}
+  const [shown, more] = useFirst(past.value ? [] : usage, HOSTS_SHOWN)
+  const size = (bytes: number | undefined) => (bytes === undefined ? '–' : formatBytes(bytes))
+  if (shown.length === 0) return null
   return (
-    <section class="services">
+    <section class="resources">
+      <table>
+        <thead>
+          <tr>
+            <th>Resources</th>
+            <th class="n" title="100 % is one core">
+              CPU
+            </th>
+            <th class="n">Memory</th>
+            <th class="n" title="Releases, volumes and backups">
+              Disk
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ host, cpus, memoryBytes, diskBytes }) => (
+            <tr key={host}>
+              <td>{host}</td>
+              <td class="n">{cpus === undefined ? '–' : percent(cpus)}</td>
+              <td class="n">{size(memoryBytes)}</td>
+              <td class="n">{size(diskBytes)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+export function Volumes() {
+  const { backups = [], alerts = [] } = details.value.response ?? {}
+  if (past.value || backups.length === 0) return null
+  const hasAlert = alerts.some(({ code }) => code.startsWith('backup-') || code === 'data-host-silent')
+  return (
+    <section class="volumes">
       <h2>Volumes</h2>
-      {backups.map(volume => (
-        <div key={volume.name + volume.host}>
-          <b>{volume.name}</b>
-          <p>
-            {volume.host} <small>Last backup: {backupText(volume, shownMs.value)}</small>
-          </p>
-        </div>
-      ))}
+      <ul>
+        {backups.map(volume => (
+          <li key={volume.name + volume.host} class={hasAlert ? 'look' : ''}>
+            <Mark
+              shape={hasAlert ? 'look' : (volume.copyMs ?? volume.offsiteMs) ? 'ready' : 'change'}
+            />
+            <p>
+              {volume.name} on {volume.host}
+            </p>
+            <b>{volume.bytes !== undefined && formatBytes(volume.bytes)}</b>
+            <small class={hasAlert ? 'reason' : ''}>
+              Last backup: {backupText(volume, shownMs.value)}
+            </small>
+          </li>
+        ))}
+      </ul>
     </section>
   )
 }
 
 function Replica({ host, state, note }: ReportReplica) {
-  const remark = [state !== 'ready' && state, note].filter(Boolean).join(': ')
+  const remark = [state !== 'ready' && state, note.replace(` (says ${host})`, '')]
+    .filter(Boolean)
+    .join(': ')
   return (
     <li class={remark && 'noted'}>
       <Mark
@@ -110,17 +161,18 @@ function Runs(schedule: ScheduleReport) {
   )
 }
 
-/** Shows the log of one service on one host. It begins with a replica that is not ready, if there is one. */
+/** Shows the log of one service on one host. It begins with a replica that is not ready, or else with the open pool. */
 function ServiceLog({ name: application, services, summary }: ApplicationStatus) {
-  const all = services.flatMap(({ name, replicas, schedule }) =>
+  const all = services.flatMap(({ name, pool, replicas, schedule }) =>
     (schedule?.last ? [schedule.last] : replicas)
       .filter(({ state }) => state !== 'unknown')
-      .map(({ host, state }) => ({ host, state, name, label: `${name} on ${host}` })),
+      .map(({ host, state }) => ({ host, state, name, pool, label: `${name} on ${host}` })),
   )
-  const chosen = useSignal(
-    (all.find(({ state }) => !/^(ready|running|done)$/.test(state)) ?? all[0])?.label,
-  )
-  const shown = all.find(({ label }) => label === chosen.value) ?? all[0]
+  const chosen = useSignal(all.find(({ state }) => !/^(ready|running|done)$/.test(state))?.label)
+  const shown =
+    all.find(({ label }) => label === chosen.value) ??
+    all.find(({ pool }) => pool === openPool.value) ??
+    all[0]
   if (shown === undefined) return null
   return (
     <section class="service-log">
@@ -156,13 +208,29 @@ export function Deploys() {
           <li key={deploy.number} class={deploy.outcome === 'failed' ? 'look' : ''}>
             <Mark shape={OUTCOME_SHAPES[deploy.outcome]} />
             <p>{deployTitle(deploy)}</p>
-            <b>{deploy.number === active?.number ? 'active' : deploy.outcome}</b>
+            <b>{deploy.number === active?.number ? 'active' : deployOutcome(deploy)}</b>
             <small>{deployOrigin(deploy, shownMs.value)}</small>
             {deploy.reason && <small class="reason">{sentence(deploy.reason)}</small>}
+            {!!deploy.buildLines?.length && (
+              <BuildLines lines={deploy.buildLines} isOpen={deploy === deploys[0]} />
+            )}
           </li>
         ))}
       </ol>
       {more}
     </section>
+  )
+}
+
+function BuildLines({ lines, isOpen }: { lines: readonly string[]; isOpen: boolean }) {
+  return (
+    <details open={isOpen}>
+      <summary>The last lines of its build</summary>
+      <div class="lines">
+        <div tabIndex={0} role="group" aria-label="The output of the build">
+          <pre>{lines.join('\n')}</pre>
+        </div>
+      </div>
+    </details>
   )
 }

@@ -6,7 +6,7 @@ import { linkTo } from '../drivers/address.ts'
 import { type Entry, foundEntries, openEntry } from '../entries.ts'
 import { inTrafficText } from '../pools.ts'
 import { past, sample, search, shownMs } from '../state.ts'
-import { timeParts } from '../words.ts'
+import { timeParts, withOneSource } from '../words.ts'
 import { Mark, shapeOf } from './mark.tsx'
 import { Time } from './pool.tsx'
 
@@ -106,7 +106,7 @@ function Row({ entry }: { entry: Entry }) {
       {worst && (
         <tr class="remark">
           <td colSpan={7} class={tone}>
-            <p>{alertHeadline(worst)}</p>
+            <p>{withOneSource(alertHeadline(worst))}</p>
           </td>
         </tr>
       )}
@@ -114,7 +114,10 @@ function Row({ entry }: { entry: Entry }) {
         <tr class="remark">
           <td colSpan={7}>
             <p>
-              <b>Deploy {newer.outcome === 'unknown' ? 'with an unknown end' : newer.outcome}:</b>{' '}
+              <b class={newer.outcome === 'failed' ? 'look' : ''}>
+                {newer.buildLines ? 'Build' : 'Deploy'}{' '}
+                {newer.outcome === 'unknown' ? 'with an unknown end' : newer.outcome}:
+              </b>{' '}
               {deployTitle(newer)} <small class="whole">{deployOrigin(newer, shownMs.value)}</small>
             </p>
           </td>

@@ -24,7 +24,7 @@ import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
 import { EntryList, FoundElsewhere } from './entry-list.tsx'
-import { Deploys, Services } from './application.tsx'
+import { Deploys, Resources, Services, Volumes } from './application.tsx'
 import { Workers } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
@@ -109,6 +109,8 @@ function entryParts(report: HealthReport, { application }: Entry) {
     <>
       {report.jobs.length > 0 && <Jobs jobs={report.jobs} />}
       {application ? <Deploys /> : <Changes changes={report.changes} />}
+      {application && <Resources />}
+      {application && <Volumes />}
     </>,
   ]
 }

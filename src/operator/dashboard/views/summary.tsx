@@ -1,14 +1,16 @@
 import type { Alert } from '../../../cluster/api/index.ts'
-import { alertHeadline, countText } from '../../../cluster/api/summary.ts'
+import { alertHeadline, countText, plainAlert } from '../../../cluster/api/summary.ts'
 import { shorten } from '../../../base/tools/format.ts'
 import { openEntry } from '../entries.ts'
-import { summary } from '../summary.ts'
+import { runState, summary } from '../summary.ts'
 import { contact, isLive, nowMs, past, report } from '../state.ts'
 import { clock, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
 import { useFirst } from './lists.tsx'
 import { Mark } from './mark.tsx'
 import { Command, Text } from './text.tsx'
+
+type PlainAlert = ReturnType<typeof plainAlert>
 
 /** The number of alerts that are shown. More are folded, so that the rest of the page stays in sight. */
 const ALERTS_SHOWN = 3
@@ -17,8 +19,16 @@ const HALF_CHARACTERS_MAX = 200
 const SHAPES = { info: 'change', warning: 'look', critical: 'out' } as const
 
 export function Summary() {
-  const { status, headline, count, alert, detail = alert?.description } = summary.value
-  const halves = alert ? [count ? countText(count) : '', alertHeadline(alert)] : [headline, '']
+  const { status, headline, count } = summary.value
+  const alert = summary.value.alert && plainAlert(summary.value.alert)
+  const { active, newer } = (runState.value && openEntry.value?.application) || {}
+  const { detail = alert?.description ?? (active ? undefined : newer?.reason) } = summary.value
+  const counted =
+    count && runState.value
+      ? active && countText({ ...count, name: undefined })
+      : count && countText(count)
+  const first = [runState.value, counted].filter(Boolean).join(' ')
+  const halves = alert ? [first, alertHeadline(alert)] : [runState.value ? first : headline, '']
   const [counts = '', trouble = ''] = halves.map(half => shorten(half, HALF_CHARACTERS_MAX))
   return (
     <>
@@ -60,7 +70,7 @@ function OtherAlerts({ named }: { named: Alert | undefined }) {
     <section class="alerts" aria-label="Other alerts">
       <ul>
         {shown.map(alert => (
-          <OtherAlert key={alert.id} alert={alert} />
+          <OtherAlert key={alert.id} alert={plainAlert(alert)} />
         ))}
       </ul>
       {more}
@@ -68,7 +78,7 @@ function OtherAlerts({ named }: { named: Alert | undefined }) {
   )
 }
 
-function OtherAlert({ alert }: { alert: Alert }) {
+function OtherAlert({ alert }: { alert: PlainAlert }) {
   const { server } = alert.labels
   const words = (
     <b title={alert.description}>
@@ -90,10 +100,16 @@ function OtherAlert({ alert }: { alert: Alert }) {
   )
 }
 
-function Next({ alert: { next } }: { alert: Alert }) {
-  if (!isLive.value) return null
+function Next({ alert: { next, sources } }: { alert: PlainAlert }) {
+  const source = sources.length > 0 && (
+    <small title="Muster cannot check the words of another host">
+      Reported by {sources.join(', ')}.{' '}
+    </small>
+  )
+  if (!isLive.value) return source ? <p class="next">{source}</p> : null
   return (
     <p class="next">
+      {source}
       <b>Next:</b> <Text text={next.command ? `${next.advice}:` : sentence(next.advice)} />{' '}
       {next.command && <Command text={next.command} />}
     </p>
