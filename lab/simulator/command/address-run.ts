@@ -2,6 +2,7 @@ import { EXIT } from '../../../src/cli/output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type AddressOutcome, runAddress } from '../address/random-run.ts'
 import { sum } from '../statistics.ts'
+import { runHookTests } from './hook-run.ts'
 import type { AddressOptions } from './options.ts'
 import { runJobs } from './run-jobs.ts'
 
@@ -9,6 +10,7 @@ type Run = AddressOutcome & { readonly seed: number }
 
 /** Runs the random tests of the shared address. The exit code is 1 if a run was wrong. */
 export async function runAddressTests(options: AddressOptions): Promise<void> {
+  if (options.hook) return await runHookTests(options)
   const { seed, forceMoves: forcesMoves = false } = options
   const runs =
     seed === undefined

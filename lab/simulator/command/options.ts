@@ -31,6 +31,7 @@ export interface PlacementOptions extends RunOptions {
 /** Options of the random tests of the shared address. */
 export interface AddressOptions extends RunOptions {
   readonly forceMoves?: boolean
+  readonly hook?: boolean
 }
 
 /** Options of the study of scaling. */
@@ -130,6 +131,7 @@ function addAddress(sim: Command, runs: Runs): void {
       'Runs 2 to 4 balancers with a shared address through 12 overlapping faults, then through planned events. ' +
         'Those must break no connection. --seed prints each event and each move.',
     )
+    .option('--hook', 'two balancers with failover.hook: no move may leave fewer names served')
     .option('--force-moves', 'a move does not wait for the running one; shows that the check can fail')
   withRunOptions(command, { seeds: '100', from: '1' }).action((options: AddressOptions) =>
     runs.address(options),

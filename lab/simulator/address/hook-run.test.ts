@@ -1,0 +1,117 @@
+import { readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { LIMITS, runHook } from './hook-run.ts'
+import { type Application, type FaultKind, FLOATING, HookSite } from './hook-site.ts'
+
+const SHOP = { name: 'shop', hosts: ['a', 'b'] }
+const notesOn = (host: string) => ({ name: 'notes', hosts: [host] })
+
+/** The balancer `a` is active. */
+async function open(ip: string, ...applications: Application[]) {
+  const site = new HookSite(1, ip, applications)
+  await site.run(20_000)
+  /** Begins or repairs a fault. @returns the moves that follow */
+  const toggle = async (host: string, kind: FaultKind, forMs = 90_000) => {
+    site.toggle(host, kind)
+    await site.run(forMs)
+    return site.moves.splice(0).map(({ names, to }) => `${names.join()} to ${to}`)
+  }
+  return { site, toggle }
+}
+
+test.for<[string, Application, FaultKind, string[]]>([
+  ['a name stays with its data in a cut', notesOn('a'), 'path', ['shop to b']],
+  [
+    'a name stays with its database, also if both hosts have replicas',
+    { ...SHOP, name: 'blog', database: 'a' },
+    'path',
+    ['shop to b'],
+  ],
+  [
+    'a name stays with a third host that the backup does not reach',
+    notesOn('c'),
+    'path',
+    ['shop to b', 'shop to a'],
+  ],
+  ['a name goes to its data if the tunnel breaks', notesOn('b'), 'tunnel', ['shop,notes to b']],
+  ['a broken tunnel moves nothing that is served', notesOn('a'), 'tunnel', []],
+  ['a cut in one direction moves nothing that is served', notesOn('a'), 'one-way', []],
+])('with DNS, %s', async ([, application, kind, moves]) => {
+  const { site, toggle } = await open('DNS', SHOP, application)
+  expect(await toggle('b', kind)).toEqual(moves)
+  expect(site.servedAt()).toHaveLength(2)
+})
+
+test('a dead host keeps only the name of its data, and each move is told', async () => {
+  const { site, toggle } = await open('DNS', { ...SHOP, sleeps: true }, notesOn('a'))
+  expect(await toggle('a', 'dead')).toEqual(['shop to b'])
+  expect(site.agents.get('b')?.failover.alerts()).toMatchObject([
+    { code: 'failover-withheld', names: ['notes'] },
+  ])
+  expect(await toggle('a', 'dead')).toEqual(['notes to b'])
+  expect(site.told).toEqual(['b', 'b'])
+})
+
+test('a floating address ends on the side that serves more, and stays there after the cut', async () => {
+  const { toggle } = await open(FLOATING, SHOP, notesOn('a'))
+  expect(await toggle('b', 'path')).toEqual(['shop,notes to b', 'shop,notes to a'])
+  expect(await toggle('b', 'path')).toEqual([])
+})
+
+test('a backup with closed ports is an alert, and takes no visitors', async () => {
+  const { site, toggle } = await open('DNS', SHOP)
+  await toggle('b', 'closed')
+  expect(site.agents.get('b')?.balancer.portProblems(0)).toMatchObject([{ ports: [80] }])
+  expect([await toggle('a', 'offline', 10_000), await toggle('a', 'offline')]).toEqual([[], []])
+})
+
+test('a backup whose closed ports nobody has found yet gives the visitors back', async () => {
+  const { toggle } = await open('DNS', SHOP)
+  await toggle('b', 'closed', 0)
+  expect([await toggle('a', 'offline', 10_000), await toggle('a', 'offline')]).toEqual([
+    ['shop to b'],
+    ['shop to a'],
+  ])
+})
+
+test('firewalls that let only a CDN in are no alert, and stop no failover', async () => {
+  const { site, toggle } = await open('DNS', SHOP)
+  await toggle('a', 'closed', 0)
+  expect(await toggle('b', 'closed')).toEqual([])
+  expect([...site.agents.values()].flatMap(({ balancer }) => balancer.portProblems(0))).toEqual([])
+  expect(await toggle('a', 'dead')).toEqual(['shop to b'])
+})
+
+test('a failover ends within 10 s after the provider is back, and is an outage until then', async () => {
+  const { site, toggle } = await open('DNS', SHOP)
+  await toggle('b', 'provider', 0)
+  await toggle('a', 'dead', 65_000)
+  expect(site.agents.get('b')?.failover.alerts()).toMatchObject([{ isMoving: true }])
+  expect(await toggle('b', 'provider', 10_000)).toEqual(['shop to b'])
+})
+
+test('if the host with the visitors dies during a cut, the operator can call them back', async () => {
+  const { site, toggle } = await open('DNS', SHOP)
+  await toggle('b', 'path')
+  expect(await toggle('b', 'dead')).toEqual([])
+  site.agents.get('a')?.failover.take(false)
+  await site.run(2_000)
+  expect(site.servedAt()).toEqual(['shop'])
+})
+
+test("the end of a cut does not undo the operator's move", async () => {
+  const { site, toggle } = await open('DNS', SHOP)
+  await toggle('b', 'path')
+  site.agents.get('a')?.failover.take(false)
+  await site.run(2_000)
+  expect(await toggle('b', 'path')).toEqual(['shop to a'])
+})
+
+test('no move leaves fewer names served, and a dead host keeps no name that the other can serve', async () => {
+  for (let seed = 1; seed <= 6; seed++)
+    expect((await runHook(seed)).problems, `seed ${seed}`).toEqual([])
+})
+
+test.for(Object.values(LIMITS))("the guide's table has the case: %s", limit => {
+  expect(readFileSync('docs/guides/failover.md', 'utf8')).toContain(`\n| ${limit} |`)
+})
