@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/any-host.sh [failover] [replace] [restore]        (npm run test:slow -- any-host)
+# sh test/package/any-host.sh [cuts] [failover] [replace] [restore]        (npm run test:slow -- any-host)
 # sh test/package/any-host.sh -- COMMAND…
 #
 # Makes a network of public addresses with a certificate authority, and runs test/package/any-host.ts there. Needs to be root.

@@ -17,6 +17,7 @@ import { FILES, sh } from '../../lab/booted/shell.ts'
 
 const OUTSIDE = '203.0.113.100'
 const SHOP = 'shop.example.org'
+const NOTES = 'notes.example.org'
 /** An alert is told after 10 s, and further ones a minute later. */
 const QUIET_MS = 75_000
 
@@ -24,20 +25,23 @@ const [first, second, third] = [10, 11, 12].map(
   (number, index) => new Host(`host-${index + 1}`, number, { network: '203.0.113', disk: '4g' }),
 ) as [Host, Host, Host]
 const say = (line: string) => console.log(`\n[${Math.round(performance.now() / 1_000)} s] ${line}`)
-const messages: string[] = []
+/** The messages of `notify` about alerts, and those about moves. */
+const [messages, toldMoves]: [string[], string[]] = [[], []]
 const chat = createServer(
   (message, response) => void noteMessage(message).then(() => response.end()),
 ).listen(8080, OUTSIDE)
 await using bind = await Bind.start(
   OUTSIDE,
   53,
-  ['shop', 'blog', 'wiki'].map(name => `${name} A ${first.ip}`),
+  ['shop', 'blog', 'wiki', 'notes'].map(name => `${name} A ${first.ip}`),
 )
 Object.assign(process.env, { DNS_KEY: bind.key, CHAT_URL: `http://${OUTSIDE}:8080/` })
 await setUpLaptop()
-const parts = process.argv.length > 2 ? process.argv.slice(2) : ['failover', 'replace', 'restore']
+const parts =
+  process.argv.length > 2 ? process.argv.slice(2) : ['cuts', 'failover', 'replace', 'restore']
 try {
-  const hasSite = parts.some(part => part !== 'restore')
+  if (parts.includes('cuts')) await cuts()
+  const hasSite = parts.includes('failover') || parts.includes('replace')
   if (hasSite) await firstDeploy()
   if (parts.includes('failover')) await failover()
   if (parts.includes('replace')) await replace()
@@ -61,7 +65,94 @@ try {
 async function noteMessage(message: IncomingMessage): Promise<void> {
   const { text: line } = (await json(message)) as { text: string }
   console.log(`notify: ${line}`)
-  messages.push(line)
+  ;(line.includes(': The visitors of') ? toldMoves : messages).push(line)
+}
+
+/** The cuts in which a failover can do harm, or the hosts alone cannot see the outage. */
+async function cuts(): Promise<void> {
+  await firstDeploy()
+  await cutBesideData()
+  await closeBackup()
+  await blockTunnel()
+  for (const host of [first, second]) await destroy(host) // after three cuts, their servers count as flapping
+}
+
+async function cutBesideData(): Promise<void> {
+  const [active, backup] = await hostsByRole()
+  await write('notes', { data: true, scale: undefined, hosts: [active.ip] }, {})
+  await type('notes', 'deploy')
+  say(`the path is cut, and ${active.name} has the data of notes`)
+  const cut = async () => {
+    await isolate('on')
+    await eventually(
+      () => activeIp(),
+      ip => ip === backup.ip,
+    )
+    await pause(20_000)
+  }
+  assert.deepEqual(await watch(cut, NOTES), [active.ip])
+  assert.match(await type('notes', 'status'), /status: degraded[^]*200 OK/)
+
+  say(`${backup.name} has the visitors of shop, and is lost during the cut`)
+  await sh(`ip link set ${backup.name} nomaster`)
+  assert.match(
+    await type('shop', 'status'),
+    new RegExp(`status: outage[^]*muster move-address ${active.name}`),
+  )
+  assert.match(await type('shop', `move-address ${active.name}`), /the hook has sent the visitors/)
+  assert.equal(await activeIp(), active.ip)
+  await watch(async () => {
+    await sh(`ip link set ${backup.name} master site`)
+    await isolate('off')
+    await untilWell()
+  }, NOTES)
+}
+
+async function closeBackup(): Promise<void> {
+  const [active, backup] = await hostsByRole()
+  say(`the provider's firewall closes the ports of ${backup.name}`)
+  await setFirewall(backup, `ip daddr ${backup.ip} tcp dport { 80, 443 } drop`)
+  const closed = `cannot connect to ${backup.ip}, port 80 and 443`
+  assert((await type('shop', 'deploy')).includes(closed))
+  assert((await type('shop', 'doctor', 1)).includes(closed))
+  await eventually(
+    () => messages.join(),
+    all => all.includes(`cannot connect to ${backup.name}`),
+  )
+  await sh(`ip link set ${active.name} nomaster; sleep 10; ip link set ${active.name} master site`)
+  assert.deepEqual(await watch(() => pause(15_000)), [active.ip])
+  await setFirewall(backup, undefined)
+  await untilWell()
+}
+
+async function blockTunnel(): Promise<void> {
+  say("the tunnel's port is blocked in one direction")
+  const blockedAtMs = performance.now()
+  await setFirewall(second, 'udp dport 51820 drop')
+  await eventually(
+    () => messages.join(),
+    all => all.includes("the tunnel's UDP port"),
+  )
+  console.log(`that is told after ${Math.round(performance.now() - blockedAtMs)} ms`)
+  assert.match(await type('notes', 'status'), /Open UDP port 51820 between them[^]*200 OK/)
+}
+
+/** Waits until the status is ok, and `notify` has said so. */
+async function untilWell(): Promise<void> {
+  const isResolved = (host: Host) => host.sh(`! grep -qs severity /var/lib/muster/notified.json`)
+  await eventually(
+    () => muster('notes', 'status'),
+    ({ output }) => output.includes('status: ok'),
+    3_000,
+  )
+  await eventually(() => Promise.all([first, second].map(isResolved)), Boolean, 1_000)
+  messages.length = 0
+}
+
+/** Plays the provider's firewall in front of a host. */
+async function setFirewall({ name }: Host, rule: string | undefined): Promise<void> {
+  const table = `add table inet cloud; add chain inet cloud in { type filter hook input priority 0; }; add rule inet cloud in ${rule}`
+  await sh(`ip netns exec ${name} nft '${rule === undefined ? 'delete table inet cloud' : table}'`)
 }
 
 async function failover(): Promise<void> {
@@ -118,11 +209,9 @@ async function firstDeploy(): Promise<void> {
   await Promise.all([first.setUp(), second.setUp()])
   await writeShop()
   say('a blocked port of the tunnel, and a wrong token, stop the deploy')
-  await sh(
-    `ip netns exec ${second.name} nft 'add table inet cloud; add chain inet cloud in { type filter hook input priority 0; }; add rule inet cloud in udp dport 51820 drop'`,
-  )
+  await setFirewall(second, 'udp dport 51820 drop')
   assert.match(await type('shop', 'deploy', 1), /Open UDP port 51820/)
-  await sh(`ip netns exec ${second.name} nft delete table inet cloud`)
+  await setFirewall(second, undefined)
   process.env['DNS_KEY'] = 'hmac-sha256:muster d3Jvbmc='
   assert.match(await type('shop', 'deploy', 1), /check of balancer.failover.hook has failed/)
   process.env['DNS_KEY'] = bind.key
@@ -172,7 +261,7 @@ async function capture(act: () => Promise<void>): Promise<string> {
 async function cutActiveHost(): Promise<void> {
   const [active, other] = await hostsByRole()
   say(`${active.name} is cut off`)
-  messages.length = 0
+  messages.length = toldMoves.length = 0
   const cutAtMs = performance.now()
   await sh(`ip link set ${active.name} nomaster`)
   await eventually(activeIp, ip => ip === other.ip, 50)
@@ -186,6 +275,8 @@ async function cutActiveHost(): Promise<void> {
     `DNS has moved after ${movedMs} ms, and a new request succeeds after ${Math.round(performance.now() - cutAtMs)} ms`,
   )
   await eventually(() => messages.length, Boolean)
+  console.log(`its loss is told after ${Math.round(performance.now() - cutAtMs)} ms`)
+  assert.match(toldMoves.join(), new RegExp(`go to ${other.name} now`))
   await pause(QUIET_MS)
   assert.equal(messages.length, 1, 'not ONE alert')
   const moves = await watch(async () => {
@@ -201,10 +292,14 @@ async function cutActiveHost(): Promise<void> {
   assert.match(messages[1] ?? '', /Resolved/)
 }
 
+function isolate(state: 'on' | 'off') {
+  return sh(
+    [first, second].map(({ name }) => `bridge link set dev ${name} isolated ${state}`).join('\n'),
+  )
+}
+
 async function cutPath(): Promise<void> {
   say('only the path between the hosts is cut')
-  const isolate = (state: string) =>
-    sh([first, second].map(({ name }) => `bridge link set dev ${name} isolated ${state}`).join('\n'))
   const moves = await watch(async () => {
     await isolate('on')
     await pause(45_000)
@@ -229,18 +324,18 @@ async function rebootActiveHost(): Promise<void> {
 }
 
 /** Lets a visitor send requests on new connections meanwhile. He keeps each address for its TTL. @returns the addresses in DNS, in order */
-async function watch(act: () => Promise<void>): Promise<string[]> {
+async function watch(act: () => Promise<void>, name = SHOP): Promise<string[]> {
   const ended = new AbortController()
   const acting = act().finally(() => ended.abort())
   const [moves, lost]: [string[], string[]] = [[], []]
   let [count, cached] = [0, { ip: '', untilMs: 0 }]
   for (; !ended.signal.aborted; await pause(100), count++) {
-    const ip = await activeIp()
+    const ip = await activeIp(name)
     if (ip !== moves.at(-1)) moves.push(ip)
     // The worst case: his resolver has asked just before the change.
     if (ip === cached.ip || performance.now() > cached.untilMs)
       cached = { ip, untilMs: performance.now() + 60_000 }
-    const response = await visit(SHOP, cached.ip).catch(String)
+    const response = await visit(name, cached.ip).catch(String)
     if (!response.startsWith('200'))
       lost.push(`${new Date().toISOString()} ${cached.ip}: ${response.slice(0, 80)}`)
   }
@@ -425,8 +520,8 @@ async function expectSites({ ip }: Host, statuses: Record<string, number>): Prom
     )
 }
 
-async function activeIp(): Promise<string> {
-  return (await bind.resolver.resolve4(SHOP)).join()
+async function activeIp(name = SHOP): Promise<string> {
+  return (await bind.resolver.resolve4(name)).join()
 }
 
 async function hostsByRole(): Promise<[active: Host, other: Host]> {

@@ -131,7 +131,14 @@ export interface History {
   readonly ledger: Ledger
   /** The times at which the visitors have learned of a new holder of the shared address. */
   readonly moves: { atMs: number; balancer: string }[]
-  readonly statuses: { atMs: number; balancer: string; status: string }[]
+  /** With `application`, it is the status in that folder on the laptop, and `atMs` is the start of the command. */
+  readonly statuses: {
+    atMs: number
+    balancer: string
+    status: string
+    application?: string
+    endMs?: number
+  }[]
   /** In the order of time. */
   readonly usage: Usage[]
   executions: readonly Execution[]

@@ -284,3 +284,21 @@ test.each<[string, Partial<Ledger>, string]>([
 ])('the judge refuses a ledger with %s', (_, change, words) => {
   expect(violationsOf(change)).toEqual([expect.stringContaining(words)])
 })
+
+test.for([
+  ['ok', 'shop', 95_000, 1],
+  ['ok', 'shop', 90_000, 0],
+  ['ok', 'blog', 95_000, 0],
+  ['outage', 'shop', 95_000, 0],
+] as const)(
+  'after the last good response of shop at 64 s, %s for %s at %i ms is %i violations',
+  ([status, application, atMs, count]) => {
+    const requests = [REQUEST, { ...REQUEST, startMs: 80_000, endMs: 85_000, result: 'ETIMEDOUT' }]
+    const { violations } = judge({
+      ...GOOD,
+      requests,
+      statuses: [{ atMs, balancer: 'laptop', application, status }],
+    })
+    expect(violations.filter(text => text.includes('ok in an outage'))).toHaveLength(count)
+  },
+)

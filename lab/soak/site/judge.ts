@@ -12,6 +12,8 @@ const MINUTE_MS = 60_000
 const ANNOUNCED_MS = 10_000
 /** So many failures of an application within `spanMs` are an alert, which needs up to `lateMs` to fire. */
 const ALERT = { failures: 5, spanMs: 5_000, lateMs: 10_000 }
+/** No status may be `ok` after a name has had no good response for this long. */
+const OUTAGE_MS = 30_000
 /** A power loss can cost the log lines of this time. */
 const UNSYNCED_MS = 5_000
 /** An agent reports dropped lines at most each 10 s. */
@@ -50,7 +52,9 @@ export function judge(history: History): Verdict {
     ...excuses.flatMap(({ excuse, used, budget }) =>
       used > budget ? `an excuse is over its budget: ${excuse}, ${used} of ${budget}` : [],
     ),
-    ...[checkMoves, checkEnd, checkUsage, checkWork, checkLedger].flatMap(check => check(history)),
+    ...[checkMoves, checkStatuses, checkEnd, checkUsage, checkWork, checkLedger].flatMap(check =>
+      check(history),
+    ),
   ]
   return { violations, goodDeploys: goodDeploysOf(history).length, excuses }
 }
@@ -241,6 +245,27 @@ function wasCalledOk(
     said.some(({ atMs }) => atMs > endMs + lateMs) &&
     said.every(({ status }) => status === 'ok')
   )
+}
+
+/** Visitors who never arrive are in no counter. So this goes only by what they got, and has no excuse. */
+function checkStatuses({ statuses, requests }: History): string[] {
+  return [...new Set(requests.map(({ application }) => application))].flatMap(name => {
+    const own = requests.filter(({ application }) => application === name)
+    const good = own.flatMap(({ result, endMs }) => (result === 200 ? endMs : []))
+    const wrong = statuses.filter(
+      ({ status, application = name, atMs, endMs = atMs }) =>
+        status === 'ok' &&
+        application === name &&
+        !good.some(ms => ms > atMs - OUTAGE_MS && ms <= endMs) &&
+        own.some(({ startMs }) => startMs <= atMs - OUTAGE_MS) &&
+        own.some(
+          request => request.result !== 200 && overlap(request, { startMs: atMs - OUTAGE_MS, endMs }),
+        ),
+    )
+    return wrong.map(
+      ({ atMs, balancer }) => `the status was ok in an outage: ${timeOf(atMs)} ${name}, on ${balancer}`,
+    )
+  })
 }
 
 /** Explains why a host has not shipped its line about a request. Except after a power loss, it must have reported the gap. */

@@ -5,7 +5,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Alert, Summary } from '../../../src/cluster/api/index.ts'
-import { setUpLaptop } from '../../booted/laptop.ts'
+import { muster, setUpLaptop } from '../../booted/laptop.ts'
 import { Provider, PUBLIC_NETWORK } from '../../booted/provider.ts'
 import { FILES } from '../../booted/shell.ts'
 import { Rsyslog } from '../../harness/rsyslog.ts'
@@ -107,7 +107,11 @@ export async function soakSite({
     if (ledger.edits[0]?.status !== 0) throw new Error('the first edit has failed, without a fault')
     if (retriesPosts) await nemesis.crashReplicas()
     await whileWriting(ledger, async () => {
-      await nemesis.run(seed, visitors, orders, AbortSignal.timeout(minutes * 60_000))
+      const faultsOver = AbortSignal.timeout(minutes * 60_000)
+      await Promise.all([
+        nemesis.run(seed, visitors, orders, faultsOver),
+        repeat(() => noteOutsideStatus('shop', history), 30_000, faultsOver),
+      ])
       say('the faults are over')
       await settle(hosts, history, say)
     })
@@ -180,6 +184,13 @@ async function noteStatus({ name, root }: Host, { statuses }: History): Promise<
   const faults = alerts.filter(({ severity }) => severity !== 'info')
   const isOnlyOrders = faults.length > 0 && faults.every(isAboutOrders)
   statuses.push({ atMs: Date.now(), balancer: name, status: isOnlyOrders ? 'ok' : summary.status })
+}
+
+async function noteOutsideStatus(application: string, { statuses }: History): Promise<void> {
+  const atMs = Date.now()
+  const [, status = 'none'] =
+    /\(status: (\w+)\)$/m.exec((await muster(application, 'status')).output) ?? []
+  statuses.push({ atMs, endMs: Date.now(), balancer: 'laptop', application, status })
 }
 
 /** `orders` is often down. Its alerts must not hide that the failures of another application have none. */
