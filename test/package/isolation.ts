@@ -142,7 +142,7 @@ async function hacked(): Promise<void> {
     assert.match(await hack('blog', connect(53)), /cloud-key/),
   )
   await check('doctor names the refusal and the setting', async () =>
-    assert.match(await type('blog', 'doctor'), /blog or its build.*cloud_metadata: true/),
+    assert.match((await muster('blog', 'doctor')).output, /blog or its build.*cloud_metadata: true/),
   )
   await check('a daemon without the mark and the files of its instance ends with it', async () => {
     const pid = await hack('blog', 'setsid prlimit --locks=1 sleep 4242 >/dev/null 2>&1 & echo $PPID')
