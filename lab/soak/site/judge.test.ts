@@ -302,3 +302,22 @@ test.for([
     expect(violations.filter(text => text.includes('ok in an outage'))).toHaveLength(count)
   },
 )
+
+test.for([
+  [504, 64_001, 0],
+  [504, 64_500, 1],
+  [200, 64_001, 1],
+] as const)(
+  'a 503 at a clock step, beside a %i at %i ms, makes %i lost requests',
+  ([result, endMs, lost]) => {
+    const { violations } = judge({
+      ...GOOD,
+      requests: [
+        { ...REQUEST, result, endMs },
+        { ...REQUEST, id: 'r2', result: 503 },
+      ],
+      acts: [...WORK, { kind: 'clock-jump', hosts: ['lb-1'], startMs: 63_900, endMs: 90_000 }],
+    })
+    expect(violations.filter(text => text.includes('r2 by lb-1 got 503'))).toHaveLength(lost)
+  },
+)

@@ -176,8 +176,12 @@ function excuseForRequest(
 }
 
 /** HAProxy 2.6 can miss a step of the clock. Then all its timeouts end at once. libfaketime takes up to 2 s for a step. */
-function wasOpenAtClockStep(request: Request, { acts }: History): boolean {
-  if (typeof request.result === 'number' && request.result !== 504) return false
+function wasOpenAtClockStep(request: Request, { acts, requests }: History): boolean {
+  const isTimeoutBeside = ({ result, balancer, endMs }: Request) =>
+    result === 504 && balancer === request.balancer && Math.abs(endMs - request.endMs) < 100
+  // The queue's timeout gives 503. A request waits there only while others are open on the servers.
+  const isTimeout = request.result === 504 || (request.result === 503 && requests.some(isTimeoutBeside))
+  if (typeof request.result === 'number' && !isTimeout) return false
   return acts
     .filter(({ kind, hosts }) => kind === 'clock-jump' && hosts.includes(request.balancer ?? ''))
     .flatMap(({ startMs, endMs }) => [startMs, endMs])
