@@ -1,6 +1,6 @@
 /** `muster status` and `muster doctor` in an application's folder. They ask each balancer, and visit each domain. */
+import type { ApplicationSpec } from '../../application/index.ts'
 import { inspect, outsideViewOf, type Visit } from '../../deploy/index.ts'
-import { loadApplication } from '../options/application-files.ts'
 import { alertsText, headlineText } from '../output/alerts-text.ts'
 import { applicationText } from '../output/application-text.ts'
 import { printChecks } from '../output/checks-text.ts'
@@ -8,12 +8,8 @@ import { EXIT } from '../output/exit.ts'
 import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 
-type Options = OutputOptions & { readonly file?: string }
-
-/** @param name the application that the user has typed. @returns false if that is not the folder's own */
-export async function showStatus(options: Options, name: string | undefined): Promise<boolean> {
-  const [application, format] = [loadApplication(options), formatOf(options)]
-  if (application.name !== (name ?? application.name)) return false
+export async function showStatus(application: ApplicationSpec, options: OutputOptions): Promise<void> {
+  const format = formatOf(options)
   const facts = await inspect(application, false)
   const { visits, ports } = facts
   const { status, source, summary, alerts } = outsideViewOf(facts)
@@ -29,12 +25,11 @@ export async function showStatus(options: Options, name: string | undefined): Pr
         .filter(Boolean)
         .join('\n\n'),
     )
-  return true
 }
 
-export async function showChecks(options: Options): Promise<boolean> {
+export async function showChecks(application: ApplicationSpec, options: OutputOptions): Promise<void> {
   const format = formatOf(options)
-  const facts = await inspect(loadApplication(options), true)
+  const facts = await inspect(application, true)
   const { visits, ports } = facts
   const { source, allAlerts: alerts } = outsideViewOf(facts)
   printChecks({ singlePoints: [], publicMembers: [], data: [], ...source?.checks, alerts }, options, {
@@ -42,7 +37,6 @@ export async function showChecks(options: Options): Promise<boolean> {
     ports,
   })
   if (format === 'text' && visits.length > 0) print(`\n${visitsText(visits)}`)
-  return true
 }
 
 function visitsText(visits: readonly Visit[]): string {

@@ -28,9 +28,10 @@ const LINK_WORDS = ['dashboard', '--view', '--output=text']
  * @throws UsageError or ConfigError before anything is changed; an error if no host answers
  */
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
-  if (command.opts()['host'] === undefined && (await remote.runHere?.(command.opts(), command.args)))
-    return
   const application = loadApplication(command.opts())
+  const [named = application.name] = command.args
+  if (remote.runHere && command.opts()['host'] === undefined && named === application.name)
+    return remote.runHere(application, command.opts())
   const words = remoteWordsOf(command, remote, application)
   using session = new Session()
   const connect = (hosts: readonly string[]) =>

@@ -9,6 +9,9 @@ export const command: CommandSpec = {
     "In an application's folder, it asks each balancer, tries their public ports, and requests each domain from this computer.",
   examples: ['muster doctor'],
   connection: 'api',
-  remote: { runHere: async options => (await import('../client/outside.ts')).showChecks(options) },
+  remote: {
+    runHere: async (application, options) =>
+      (await import('../client/outside.ts')).showChecks(application, options),
+  },
   run: async options => printChecks(await askForChecks(socketOf(options)), options),
 }

@@ -36,8 +36,8 @@ export const command: CommandSpec = {
   connection: 'api',
   remote: {
     takesApplication: true,
-    runHere: async (options, [name]) =>
-      (await import('../client/outside.ts')).showStatus(options, name),
+    runHere: async (application, options) =>
+      (await import('../client/outside.ts')).showStatus(application, options),
   },
   run: (options, [name]) =>
     name === undefined ? runStatus(options) : runApplicationStatus(name, options),

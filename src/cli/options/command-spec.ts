@@ -1,4 +1,5 @@
 import { type Command, Option, type OptionValues } from 'commander'
+import type { ApplicationSpec } from '../../application/index.ts'
 
 /** The options and the code of a command. Its name and description are in `program.ts`. */
 export interface CommandSpec {
@@ -23,8 +24,8 @@ export interface CommandSpec {
 
 /** Describes how a command runs on the hosts of an application. */
 export interface Remote {
-  /** Runs on this computer instead, unless the user names a host. @returns false if it has done nothing */
-  readonly runHere?: (options: OptionValues, args: readonly string[]) => Promise<boolean>
+  /** Runs on this computer instead, unless the user names a host or another application. */
+  readonly runHere?: (application: ApplicationSpec, options: OptionValues) => Promise<void>
   /** True if the first argument can be a service, by its name in the application's file. */
   readonly takesService?: true
   /** Set if the first argument is an application. It is the folder's own: `always`, or unless the user names a host. */
