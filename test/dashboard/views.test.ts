@@ -186,7 +186,7 @@ test("applications in trouble are first, and an application's page has only its 
   )
 
   await names.getByText('shop').click()
-  await untilSummary(page, /^shop: 0 of .* web keeps crashing/)
+  await untilSummary(page, /^shop runs\. 0 of .* web keeps crashing/)
   expect(await page.locator('main').innerText()).not.toContain('careers')
   await page.locator('.deploys', { hasText: /failed.*COUPON_KEY.*active.*rolled back/ }).waitFor()
   await page.locator('.service-log mark').waitFor()

@@ -46,7 +46,7 @@ test('every host has the same status, and notify tells the start and the end of 
       () => tier.ask(agent, 'status'),
       text => wanted.test(text),
     )
-  const detail = String.raw`\ncritical, for \d+ [sm]: Pool api has no server\.\n.*in traffic.*\n  Next: .*muster why api`
+  const detail = String.raw`\ncritical, for \d+ [sm](, as lb-2 reports)?: Pool api has no server\.\n.*in traffic.*\n  Next: .*muster why api`
   for (const agent of [lb, other, web])
     await untilStatus(agent, new RegExp(String.raw`^${summary} \(status: outage\)\n${detail}`))
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/«pool api has no server.*» \(says lb-2\)/)

@@ -268,6 +268,22 @@ test('a copy stays if a failed image has damaged a volume that another service s
   expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/chat/aside/*/rows`)).toContain('start 1\nend\n')
 })
 
+test('the data of a removed application outlasts a prune of Docker, and no older copy comes back later', async () => {
+  const { deploy, muster, aside } = application('books')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  const services = { db, notes: { image: 'notes:1', port: 80, ready: { tcp: true }, ...onSecond() } }
+  await deploy(services)
+  await engines.docker(2, 'exec', await containerOf('books_notes'), 'sh', '-c', 'printf x >/data/a')
+  await muster(0, 'deploy', '--remove')
+  await engines.docker(2, 'container', 'prune', '-f')
+  await engines.docker(2, 'volume', 'rm', 'books_data') // a prune does that only before Docker 23, or with --all
+
+  expect(await deploy(services)).toMatch(/volume data. It is back.*has deleted the container notes/s)
+  expect(rowsOf('books_data')).toBe('start 1, end, start 1')
+  expect(aside(2)).toContain('/data/a:x')
+  expect(await muster(0, 'volumes')).not.toContain('data.removed')
+})
+
 test('a volume outlasts a removal, and only the command for that deletes it', async () => {
   const { deploy, muster } = application('mail')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
@@ -283,22 +299,6 @@ test('a volume outlasts a removal, and only the command for that deletes it', as
   await muster(0, 'volumes', '--delete', 'data', '--yes')
   expect(await muster(0, 'volumes')).not.toMatch(/^data /m)
   expect(await deploy({ db }, 2)).toContain('is gone')
-})
-
-test('the data of a removed application outlasts a prune of Docker, and no older copy comes back later', async () => {
-  const { deploy, muster, aside } = application('books')
-  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
-  const services = { db, notes: { image: 'notes:1', port: 80, ready: { tcp: true }, ...onSecond() } }
-  await deploy(services)
-  await engines.docker(2, 'exec', await containerOf('books_notes'), 'sh', '-c', 'printf x >/data/a')
-  await muster(0, 'deploy', '--remove')
-  await engines.docker(2, 'container', 'prune', '-f')
-  await engines.docker(2, 'volume', 'rm', 'books_data') // a prune does that only before Docker 23, or with --all
-
-  expect(await deploy(services)).toMatch(/volume data. It is back.*has deleted the container notes/s)
-  expect(rowsOf('books_data')).toBe('start 1, end, start 1')
-  expect(aside(2)).toContain('/data/a:x')
-  expect(await muster(0, 'volumes')).not.toContain('data.removed')
 })
 
 test('a volume that gets the right path also gets what its server has had only in memory; a backup pauses that server', async () => {
