@@ -204,7 +204,9 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
     /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/s
   const onPage = /ago: exit status 0; .* muster restart web --on web-2.*\(says web-2\)/s
   await page.locator('.card .lead', { hasText: onPage }).waitFor()
-  expect(await shop.tier.ask(shop.lb, 'status')).toMatch(words)
+  expect(await shop.tier.ask(shop.lb, 'status')).toMatch(
+    /as web-2 reports: .* ago: exit status 0; .* muster restart web --on web-2/s,
+  )
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)
   expect(await shop.tier.ask(shop.agents['web-2'], 'status')).toMatch(
     /web +ended .*muster restart web$/ms,
