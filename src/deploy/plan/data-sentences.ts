@@ -80,7 +80,7 @@ export const DATA_REFUSALS = {
   'volume-split': (doubt: Doubt<{ to: string }>) =>
     `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep it for all visitors, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} shall have other data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string }>) =>
-    `${volumeText(doubt)} has the data of ${doubt.other}. If you have renamed that application, it would start without it. To keep the data, keep: name: ${doubt.other}\nIf this is another application, or to go on WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
+    `${volumeText(doubt)} was used by ${doubt.other}. If you have renamed that application, it would start without it. To keep the data, keep: name: ${doubt.other}\nIf this is another application, or to go on WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
   'volume-not-empty': (doubt: Doubt) =>
     `this deploy would move written files into ${volumeText(doubt)}, which has files already. Give them a volume of their own\nTo mix both, or to complete an interrupted move, ${consentText(doubt)}. A file that is replaced is set aside`,
   'no-room-for-copy': (doubt: Doubt<{ service: string; bytes: number }>) =>
