@@ -7,7 +7,10 @@ import { type OutsideFacts, type Visit, withoutIpv6 } from '../plan/outside-view
 import type { Inspection } from '../protocol/operations.ts'
 import { publicIpsOf } from './observe.ts'
 import { Session } from './session.ts'
+import type { Connection } from './ssh.ts'
 import { type PublicBalancer, tryPorts, visit } from './visitor.ts'
+import { pathsOf } from '../../replicas/applications/schema.ts'
+import { NEW_STATE_DIR } from '../plan/setup.ts'
 
 /** A deploy waits longer for a host. Here, the visitors may be waiting, too. */
 const CONNECT_SECONDS = 6
@@ -66,18 +69,28 @@ export async function inspect(
   }
 }
 
-/** True if a host has or had a release with this application's name. @throws if a host cannot be reached */
+/** True if a host has or had a release or a volume of this application. @throws if a host cannot tell */
 export async function isDeployed(name: string, destinations: readonly string[]): Promise<boolean> {
   using session = new Session()
-  const asked = [...(await session.connectAll(destinations))].map(async ([label, connection]) => {
-    if (connection instanceof Error)
-      throw new Error(`${label}: ${messageOf(connection)}\nNo file was written.`)
-    // A new host has no Muster.
-    return connection
-      .call(name, 'inspect', { withChecks: false }, { signal: AbortSignal.timeout(INSPECT_MS) })
-      .catch(() => undefined)
-  })
-  return (await Promise.all(asked)).some(inspection => inspection?.deploy !== undefined)
+  const asked = [...(await session.connectAll(destinations))].map(([label, connection]) =>
+    isDeployedOn(connection, name).catch((failure: unknown) => {
+      throw new Error(`${label}: ${messageOf(failure)}\nNo file was written.`)
+    }),
+  )
+  return (await Promise.all(asked)).includes(true)
+}
+
+async function isDeployedOn(connection: Connection | Error, name: string): Promise<boolean> {
+  if (connection instanceof Error) throw connection
+  const survey = connection.call(name, 'survey', {}, { signal: AbortSignal.timeout(INSPECT_MS) })
+  const { agent } = (await survey.catch(() => undefined)) ?? {}
+  if (agent !== undefined) return agent.application.complete.length + agent.volumes.volumes.length > 0
+  // The host may be new. But its agent may also be down, or of another version.
+  const script =
+    '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
+  const { folder } = pathsOf(NEW_STATE_DIR, name)
+  const failure = `its agent does not say whether it has an application ${name}.`
+  return (await connection.run(['sh', '-c', script, folder], { failure })).includes(folder)
 }
 
 /** Asks the likely balancers first. Their newest release names the real ones. */

@@ -23,7 +23,7 @@ import type { Findings } from './steps.ts'
 /** A host has so many others in its `cluster.join`. */
 const JOIN_COUNT = 3
 /** The folder that `muster init` gives to an agent. */
-const NEW_STATE_DIR = '/var/lib/muster'
+export const NEW_STATE_DIR = '/var/lib/muster'
 
 /** @returns all hosts, as they will be after these steps */
 export function* planSetup(site: Site): Findings<Member[]> {

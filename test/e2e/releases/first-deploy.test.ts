@@ -125,11 +125,22 @@ test('the proposed file serves a static site, and an API whose data stays on its
   fleet.commit('shop', 'v4')
   expect(await deploy(2)).toContain('the database /tmp/shop.db')
 
-  // A second clone must not give new secrets to the application that runs.
-  const secrets = join(folder, '.env.muster')
-  for (const file of [path, secrets]) rmSync(file)
-  expect(await deploy(2, ...place)).toContain('may use other values of SHOP_SESSION_SECRET')
-  expect(existsSync(secrets)).toBe(false)
+  // A second clone must not give new secrets to the application, nor to the data that it has left.
+  const [secrets, first] = [join(folder, '.env.muster'), readFileSync(path)]
+  const expectNoNewSecret = async () => {
+    for (const file of [path, secrets]) rmSync(file, { force: true })
+    expect(await deploy(2, ...place)).toContain('may use other values of SHOP_SESSION_SECRET')
+    expect(existsSync(secrets)).toBe(false)
+  }
+  await expectNoNewSecret()
+  writeFileSync(path, first)
+  await inApi('rm /tmp/shop.db')
+  await deploy(0, '--remove')
+  await expectNoNewSecret()
+  for (const host of [1, 2]) await fleet.agent(host).process.end('SIGKILL')
+  const usualPlace = 'mount -t tmpfs tmpfs /var/lib && ln -s /run/state /var/lib/muster'
+  await fleet.machines.processes(2).exec('sh', '-c', usualPlace)
+  await expectNoNewSecret()
 })
 
 test('a .env.muster that is in git is refused, and gets no secret', () => {
