@@ -31,6 +31,7 @@ export async function offerFor(
   files: Parameters<typeof folderWith>[0],
   answers?: Record<string, string>,
   laptop: Partial<Draft['laptop']> = {},
+  site: Draft['site'] = SITE,
 ) {
   const folder = folderWith(files)
   const project = projectIn(folder)
@@ -39,7 +40,7 @@ export async function offerFor(
     expect(check?.(answer)).toBeUndefined()
     return answer
   }
-  const draft = new Draft(SITE, {
+  const draft = new Draft(site, {
     ask: answers && ask,
     asksAll: false,
     docker: recordedDocker(folder, files),

@@ -14,6 +14,8 @@ export interface Site {
   readonly hostname: string
   /** Such as `https://shop.example.org`. */
   readonly origin: string
+  /** True if it also has all names below its domain. */
+  readonly hasSubdomains?: boolean
 }
 
 export interface Question {
@@ -80,6 +82,7 @@ export class Draft {
   readonly runtimes: Record<string, string> = {}
   readonly packages = new Set<string>()
   readonly services: Record<string, Service> = {}
+  dnsHook: string | undefined
   /** More files to write, by their paths. */
   readonly files: Record<string, string> = {}
   /** The values for `.env.muster`. One that is there already stays. */
@@ -185,6 +188,7 @@ export class Draft {
         runtimes: unlessEmpty(this.runtimes),
         packages: unlessEmpty([...this.packages]),
         include: unlessEmpty(Object.keys(this.files)),
+        acme: this.dnsHook && { dns_hook: this.dnsHook },
         services: this.services,
       },
       { anchorPrefix: 'env' },

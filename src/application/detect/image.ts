@@ -6,6 +6,7 @@ import type { Part } from './plan.ts'
 import { python } from './languages.ts'
 import { limitReplicas, migrationOf, needsOf } from './needs.ts'
 import { addWorkers, procfileOf } from './parts.ts'
+import { instructionsIn } from './project.ts'
 
 interface Image {
   readonly ports: readonly number[]
@@ -26,10 +27,8 @@ export async function imageOf(
   const stages = stagesOf(dockerfile, target)
   const config = await laptop.docker?.image(stages.join(''))
   const written = (key: string, pattern: RegExp) =>
-    stages
-      .at(-1)
-      ?.match(new RegExp(`^\\s*${key}\\s.*`, 'gim'))
-      ?.join(' ')
+    instructionsIn(stages.at(-1) ?? '', key)
+      .join(' ')
       .match(pattern) ?? []
   const ports = config ? Object.keys(config.ExposedPorts ?? {}) : written('EXPOSE', /\d+(\/udp)?/g)
   return {
@@ -43,11 +42,7 @@ export async function imageOf(
 
 /** Returns the lines with settings, for each stage up to the target. */
 export function stagesOf(dockerfile: string, target?: string): string[] {
-  const text = dockerfile
-    .replace(/^\s*#.*\n/gm, '')
-    .replace(/\\\s*\n/g, ' ')
-    .replace(/<<-?["']?(\w+)[^]*?^\s*\1$/gm, '')
-  const lines = text.match(/^[ \t]*(FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT)[ \t].*/gim) ?? []
+  const lines = instructionsIn(dockerfile, 'FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT')
   const all = lines.join('\n').split(/^(?=\s*FROM)/im)
   return all.slice(
     0,

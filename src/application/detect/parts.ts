@@ -243,7 +243,7 @@ async function askBuild(
       ? commands
       : `(${[shell`cd ${path}`, ...commands].join(' && ')})`
   })
-  const runs = part.project.dockerfile('RUN').map(line => `\n  ${line.slice(0, 300)}`)
+  const runs = part.project.dockerfile('RUN').map(line => `\n  ${line.replace(/(?<=^.{300}).+/, '…')}`)
   const [example] = part.project.find(EXAMPLE_SETTINGS)
   const hints = [
     runs.length > 0 ? ` Its Dockerfile runs:${runs.slice(0, 12).join('')}\n` : '',
@@ -319,7 +319,7 @@ async function askStart(
     return { ...plan.web, ...(await askFolder(server, plan.doubts?.includes('command') === true)) }
   }
   const isDoubt = declared === undefined && plan.doubts?.includes('command') === true
-  const [script] = /[\w.-]+\.sh\b/.exec(project.dockerfile('(?:ENTRYPOINT|CMD)').join()) ?? []
+  const [script] = /[\w.-]+\.sh\b/.exec(project.dockerfile('ENTRYPOINT|CMD').join()) ?? []
   const hint = script
     ? ` Its Dockerfile runs ${script}. If that writes variables into a file of settings, this command must do so, too.`
     : ''

@@ -137,8 +137,7 @@ export class Project {
   /** Returns the arguments of an instruction in the folder's Dockerfile. They also say what the code needs without Docker. */
   dockerfile(instruction: string): string[] {
     const text = this.text(this.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? '')
-    const lines = text.replace(/^\s*#.*\n/gm, '').replace(/\s*\\\s*\n\s*/g, ' ')
-    return lines.match(new RegExp(`(?<=^${instruction} ).*`, 'gm')) ?? []
+    return instructionsIn(text, instruction).map(line => line.replace(/^\w+\s+/, ''))
   }
 
   get manifest(): Manifest {
@@ -191,6 +190,16 @@ export class Project {
         if (!NOT_OWN.test(path) && paths.length < PATHS_MAX) paths.push(path)
     return paths.slice(1)
   }
+}
+
+/** Returns some instructions of a Dockerfile, each as one line. @param names such as `CMD|ENTRYPOINT` */
+export function instructionsIn(dockerfile: string, names: string): string[] {
+  const text = dockerfile
+    .replace(/^[ \t]+/gm, '')
+    .replace(/^#.*\n/gm, '')
+    .replace(/ ?\\\s*\n/g, ' ')
+    .replace(/<<-?["']?(\w+)[^]*?^\1$/gm, heredoc => heredoc.replaceAll('\n', ' '))
+  return text.match(new RegExp(`^(${names})[ \\t].*`, 'gim')) ?? []
 }
 
 /** Returns the versions of a package manager that read a lock file without changing it. */

@@ -50,6 +50,16 @@ test.each(
   expect(text).toMatchSnapshot()
 })
 
+test('a domain with its subdomains gets both routes, and a question about its DNS', async () => {
+  const { web, open, text } = await offerFor(DJANGO, undefined, {}, { ...SITE, hasSubdomains: true })
+  expect(web).toMatchObject({
+    domains: ['shop.example.org', '*.shop.example.org'],
+    env: { ALLOWED_HOSTS: '.shop.example.org' },
+  })
+  expect(open).toMatch(/^The certificate .* Assumed: dns-hook.sh$/)
+  expect(text).toContain('dns_hook: dns-hook.sh')
+})
+
 test('the words of the code name no data', async () => {
   const { web } = await offerFor({
     'index.php': 'file_put_contents($f, 1);\n$dir = $x["search_media"];\n"sqlite:";\n"Thumbs.db"',

@@ -9,7 +9,7 @@ import { addImage, uncheckedText } from './image.ts'
 import { html } from './languages.ts'
 import { addParts, partsOf } from './parts.ts'
 import type { Part } from './plan.ts'
-import type { Project } from './project.ts'
+import { instructionsIn, type Project } from './project.ts'
 
 export const SOURCE_KINDS = ['compose', 'dockerfile', 'code'] as const
 export type SourceKind = (typeof SOURCE_KINDS)[number]
@@ -71,7 +71,22 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
     await draft.warn(`The jobs in ${name} do not run. Each needs a service with a "schedule".`)
   await chosen.add()
   for (const part of parts) if (chosen.builds && part.plan.check) await draft.warn(uncheckedText(part))
+  if (draft.site.hasSubdomains) await addSubdomains(project, draft)
   checkFile(draft)
+}
+
+async function addSubdomains(project: Project, draft: Draft): Promise<void> {
+  const { domain, hostname, origin } = draft.site
+  for (const { domains } of Object.values(draft.services))
+    if (Array.isArray(domains))
+      for (const own of domains.filter(each => `${each}/`.startsWith(`${domain}/`)))
+        domains.push(own.replace(hostname, '*.$&'))
+  if (!origin.startsWith('https')) return
+  draft.dnsHook = await draft.ask({
+    text: `The certificate for *.${hostname} needs a TXT record in DNS. Which script of this repository sets it, as for lego's provider exec?`,
+    default: 'dns-hook.sh',
+    check: path => (project.text(path) === '' ? 'There is no such file' : undefined),
+  })
 }
 
 /** Marks what a deploy would refuse, and each variable that it would take from the shell. */
@@ -113,12 +128,7 @@ async function sourcesOf(
       label: name,
       isForDevelopment:
         /dev|test/.test(name) ||
-        DEVELOPMENT.test(
-          project
-            .text(name)
-            .match(/^CMD\b.*/gim)
-            ?.at(-1) ?? '',
-        ),
+        DEVELOPMENT.test(instructionsIn(project.text(name), 'CMD').at(-1) ?? ''),
       add: () => addImage(server, name, draft),
     })),
     {

@@ -199,7 +199,10 @@ export function escaped(value: string): string {
 }
 
 /** Replaces a value that is right only on a developer's computer. */
-export function productionValueOf(name: string, value: string, { origin, hostname }: Site): string {
+export function productionValueOf(name: string, value: string, site: Site): string {
+  const { origin } = site
+  // Django takes a first dot for all subdomains.
+  const hostname = (site.hasSubdomains && name.endsWith('ALLOWED_HOSTS') ? '.' : '') + site.hostname
   if (/(^|_)DEBUG(_MODE)?$/.test(name))
     return value
       .replace(/^(True|TRUE)$/, 'False')

@@ -135,7 +135,8 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
 }
 
 async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse: boolean }> {
-  const { hosts, domain } = await placeOf(options)
+  const { hosts, domain: given } = await placeOf(options)
+  const domain = given.replace('*.', '')
   const isTaken = async (name: string) => !options.dryRun && isDeployed(name, hosts)
   let name =
     basename(resolve('.'))
@@ -162,10 +163,8 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
   const { host, isHttps } = splitDomain(domain)
   const [first = ''] = hosts
   const hostname = host === '*' ? ((await hostnameOf(first)) ?? labelOf(first)) : host
-  return {
-    site: { name, hosts, domain, hostname, origin: `${isHttps ? 'https' : 'http'}://${hostname}` },
-    isInUse,
-  }
+  const origin = `${isHttps ? 'https' : 'http'}://${hostname}`
+  return { site: { name, hosts, domain, hostname, origin, hasSubdomains: domain !== given }, isInUse }
 }
 
 async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; domain: string }> {
