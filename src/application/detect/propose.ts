@@ -15,7 +15,7 @@ export const SOURCE_KINDS = ['compose', 'dockerfile', 'code'] as const
 export type SourceKind = (typeof SOURCE_KINDS)[number]
 
 const OF_OTHER_TOOLS =
-  /^((fly|netlify|nixpacks)\.toml|(vercel|railpack|railway)\.json|render\.yaml|Caddyfile|Staticfile)$/
+  /^(\.envrc.*|(fly|netlify|nixpacks)\.toml|(vercel|railpack|railway)\.json|render\.yaml|Caddyfile|Staticfile)$/
 
 /** One way to run a repository. */
 interface Source {

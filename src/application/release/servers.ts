@@ -38,7 +38,9 @@ export function serverCommandOf(
     .flatMap(domain => splitDomain(domain).path || [])
     .sort((a, b) => b.length - a.length)
     .map(path => path.replaceAll('.', '[.]'))
-  const immutable = (service.build ?? service.assets) === undefined ? [] : [IMMUTABLE]
+  // In a workspace, the build of another service makes these files.
+  const isBuilt = service.data === undefined && services.some(({ build }) => typeof build === 'string')
+  const immutable = isBuilt || (service.build ?? service.assets) !== undefined ? [IMMUTABLE] : []
   return bash(
     'static',
     'nginx.conf',
