@@ -118,7 +118,8 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
   astro: {
     // Its generator downloads a template from GitHub.
     generate: `echo '{ "type": "module", "scripts": { "build": "astro build" }, "dependencies": { "astro": "^5" } }' >package.json`,
-    finish: `${NPX} yarn@1 yarn install --ignore-scripts --silent && rm -r node_modules`,
+    // The lock file of Yarn 1 does not say which Node its libraries need, and it is made with another than the laptop's.
+    finish: `echo 24 >.nvmrc && ${NPX} yarn@1 yarn install --ignore-scripts --silent && rm -r node_modules`,
     check: async () => assertOnlyPagesTravel('astro'),
   },
   angular: {
