@@ -13,10 +13,12 @@ import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { cpuMs, statusMib } from './cpu.ts'
 import { head, row } from './table.ts'
+import { median } from '../harness/median.ts'
 
 const HOSTS = [1, 2]
-const SIZES = [1, 10, 50]
-const ROUNDS = { deploys: 5, crashes: 9 }
+const SIZES = [1, 50]
+const NAMES = Array.from({ length: Math.max(...SIZES) }, (_, index) => `app${index}`)
+const ROUNDS = { deploys: 3, crashes: 9 }
 /** Node shrinks its heap once after about 30 s of rest. */
 const SETTLE_MS = 45_000
 const MEASURE_MS = 30_000
@@ -25,49 +27,62 @@ const GROWTH_ROUNDS = 4
 /** A deploy mostly waits for its worker. */
 const DEPLOYS_AT_ONCE = 5
 
+const CRASH = 'until a crashed replica is out; ms'
+/** The rows that `--check` guards. */
+const GUARDED = [CRASH, "the balancer's agent at rest; % of a core"]
+
 /** Maps the title of a row to its values. */
 type Figures = Map<string, number[]>
 
 export async function applicationsTable(bench: Bench): Promise<void> {
-  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the applications' users must pass it
-  await using fleet = await DeployTier.open(HOSTS)
-  const all = Array.from({ length: Math.max(...SIZES) }, (_, index) => `app${index}`)
-  const hostsFile = join(bench.directory, 'hosts')
-  writeFileSync(
-    hostsFile,
-    all.map(name => `${fleet.tier.ip(1)} ${name}.test www.${name}.test\n`).join(''),
-  )
-  execFileSync('mount', ['--bind', hostsFile, '/etc/hosts']) // only in the benchmark's namespace
+  await using fleet = await openFleet(bench)
   let names: string[] = []
   let first: Figures | undefined
   for (const size of SIZES) {
     bench.note(`${size} applications`)
-    await severalAtOnce(all.slice(names.length, size), name => add(fleet, name))
-    names = all.slice(0, size)
+    await severalAtOnce(NAMES.slice(names.length, size), name => add(fleet, name))
+    names = NAMES.slice(0, size)
     const figures: Figures = new Map([
-      [
-        'a deploy of one, without the watch; s',
-        await repeat(ROUNDS.deploys, () => deploy(fleet, 'app0')),
-      ],
-      [
-        'until a crashed replica is out; ms',
-        await repeat(ROUNDS.crashes, round => crash(fleet, names[round % size] as string)),
-      ],
+      ['a deploy of one; s', await repeat(ROUNDS.deploys, () => deploy(fleet, 'app0'))],
+      [CRASH, await repeat(ROUNDS.crashes, round => crash(fleet, names[round % size] as string))],
       ...(await atRest(fleet)),
       ['from a boot until all serve; s', [await boot(fleet, names)]],
     ])
     first ??= figures
     console.log(head(`${size} applications on two hosts`, 'with one'))
     for (const [title, values] of figures) console.log(row(title, values, first.get(title) ?? [], 1))
+    for (const title of size === 1 ? [] : GUARDED)
+      bench.ratio(
+        `${title.split(';')[0]}: ${size} applications / one`,
+        median(figures.get(title) ?? []) / median(first.get(title) ?? []),
+      )
   }
-  console.log(head("the balancer's agent after many deploys; MiB", ''))
+}
+
+export async function growthTable(bench: Bench): Promise<void> {
+  await using fleet = await openFleet(bench)
+  const sizesMib: number[] = []
+  console.log(head("the balancer's agent; MiB", 'at first'))
   for (let round = 1; round <= GROWTH_ROUNDS; round++) {
-    await severalAtOnce(all, name => deploy(fleet, name))
+    await severalAtOnce(NAMES, name => add(fleet, name))
     await pause(SETTLE_MS)
+    sizesMib.push(statusMib(await agentPid(fleet, 1), 'VmRSS'))
     console.log(
-      row(`${round * all.length} deploys`, [statusMib(await agentPid(fleet, 1), 'VmRSS')], [], 1),
+      row(`after ${round * NAMES.length} deploys`, sizesMib.slice(-1), sizesMib.slice(0, 1), 1),
     )
   }
+}
+
+async function openFleet({ directory }: Bench): Promise<DeployTier> {
+  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the applications' users must pass it
+  const fleet = await DeployTier.open(HOSTS)
+  const hostsFile = join(directory, 'hosts')
+  writeFileSync(
+    hostsFile,
+    NAMES.map(name => `${fleet.tier.ip(1)} ${name}.test www.${name}.test\n`).join(''),
+  )
+  execFileSync('mount', ['--bind', hostsFile, '/etc/hosts']) // only in the benchmark's namespace
+  return fleet
 }
 
 async function add(fleet: DeployTier, name: string): Promise<void> {
@@ -86,7 +101,7 @@ async function add(fleet: DeployTier, name: string): Promise<void> {
 async function deploy(fleet: DeployTier, name: string): Promise<number> {
   fleet.commit(name, String(Date.now()), TINY_APP)
   const startMs = performance.now()
-  const { status, output } = await fleet.muster(name, ['deploy', '--watch-for', '0s'])
+  const { status, output } = await fleet.muster(name, ['deploy'])
   if (status !== 0) throw new Error(output)
   return (performance.now() - startMs) / 1_000
 }

@@ -1,4 +1,4 @@
-/** Measures a balancer with 5,000 endpoints in one pool, behind the real API server of Kubernetes. */
+/** Measures a balancer with 5,000 endpoints in one pool or in fifty, behind the real API server of Kubernetes. */
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,11 +10,12 @@ import type { TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { command } from './haproxy.ts'
-import { CostTier } from './cost-tier.ts'
+import { CostTier, pidsOf } from './cost-tier.ts'
 import { cpuMs, statusMib } from './cpu.ts'
 import { head, row } from './table.ts'
 
 const SLICE_COUNT = 50
+const SLICE_NUMBERS = Array.from({ length: SLICE_COUNT }, (_, slice) => slice)
 /** The controller of Kubernetes fills slices in the same way. */
 const PER_SLICE = 100
 const ENDPOINTS = SLICE_COUNT * PER_SLICE
@@ -29,32 +30,74 @@ const PODS_NET = '10.100.0.0/16'
 const LISTENER = 'global\n nbthread 1\n maxconn 4000\nfrontend pods\n bind :3000\n timeout client 5s\n'
 
 export async function largePoolTable(bench: Bench): Promise<void> {
-  execFileSync(programPath('ip'), ['route', 'replace', 'local', PODS_NET, 'dev', 'lo'])
   await using tier = new CostTier(bench)
+  const cluster = await startCluster(bench, tier)
+  const service = await Service.create(cluster, 'web', SLICE_NUMBERS)
+  bench.note(`a balancer finds ${ENDPOINTS} endpoints`)
+  await measure(bench, service, startBalancer(tier, cluster, 1, ['web']))
+}
+
+/** Each pool has one slice. The peer is a balancer that has only the pool that changes. */
+export async function manyPoolsTable(bench: Bench): Promise<void> {
+  await using tier = new CostTier(bench)
+  const cluster = await startCluster(bench, tier)
+  const service = await Service.create(cluster, 'web', [0])
+  const others = SLICE_NUMBERS.slice(1)
+  for (const slice of others) await Service.create(cluster, `other${slice}`, [slice])
+  const timesWith = async (host: number, pools: readonly string[]) => {
+    bench.note(`${pools.length} pools`)
+    const balancer = startBalancer(tier, cluster, host, pools)
+    await pidsOf(balancer)
+    await pause(IDLE_MS)
+    const times: number[] = []
+    for (let round = 0; round < 4 * CHANGES; round++) {
+      const count = PER_SLICE + 1 - (round % 2) // one is added, and removed again
+      await service.set(0, count, 0)
+      times.push(await untilActive(balancer, count, 1))
+      await pause(BETWEEN_MS)
+    }
+    await balancer.process.end('SIGTERM')
+    return times
+  }
+  const alone = await timesWith(1, ['web'])
+  const among = await timesWith(2, ['web', ...others.map(slice => `other${slice}`)])
+  bench.each('changes', { among, alone })
+  console.log(head(`${ENDPOINTS.toLocaleString('en')} endpoints in ${SLICE_COUNT} pools`, 'one pool'))
+  console.log(row(`one change, ms (n=${alone.length})`, among, alone, 1))
+  bench.ratio(`one change: ${SLICE_COUNT} pools / one`, median(among) / median(alone))
+}
+
+function startCluster(bench: Bench, tier: CostTier): Promise<Kubernetes> {
+  execFileSync(programPath('ip'), ['route', 'replace', 'local', PODS_NET, 'dev', 'lo'])
   writeFileSync(join(bench.directory, 'pods.cfg'), LISTENER)
   tier.spawn([programPath('haproxy'), '-f', join(bench.directory, 'pods.cfg')])
   bench.note('the API server starts')
-  const cluster = await Kubernetes.start(tier, { hasControllers: false })
-  const service = await Service.create(cluster)
-  bench.note(`a balancer finds ${ENDPOINTS} endpoints`)
+  return Kubernetes.start(tier, { hasControllers: false })
+}
+
+function startBalancer(tier: CostTier, cluster: Kubernetes, host: number, names: readonly string[]) {
   const providers = { kubernetes: { kubeconfig: cluster.kubeconfig('admin') } }
   // All checks reach one listener on this machine, so they are rarer than by default.
-  const web = { from: { kubernetes: 'web' }, check: { tcp: true, interval: '10s', timeout: '10s' } }
-  const balancer = tier.balancer({}, { providers }, undefined, { pools: { web } })
-  await measure(bench, service, balancer)
+  const check = { tcp: true, interval: '10s', timeout: '10s' }
+  const pools = Object.fromEntries(names.map(name => [name, { from: { kubernetes: name }, check }]))
+  const frontends = { http: { bind: `${tier.ip(host)}:${tier.ports.site}`, pool: 'web' } }
+  return tier.muster(`lb-${host}`, host, { providers, balancer: { stats: false, frontends, pools } })
+}
+
+/** @returns the ms until so many servers of `web` take requests */
+function untilActive(balancer: TierAgent, count: number, pauseMs = 5): Promise<number> {
+  return timeOf(() =>
+    eventually(
+      () => activeIn(balancer),
+      active => active === count,
+      pauseMs,
+    ),
+  )
 }
 
 async function measure(bench: Bench, service: Service, balancer: TierAgent): Promise<void> {
   const { pid } = balancer.process.identity
-  const untilActive = (count: number, pauseMs = 5) =>
-    timeOf(() =>
-      eventually(
-        () => activeIn(balancer),
-        active => active === count,
-        pauseMs,
-      ),
-    )
-  const startMs = await untilActive(ENDPOINTS, 200)
+  const startMs = await untilActive(balancer, ENDPOINTS, 200)
   bench.note('nothing changes')
   await pause(IDLE_MS)
   const idleBeganMs = cpuMs(pid)
@@ -70,7 +113,9 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
       // The new endpoint is drained, and then removed together with an old one.
       const count = { add: PER_SLICE + 1, drain: PER_SLICE + 1, remove: PER_SLICE - 1 }[kind]
       await service.set(slice, count, kind === 'drain' ? 1 : 0)
-      times[kind].push(await untilActive(ENDPOINTS - slice + { add: 1, drain: 0, remove: -1 }[kind]))
+      times[kind].push(
+        await untilActive(balancer, ENDPOINTS - slice + { add: 1, drain: 0, remove: -1 }[kind]),
+      )
       await pause(BETWEEN_MS)
     }
   const perChangeMs = (cpuMs(pid) - changesBeganMs) / (3 * CHANGES)
@@ -78,7 +123,7 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
 
   bench.note('all slices change')
   for (let slice = 0; slice < SLICE_COUNT; slice++) await service.set(slice, PER_SLICE, 10)
-  const burstMs = await untilActive(ENDPOINTS - 10 * SLICE_COUNT)
+  const burstMs = await untilActive(balancer, ENDPOINTS - 10 * SLICE_COUNT)
   const statusMs = await timeOf(() => balancer.status())
   const check = ['-c', '-q', '-f', join(balancer.directory, 's/haproxy.cfg')]
   const checkMs: number[] = []
@@ -111,11 +156,11 @@ class Service {
     this.#cluster = cluster
   }
 
-  static async create(cluster: Kubernetes): Promise<Service> {
-    await cluster.ask('POST', SERVICES, { metadata: { name: 'web' }, spec: { ports: [{ port: 80 }] } })
-    for (let slice = 0; slice < SLICE_COUNT; slice++)
+  static async create(cluster: Kubernetes, name: string, slices: readonly number[]): Promise<Service> {
+    await cluster.ask('POST', SERVICES, { metadata: { name }, spec: { ports: [{ port: 80 }] } })
+    for (const slice of slices)
       await cluster.ask('POST', SLICES, {
-        metadata: { name: `web-${slice}`, labels: { 'kubernetes.io/service-name': 'web' } },
+        metadata: { name: `web-${slice}`, labels: { 'kubernetes.io/service-name': name } },
         addressType: 'IPv4',
         ports: [{ port: 3000 }],
         endpoints: endpointsOf(slice, PER_SLICE, 0),

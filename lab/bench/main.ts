@@ -13,28 +13,29 @@ import { downloadNextApp } from '../harness/next-app.ts'
 import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
 import { addressTable } from './address.ts'
-import { applicationsTable } from './applications.ts'
+import { applicationsTable, growthTable } from './applications.ts'
 import { backupTable } from './backup.ts'
 import type { Table } from './bench.ts'
 import { cutTable } from './cut.ts'
-import { deployTable } from './deploy.ts'
+import { deployTable, nextjsTable } from './deploy.ts'
 import { enclosed } from './enclosure.ts'
 import { healTable } from './heal.ts'
 import { idleTable, packagedNode } from './idle.ts'
 import { overloadTable } from './overload.ts'
-import { largePoolTable } from './large-pool.ts'
+import { largePoolTable, manyPoolsTable } from './large-pool.ts'
 import { proverTable } from './prover.ts'
 import { registriesTable } from './registries.ts'
 import { memoryTable } from './memory.ts'
 import { type Ratios, record, regressions } from './ratios.ts'
 import { requestTable } from './request.ts'
 import { sitesTable } from './sites.ts'
+import { rulesTable } from './rules.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** Some minutes more than it takes on two CPUs, without the table `memory`. */
-const DEADLINE_S = 6_500
+const DEADLINE_S = 7_500
 /** The tables that have recorded ratios. */
-const CHECKED = ['request', 'sites', 'memory', 'large-pool']
+const CHECKED = ['request', 'sites', 'memory', 'large-pool', 'applications']
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
@@ -56,23 +57,27 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     table: registriesTable,
   },
   deploy: {
-    what: 'a changed line on two hosts, beside Capistrano; Next.js on three',
+    what: 'a changed line on two hosts, with a worker and without one',
     table: deployTable,
   },
+  nextjs: { what: 'the builds and the bytes of Next.js on three hosts', table: nextjsTable },
   applications: {
-    what: '1, 10 and 50 applications on two hosts: a deploy, a crash, rest, a boot',
+    what: '1 and 50 applications on two hosts: a deploy, a crash, rest, a boot',
     table: applicationsTable,
   },
+  growth: { what: "the agent's memory after 50 to 200 deploys", table: growthTable },
   backup: { what: 'a backup and a restore, beside the bare dump and restic', table: backupTable },
   idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
     table: largePoolTable,
   },
+  'many-pools': { what: 'one change among 50 pools, beside that pool alone', table: manyPoolsTable },
   request: {
     what: 'CPU time for a request, beside plain HAProxy, Traefik and Caddy',
     table: requestTable,
   },
+  rules: { what: 'the share of each group of rules in a GET', table: rulesTable },
   sites: { what: "CPU time of a balancer's agent with 30 sites", table: sitesTable },
   memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
@@ -179,7 +184,7 @@ if ('text' in options) {
   else if (options.record) record(ratios)
 } else {
   packagedNode() // downloads it: the enclosure has no network
-  if (options.tables.includes('deploy')) downloadNextApp()
+  if (options.tables.includes('nextjs')) downloadNextApp()
   const self = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]
   process.exitCode = await enclosed(self, INSIDE, DEADLINE_S + 70 * options.minutes)
 }

@@ -23,7 +23,7 @@ export async function wrk(
   directory: string,
   { url, method, seconds, perSecond }: WrkLoad,
 ): Promise<number> {
-  const script = join(directory, `${method}.lua`)
+  const script = join(directory, `${method}-${new URL(url).host}.lua`)
   const lines = [
     ...(method === 'POST' ? ['wrk.method = "POST"', 'wrk.body = "x=1"'] : []),
     ...(perSecond
