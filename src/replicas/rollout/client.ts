@@ -58,11 +58,13 @@ const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'rollout
  * meanwhile, because the replacement does not depend on this call.
  * @param signal ends the wait early. The result then has the state `running`
  * @param onProgress is called with each new progress message
+ * @param isHalfEnough true: a worker is `done` after the first half of its trial
  */
 export async function waitForRollout(
   target: DeployTarget,
   signal: AbortSignal,
   onProgress: (sentence: string) => void = () => undefined,
+  isHalfEnough = false,
 ): Promise<RolloutOutcome> {
   const { clock } = target
   const { share, minMs, maxMs } = ROLLOUT_POLL
@@ -73,6 +75,7 @@ export async function waitForRollout(
     const report = await rolloutOrSilence(target, signal)
     if (!WAITING.includes(report.why.code)) deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
     if (signal.aborted || report.state !== 'running') return report
+    if (isHalfEnough && report.why.code === 'rollout-running') return { ...report, state: 'done' }
     if (clock.nowMs() > deadlineMs) return { ...report, state: 'stuck' }
     if (report.sentence !== last) onProgress(report.sentence)
     last = report.sentence

@@ -141,14 +141,18 @@ export class ReleaseDeploy {
     await this.#advance(this.#hosts, 'prepared')
     await this.#migrate()
     await this.#beginJudgement()
+    let trials: Promise<unknown> | undefined
     for (const { hosts, stage } of this.#groups()) {
       const seenBefore = this.#seenRunning.size
       await this.#advance(hosts, stage)
+      if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#endTrials(host)))
       await this.#judgement?.askDomains()
       // Workers are watched together with the servers, if any have changed.
       const isWatched = stage === 'servers' || this.#hosts.every(host => !changedOn(host, 'servers')[0])
       if (this.#seenRunning.size > seenBefore && isWatched) await this.#watch(hosts)
     }
+    await trials
+    this.#signal.throwIfAborted()
     for (const host of this.#hosts)
       for (const { name } of this.#trialsOn(host))
         if (!this.#seenRunning.has(name))
@@ -166,6 +170,12 @@ export class ReleaseDeploy {
     await this.#reach(own, 'complete', undefined, Number.POSITIVE_INFINITY)
   }
 
+  /** Waits for the second half of the trials of a host's workers. A failure ends the deploy at once. */
+  async #endTrials(host: Host): Promise<void> {
+    await this.#waitFor(host, this.#trialsOn(host, 'all'), { isHalfEnough: false })
+    if (host.loss.signal.aborted) this.#fail(`${host.node}: ${silenceOf(host)}`)
+  }
+
   async #open(host: Host): Promise<void> {
     this.#signal.throwIfAborted()
     const { services, domains = [] } = await this.#reach(host, 'open', host.signal).catch(
@@ -179,7 +189,7 @@ export class ReleaseDeploy {
 
   /**
    * Returns the hosts in the order of their switch. The trials of workers come first, so that no visitor sees a
-   * release whose worker crashes. A rollback has run before, and its servers are urgent. The servers of
+   * release whose worker crashes at its start. A rollback has run before, and its servers are urgent. The servers of
    * the first host switch alone, unless no old ones run. A renamed server with data ends at its switch, so its
    * host and the balancers, which move its domains, switch together and first.
    */
@@ -332,14 +342,23 @@ export class ReleaseDeploy {
   }
 
   /** Waits until services work on a host. A failure ends the deploy. */
-  async #waitFor(host: Host, services: Host['services'], { reports = false } = {}): Promise<void> {
+  async #waitFor(
+    host: Host,
+    services: Host['services'],
+    { reports = false, isHalfEnough = true } = {},
+  ): Promise<void> {
     const { record } = this.#deps
     const { node, signal } = host
     const waitForOne = async ({ name }: Host['services'][number]) => {
       const onProgress = (sentence: string) =>
         reports &&
         record.add({ code: 'host-progress', node, sentence: `${shortNameOf(name)}: ${sentence}` })
-      let outcome = await waitForRollout(this.#target(host, name), signal, onProgress).catch(
+      let outcome = await waitForRollout(
+        this.#target(host, name),
+        signal,
+        onProgress,
+        isHalfEnough,
+      ).catch(
         (failure: unknown): RolloutOutcome => ({
           ...outcomeOf(name),
           state: 'failed',

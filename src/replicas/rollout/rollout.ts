@@ -70,7 +70,10 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   // Nothing tells when that is over, so a trial lasts as long as the restart policy calls a run short.
   const hasNoCheck = readinessOf(spec) === undefined && !saysWhenReady(spec)
   const startupMs = hasNoCheck && deps.isTried ? spec.restart.stable : STARTUP_MS
-  const isNew = spec.port === undefined && deps.clock.wallMs() - since < startupMs
+  const forMs = deps.clock.wallMs() - since
+  const isNew = spec.port === undefined && forMs < startupMs
+  if (state === 'ready' && isNew && hasNoCheck && deps.isTried && 2 * forMs >= startupMs)
+    return report({ code: 'rollout-running', forMs: startupMs / 2 })
   if (state !== 'ready' || isNew) {
     const problem = reason?.code === 'probe-failed' ? reason.problem : reason && toSentence(reason)
     const also = reason?.code === 'probe-failed' ? reason.also : undefined
