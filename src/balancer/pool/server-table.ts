@@ -48,6 +48,8 @@ export class ServerTable {
   disabledAt: ((server: WantedServer) => string | undefined) | undefined
   /** Tells whether the pool's `allow_servers` has the server. No other server enters the table, or stays in it. */
   isAllowed: (server: WantedServer) => boolean = () => true
+  /** The pools with news since the last decision about all pools, and those whose decision waits for a time. */
+  readonly changedPools = new Set<string>()
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
   /** The keys of the servers adopted from a former agent that no member or list has claimed yet. */
@@ -69,12 +71,14 @@ export class ServerTable {
     return this.#servers.get(key)
   }
 
-  all(): Server[] {
-    return [...this.#servers.values()]
+  /** @param pools default: all. The same holds for the methods below */
+  all(pools?: ReadonlySet<string>): Server[] {
+    const all = [...this.#servers.values()]
+    return pools === undefined ? all : all.filter(({ wanted }) => pools.has(wanted.pool))
   }
 
-  snapshot(): Readonly<Server>[] {
-    return this.all().map(server => ({ ...server }))
+  snapshot(pools?: ReadonlySet<string>): Readonly<Server>[] {
+    return this.all(pools).map(server => ({ ...server }))
   }
 
   /**
@@ -116,11 +120,16 @@ export class ServerTable {
    * Updates the table to the state of the servers in HAProxy.
    * @returns servers that should be in traffic, and whose checks have begun to fail or to pass
    */
-  observe(find: (server: Server) => ObservedServer | undefined, nowMs: number): Server[] {
+  observe(
+    find: (server: Server) => ObservedServer | undefined,
+    nowMs: number,
+    pools?: ReadonlySet<string>,
+  ): Server[] {
     const changed: Server[] = []
     const failed: Server[] = []
-    const inTraffic = this.#count(isInTraffic)
-    for (const server of this.#servers.values()) {
+    const all = this.all(pools)
+    const inTraffic = countByPool(all, isInTraffic)
+    for (const server of all) {
       const before = server.observed
       const now = find(server)
       const isDown = now?.isUp === false && now.admin !== 'maint' // in maintenance, `isUp` is false
@@ -151,27 +160,33 @@ export class ServerTable {
     return changed
   }
 
-  decide(context: Pick<DecisionContext, 'nowMs' | 'joinedAtMs' | 'drainTimeoutMs'>): Decided {
+  decide(
+    context: Pick<DecisionContext, 'nowMs' | 'joinedAtMs' | 'drainTimeoutMs'>,
+    pools?: ReadonlySet<string>,
+  ): Decided {
     const { nowMs, joinedAtMs, drainTimeoutMs } = context
+    if (pools === undefined) this.changedPools.clear()
+    const all = this.all(pools)
+    const count = (matches: (server: Server) => boolean) => countByPool(all, matches)
     const owners = this.#aliveOwners()
-    const membersWithNewServers = this.#membersWithNewServers()
-    const serving = this.#count(isServing)
-    const staying = this.#count(
+    const membersWithNewServers = membersWithNewServersIn(all)
+    const serving = count(isServing)
+    const staying = count(
       server =>
         isServing(server) && server.liveness !== 'unlisted' && server.wanted.state !== 'draining',
     )
-    const announced = this.#count(server => isServing(server) && server.liveness === 'alive')
-    const current = this.#count(
+    const announced = count(server => isServing(server) && server.liveness === 'alive')
+    const current = count(
       server => isServing(server) && !isLastResort(server.wanted) && server.wanted.state !== 'draining',
     )
-    const unbroken = this.#count(
+    const unbroken = count(
       server => isServing(server) && !this.#isDoubted(server) && server.wanted.state !== 'draining',
     )
-    const sizes = this.#count(server => server.wanted.state !== 'draining')
-    const ejectionsLeftByPool = this.#ejectionsMax()
+    const sizes = count(server => server.wanted.state !== 'draining')
+    const ejectionsLeftByPool = ejectionsMaxOf(all)
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
-    for (const server of this.#servers.values()) {
+    for (const server of all) {
       const { pool, name } = server.wanted
       const wasServing = isServing(server)
       const owner = owners.get(server.endpoint)
@@ -204,6 +219,7 @@ export class ServerTable {
       server.drainingSinceMs =
         decision.isLeaving === true ? (server.drainingSinceMs ?? nowMs) : undefined
       recheckAtMs = Math.min(recheckAtMs, decision.recheckAtMs ?? recheckAtMs)
+      if (decision.recheckAtMs !== undefined) this.changedPools.add(pool)
       if (decision.isRemoved === true) removed.push(server)
       // For the decisions about the next servers, this one no longer counts as serving.
       if (wasServing && decision.targetState !== 'ready') add(serving, pool, -1)
@@ -212,8 +228,8 @@ export class ServerTable {
       this.#servers.delete(key)
       this.outlierDetection.outliersOf(wanted.pool)?.forget(key)
     }
-    this.outlierDetection.setWeights(this.all())
-    return { servers: this.snapshot(), removed, recheckAtMs }
+    this.outlierDetection.setWeights(this.all(pools))
+    return { servers: this.snapshot(pools), removed, recheckAtMs }
   }
 
   /** Tells whether a server needs probes: it has not passed one yet, has failed, or is readmitted. */
@@ -228,6 +244,7 @@ export class ServerTable {
   recordProbe(key: string, isGood: boolean): boolean {
     const server = this.#servers.get(key)
     if (server === undefined) return false
+    this.changedPools.add(server.wanted.pool)
     const before = { ...server }
     server.failedProbes = isGood ? 0 : before.failedProbes + 1
     server.isProven ||= isGood
@@ -255,10 +272,12 @@ export class ServerTable {
     // Gossip can be a recording. So a member comes, or comes back, only when it has answered a ping.
     const isUnconfirmed = wanted.agent === 'silent' || wanted.agent === 'gone'
     if (server === undefined) {
-      if (!FINAL_LIVENESS.has(wanted.liveness) && !isUnconfirmed && this.isAllowed(wanted))
-        this.#servers.set(key, newServer(wanted, nowMs))
+      if (FINAL_LIVENESS.has(wanted.liveness) || isUnconfirmed || !this.isAllowed(wanted)) return
+      this.#servers.set(key, newServer(wanted, nowMs))
+      this.changedPools.add(wanted.pool)
       return
     }
+    if (!isSameAnnouncement(server.wanted, wanted)) this.changedPools.add(wanted.pool)
     const staysFailed = server.liveness === 'failed' && wanted.liveness === 'alive' && isUnconfirmed
     const liveness = staysFailed ? 'failed' : wanted.liveness
     const isAgentThere = liveness === 'alive' ? wanted.agent !== 'gone' : wanted.agent === 'answers'
@@ -285,7 +304,9 @@ export class ServerTable {
     const wasReady =
       server.liveness === 'alive' && server.wanted.state === 'ready' && isInTraffic(server)
     if (liveness === 'withdrawn' && wasReady) this.outlierDetection.recordFailure(server.key, nowMs)
-    if (server.liveness !== liveness) server.livenessSinceMs = nowMs
+    if (server.liveness === liveness) return
+    this.changedPools.add(server.wanted.pool)
+    server.livenessSinceMs = nowMs
     server.liveness = liveness
   }
 
@@ -316,25 +337,25 @@ export class ServerTable {
     const alive = this.all().filter(({ liveness, wanted }) => liveness === 'alive' && !isListed(wanted))
     return new Map(alive.map(({ endpoint, wanted }) => [endpoint, wanted.name]))
   }
+}
 
-  /** Returns the `poolMemberKey` of each server that will take traffic soon. */
-  #membersWithNewServers(): Set<string> {
-    const isNew = (server: Server) =>
-      !isServing(server) && server.liveness === 'alive' && server.wanted.state !== 'draining'
-    return new Set(this.all().filter(isNew).map(poolMemberKey))
-  }
+/** Returns the `poolMemberKey` of each server that will take traffic soon. */
+function membersWithNewServersIn(servers: readonly Server[]): Set<string> {
+  const isNew = (server: Server) =>
+    !isServing(server) && server.liveness === 'alive' && server.wanted.state !== 'draining'
+  return new Set(servers.filter(isNew).map(poolMemberKey))
+}
 
-  /** Returns how many flapping servers of each pool may be ejected at once: a third, at least one. */
-  #ejectionsMax(): Map<string, number> {
-    const sizes = [...this.#count(() => true)]
-    return new Map(sizes.map(([pool, size]) => [pool, Math.max(1, Math.floor(size / 3))]))
-  }
+/** Returns how many flapping servers of each pool may be ejected at once: a third, at least one. */
+function ejectionsMaxOf(servers: readonly Server[]): Map<string, number> {
+  const sizes = [...countByPool(servers, () => true)]
+  return new Map(sizes.map(([pool, size]) => [pool, Math.max(1, Math.floor(size / 3))]))
+}
 
-  #count(matches: (server: Server) => boolean): Map<string, number> {
-    const counts = new Map<string, number>()
-    for (const server of this.#servers.values()) if (matches(server)) add(counts, server.wanted.pool, 1)
-    return counts
-  }
+function countByPool(servers: readonly Server[], matches: (server: Server) => boolean) {
+  const counts = new Map<string, number>()
+  for (const server of servers) if (matches(server)) add(counts, server.wanted.pool, 1)
+  return counts
 }
 
 /**
@@ -350,6 +371,16 @@ function ownerOf(
   if (first.liveness === 'alive' && second.liveness !== 'alive') return first
   if (first.liveness !== 'alive' && second.liveness === 'alive') return second
   return previousOwner === second.name ? second : first
+}
+
+/** Compares the fields that move traffic. */
+function isSameAnnouncement(a: WantedServer, b: WantedServer): boolean {
+  return (
+    a.state === b.state &&
+    a.weight === b.weight &&
+    a.agent === b.agent &&
+    isLastResort(a) === isLastResort(b)
+  )
 }
 
 function forgetDeath(server: Server): void {

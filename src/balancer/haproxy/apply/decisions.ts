@@ -178,6 +178,7 @@ export class Decisions {
     const reports = table.outlierDetection.reports(this.#layout.inOwnPools(table.all()))
     const hasNews = !isDeepStrictEqual(reports, this.detections)
     this.#isStale ||= hasNews
+    if (hasNews) for (const { pool } of [...reports, ...this.detections]) table.changedPools.add(pool)
     return hasNews
   }
 
@@ -197,12 +198,13 @@ export class Decisions {
   }
 
   /**
-   * Updates the table from HAProxy's servers, and decides about all servers.
+   * Updates the table from HAProxy's servers, and decides about the servers.
+   * @param pools default: all
    * @returns undefined as long as it is unknown which servers belong to members
    */
-  decide(observed: ObservedServers): Decided | undefined {
+  decide(observed: ObservedServers, pools?: ReadonlySet<string>): Decided | undefined {
     this.#isStale = false
-    this.#observe(observed)
+    this.#observe(observed, pools)
     if (this.#areMembersUnknown) {
       const needsMembers = Object.keys(this.#layout.config.pools).some(
         pool => !this.table.isFullyListed(pool),
@@ -211,17 +213,17 @@ export class Decisions {
       this.#areMembersUnknown = false
       for (const server of this.table.all()) server.isProven ||= isServing(server) // needs no probe
     }
-    return this.decideWithoutObserving()
+    return this.decideWithoutObserving(pools)
   }
 
-  decideWithoutObserving(): Decided {
+  decideWithoutObserving(pools?: ReadonlySet<string>): Decided {
     const { clock, log } = this.#deps
     const times = {
       nowMs: clock.nowMs(),
       joinedAtMs: this.joinedAtMs,
       drainTimeoutMs: DRAIN_TIMEOUT_MS,
     }
-    const decided = this.table.decide(times)
+    const decided = this.table.decide(times, pools)
     for (const { wanted, decision } of this.#layout.inOwnPools(decided.removed))
       log.info({ pool: wanted.pool, server: wanted.name, reason: decision.reason }, 'server taken out')
     for (const server of decided.removed) {
@@ -229,7 +231,7 @@ export class Decisions {
       if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
     }
     this.#layout.assignSlots(decided.servers)
-    this.#reportDetections(this.#layout.inOwnPools(decided.servers))
+    this.#reportDetections(this.#layout.inOwnPools(decided.servers), pools)
     this.#updateProbes()
     return { ...decided, removed: [...this.#removed.values()] } // with those of earlier decisions
   }
@@ -279,11 +281,11 @@ export class Decisions {
     for (const prober of [this.#prober, this.#livenessProber]) prober.setTargets(new Map())
   }
 
-  #observe(observed: ObservedServers): void {
+  #observe(observed: ObservedServers, pools?: ReadonlySet<string>): void {
     const nowMs = this.#deps.clock.nowMs()
-    this.#endpointsByServer.clear()
-    this.backupKeys.clear()
-    for (const server of this.table.observe(this.#serverFinder(observed), nowMs))
+    if (pools === undefined)
+      for (const found of [this.#endpointsByServer, this.backupKeys]) found.clear()
+    for (const server of this.table.observe(this.#serverFinder(observed), nowMs, pools))
       if (this.#layout.hasPool(server.wanted.pool)) this.checkListeners.notify(checkChangeOf(server))
   }
 
@@ -350,8 +352,12 @@ export class Decisions {
     }
   }
 
-  #reportDetections(servers: readonly Readonly<Server>[]): void {
-    const acting = this.table.outlierDetection.reports(servers)
+  #reportDetections(servers: readonly Readonly<Server>[], pools?: ReadonlySet<string>): void {
+    const isDecided = ({ pool }: Detection) => pools?.has(pool) !== false
+    const acting = [
+      ...this.detections.filter(detection => !isDecided(detection)),
+      ...this.table.outlierDetection.reports(servers).filter(isDecided),
+    ]
     const changes = detectionChanges(this.detections, acting)
     this.detections = acting
     for (const change of changes) {

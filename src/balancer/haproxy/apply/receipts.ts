@@ -114,13 +114,27 @@ export class ReceiptLog {
     this.#postponed = []
   }
 
+  /** True if the receipts so far have told the state of all these servers. */
+  hasTold({ servers }: Pick<Change, 'servers'>): boolean {
+    return changesBetween(this.#serversBefore, servers).length === 0
+  }
+
+  /** @param change its `pools` are those that it covers. Default: all */
   issue(
     { actor, causes }: Author,
     { method, reasons = [], commands = [] }: Pick<Receipt, 'method'> & Partial<Receipt>,
-    change: Pick<Change, 'servers' | 'removed'> = { servers: this.#serversBefore, removed: [] },
+    change: Pick<Change, 'servers' | 'removed'> & { readonly pools?: ReadonlySet<string> } = {
+      servers: this.#serversBefore,
+      removed: [],
+    },
     startedAtMs = this.#clock.nowMs(),
   ): Receipt {
-    const changes = changesBetween(this.#serversBefore, change.servers, change.removed)
+    const isCovered = ({ wanted }: Readonly<Server>) => change.pools?.has(wanted.pool) !== false
+    const changes = changesBetween(
+      this.#serversBefore.filter(isCovered),
+      change.servers,
+      change.removed,
+    )
     const postponed = method === 'reload' ? this.#postponed : []
     // If no server has changed, the causes of the last decision have not led to this receipt.
     const causesOfChanges = changes.length === 0 ? [] : this.causesOfDecision
@@ -134,7 +148,10 @@ export class ReceiptLog {
       tookMs: this.#clock.nowMs() - startedAtMs,
       changes,
     }
-    this.#serversBefore = change.servers
+    this.#serversBefore = [
+      ...this.#serversBefore.filter(server => !isCovered(server)),
+      ...change.servers,
+    ]
     if (method === 'reload') this.clearPostponed()
     this.forgetCausesOfDecision()
     this.#onReceipt(receipt)

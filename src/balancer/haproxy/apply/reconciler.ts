@@ -3,6 +3,7 @@ import {
   type Decided,
   type MemberStates,
   type ObservedServer,
+  poolOf,
   toTemplateServer,
   type WantedServer,
 } from '../../pool/index.ts'
@@ -17,7 +18,7 @@ import {
 } from '../config/errors.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { affinityCommands } from '../file/affinity.ts'
-import type { Structure } from '../file/config-structure.ts'
+import { nameIn, type Structure } from '../file/config-structure.ts'
 import { structuralDifferences } from '../file/structural-differences.ts'
 import {
   type Change,
@@ -28,6 +29,7 @@ import {
   linesOf,
   type Observation,
   planFor,
+  planForSlots,
   planWithoutReload,
 } from '../plan/change.ts'
 import type { CompiledConfig, Layout } from '../plan/layout.ts'
@@ -92,6 +94,8 @@ const NEVER = Number.POSITIVE_INFINITY
  * follow-up pass sends more commands.
  */
 const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
+/** The shortest pause between two full passes, on a balancer with at least so many pools (docs/decisions/0079). */
+const FULL_PASS = { pauseMs: 900, poolsMin: 4 }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
@@ -143,6 +147,10 @@ export class Reconciler {
   #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
   /** True if the last pass has found another program installed than HAProxy runs. */
   #hasNewProgram = false
+  /** Until this time, a pass covers only the pools that have changed. In ms of the clock. */
+  #nextFullPassMs = Number.NEGATIVE_INFINITY
+  /** True if such a pass has sent commands that HAProxy's file lacks. */
+  #isFileBehind = false
   #followUps = 0
   #lastReloadMs = Number.NEGATIVE_INFINITY
   #nextReloadForUnknownReplyMs = Number.NEGATIVE_INFINITY
@@ -233,6 +241,53 @@ export class Reconciler {
    * @throws if the pass fails. Sent commands stay active. The next pass does the rest
    */
   async run(signal: AbortSignal): Promise<number> {
+    const { clock } = this.#deps
+    const [countBefore, fullPassMs] = [this.commandCount, this.#nextFullPassMs]
+    this.#nextFullPassMs = Number.NEGATIVE_INFINITY // if this pass fails
+    const ofPools = clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
+    if (ofPools !== undefined) this.#nextFullPassMs = fullPassMs
+    const nextPassMs =
+      ofPools === undefined ? await this.#runForAll(signal) : Math.min(ofPools, fullPassMs)
+    this.#followUps = this.commandCount > countBefore ? this.#followUps + 1 : 0
+    if (this.#followUps === 0) return nextPassMs
+    this.#isAllApplied = false
+    return Math.min(nextPassMs, clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps - 1))
+  }
+
+  /** Only sends commands. The file, a reload and each drift are left to a full pass. @returns undefined if one must run now */
+  async #runForChangedPools(): Promise<number | undefined> {
+    const { control, clock } = this.#deps
+    const { decisions, layout } = this
+    const pools = new Set([...decisions.table.changedPools, ...[...this.#commanded].map(poolOf)])
+    if (2 * pools.size > Object.keys(layout.config.pools).length) return undefined
+    const titles = new Set([...pools].flatMap(pool => [`backend ${pool}`, `backend ${pool}.unsafe`]))
+    const loaded = control.loaded.filter(({ title }) => titles.has(title))
+    const backends = loaded.map(({ title }) => nameIn(title))
+    const observed = { loaded, ...(await control.observe(decisions.needsStatistics, backends)) }
+    const isForeign = (key: string) =>
+      !this.#commanded.has(key) && wasSet(key, this.#lastObserved, observed)
+    if (
+      observed.workerPid !== this.#lastObserved?.workerPid ||
+      [...observed.servers.keys()].some(isForeign)
+    )
+      return undefined
+    await this.#sendLimits({ workerPid: observed.workerPid, loaded: control.loaded })
+    const decided = this.#decide(observed, pools)
+    if (decided === undefined) return undefined
+    await this.#renewAffinity()
+    const plan = planForSlots(observed, decided, layout)
+    if (plan.kind === 'nothing') return decided.recheckAtMs
+    const startedAtMs = clock.nowMs()
+    this.#lastCompleted = undefined
+    this.#isFileBehind = true
+    await this.#send(commandsOf(plan))
+    const author = { actor: 'muster', causes: this.#receipts.causesOfDecision }
+    const change = { ...decided, servers: layout.inOwnPools(decided.servers), pools }
+    this.#receipts.issue(author, { method: 'runtime', commands: linesOf(plan) }, change, startedAtMs)
+    return decided.recheckAtMs
+  }
+
+  async #runForAll(signal: AbortSignal): Promise<number> {
     const observed = await this.#observe()
     const previous = this.#lastObserved
     const commanded = this.#commanded
@@ -241,7 +296,10 @@ export class Reconciler {
     await this.#sendLimits(observed)
     this.#hasNewProgram = await this.#deps.control.hasNewProgram()
     const isDue = this.decisions.isDue || this.#hasNewProgram
-    if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) return NEVER
+    if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) {
+      this.#postponeFullPass()
+      return NEVER
+    }
     const decided = this.#decide(observed)
     if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
     if (observed.workerPid !== undefined) await this.#renewAffinity() // before a new server makes its first page
@@ -251,23 +309,26 @@ export class Reconciler {
       this.layout,
       this.#hasNewProgram ? [NEW_PROGRAM.what] : [],
     )
-    const countBefore = this.commandCount
     const postponedUntilMs = await this.#apply(planned, observed, previous, commanded, signal)
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
-    const hasSent = this.commandCount > countBefore
-    this.#isAllApplied = !hasSent && nextPassMs === NEVER && this.problem === undefined
-    const followUpAtMs = hasSent
-      ? this.#deps.clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps)
-      : NEVER
-    this.#followUps = hasSent ? this.#followUps + 1 : 0
-    return Math.min(nextPassMs, followUpAtMs)
+    const isComplete = postponedUntilMs === NEVER && this.problem === undefined
+    this.#isAllApplied = isComplete && nextPassMs === NEVER
+    if (isComplete) this.#postponeFullPass()
+    return nextPassMs
+  }
+
+  /** In another template, any line can depend on any server. */
+  #postponeFullPass(): void {
+    const { template, drift, pools } = this.layout.config
+    if (template === 'slots' && drift !== 'adopt' && Object.keys(pools).length >= FULL_PASS.poolsMin)
+      this.#nextFullPassMs = this.#deps.clock.nowMs() + FULL_PASS.pauseMs
   }
 
   /**
    * Sends the servers' new `maxconn` to HAProxy. These limits change each second, so they get no
    * receipts.
    */
-  async #sendLimits({ workerPid, loaded }: Observation): Promise<void> {
+  async #sendLimits({ workerPid, loaded }: Pick<Observation, 'workerPid' | 'loaded'>): Promise<void> {
     const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
     await this.#deps.control.send(commands).catch((failure: unknown) => {
       this.limits.forgetSent()
@@ -300,11 +361,14 @@ export class Reconciler {
   }
 
   /**
-   * Decides about all servers. @returns undefined while it is unknown which servers belong to members
+   * Decides about the servers. @returns undefined while it is unknown which servers belong to members
    */
-  #decide(observed: Observation): Decided | undefined {
+  #decide(
+    observed: Pick<Observation, 'servers' | 'loaded'>,
+    pools?: ReadonlySet<string>,
+  ): Decided | undefined {
     this.#isAllApplied = false
-    const decided = this.decisions.decide(observed)
+    const decided = this.decisions.decide(observed, pools)
     if (decided === undefined) {
       this.problem = OWN_SERVERS_UNKNOWN
       return undefined
@@ -416,7 +480,8 @@ export class Reconciler {
     const { plan, wanted } = change
     if (plan.kind === 'reload') return this.#reload(job, plan)
     const startedAtMs = this.#deps.clock.nowMs()
-    const isFileChanged = this.#changesFile(change, observed)
+    const hasReceipt = this.#isFileBehind && this.#receipts.hasTold(change)
+    const isFileChanged = !hasReceipt && this.#changesFile(change, observed)
     await this.#send(commandsOf(plan)) // at once, because some servers may be about to stop
     const problem = await this.#writeFile(change.file)
     this.#deps.control.setLoaded(wanted.config)
@@ -479,6 +544,7 @@ export class Reconciler {
 
   #markCompleted({ text, servers }: Change): void {
     this.#lastCompleted = { text, servers }
+    this.#isFileBehind = false
     this.decisions.forgetRemoved()
   }
 
@@ -633,6 +699,7 @@ export class Reconciler {
   }
 
   async #planConfig(config: CompiledConfig, isDown: boolean, reloadReasons: readonly string[] = []) {
+    this.#nextFullPassMs = Number.NEGATIVE_INFINITY // this decision forgets which pools have changed
     const observed = isDown
       ? { ...NO_HAPROXY, file: await this.#deps.control.readFile() }
       : await this.#observe(true)
@@ -649,6 +716,7 @@ export class Reconciler {
     this.layout = layout
     this.#refused = undefined
     this.#lastCompleted = undefined
+    this.#isFileBehind = false
     this.decisions.setLayout(layout)
   }
 }
@@ -661,7 +729,11 @@ const NO_HAPROXY: Omit<Observation, 'file'> = {
 }
 
 /** True if a server has got another administrative state or weight between two observations. */
-function wasSet(key: string, before: Observation | undefined, now: Observation): boolean {
+function wasSet(
+  key: string,
+  before: Observation | undefined,
+  now: Pick<Observation, 'servers'>,
+): boolean {
   const [old, server] = [before?.servers.get(key), now.servers.get(key)]
   if (old === undefined || server === undefined) return false
   return old.admin !== server.admin || old.weight !== server.weight

@@ -15,11 +15,12 @@ import { markCommand, type PoolMark } from '../file/lua.ts'
 import { mapEntriesIn } from '../file/name-maps.ts'
 import {
   assertSuccess,
-  type RuntimeCommand,
   commandLine,
   numberIn,
   parseServersState,
   payloadOf,
+  type RuntimeCommand,
+  withoutAges,
 } from '../runtime/commands.ts'
 import { addStatistics, showStatisticsOf } from '../runtime/statistics.ts'
 import {
@@ -48,6 +49,7 @@ import { type RuntimeSession, withSession } from './runtime-socket.ts'
 import { renewShares, type Share, usedShares } from './shares.ts'
 import { assertBindable } from './test-bind.ts'
 
+const SHOW_STATES = 'show servers state'
 const TIMEOUT_MS = 2_000
 /** The pause between attempts to recreate the master socket. Each attempt reads all of /proc. */
 const RECREATE_SPACING_MS = 3_000
@@ -79,7 +81,10 @@ export class HaproxyControl {
   #stampOnDisk: string | undefined
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: Structure | undefined
-  #lastServers: ReadonlyMap<string, ObservedServer> | undefined
+  /** The last response about all servers, and its meaning. */
+  #lastStates:
+    | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
+    | undefined
   /** The `programId` of the program that the worker runs. Empty if that file is gone. */
   #programId: string | undefined
   /** The entries that were last copied from HAProxy's file to the map files. */
@@ -131,25 +136,37 @@ export class HaproxyControl {
    * Asks the worker for its servers. If somebody else has reloaded or restarted HAProxy, also finds out
    * what the new worker has loaded.
    * @param withStatistics the IP addresses of the servers whose `sessions` are needed, too
+   * @param backends default: all
    * @throws RuntimeSocketError
    */
   async observe(
     withStatistics: ReadonlySet<string> = new Set(),
+    backends?: readonly string[],
   ): Promise<{ readonly workerPid: number; readonly servers: ReadonlyMap<string, ObservedServer> }> {
     return this.#withSession(async session => {
-      const [{ workerPid, version }, shown] = await Promise.all([
+      const lines = backends?.map(name => `${SHOW_STATES} ${name}`) ?? [SHOW_STATES]
+      const [{ workerPid, version }, ...responses] = await Promise.all([
         workerOf(session),
-        session.command('show servers state'),
+        ...lines.map(line => session.command(line)),
       ])
       this.version = version ?? this.version
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
-      const servers = parseServersState(shown, this.#lastServers)
-      this.#lastServers = servers
-      const more = withStatistics.size === 0 ? [] : showStatisticsOf(withStatistics, shown)
+      const shown = responses.join('\n')
+      const states = backends === undefined ? this.#parseAllStates(shown) : parseServersState(shown)
+      if (withStatistics.size === 0) return { workerPid, servers: states }
+      const servers = new Map(states)
+      const more = showStatisticsOf(withStatistics, shown, backends)
       for (const response of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, response)
       return { workerPid, servers }
     })
+  }
+
+  #parseAllStates(shown: string): ReadonlyMap<string, ObservedServer> {
+    const text = withoutAges(shown)
+    if (text !== this.#lastStates?.text)
+      this.#lastStates = { text, servers: parseServersState(shown, this.#lastStates?.servers) }
+    return this.#lastStates.servers
   }
 
   /** Tells whether another program is installed than the worker runs. Call `observe` first. */

@@ -41,6 +41,7 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
   if (before === undefined || before.workerPid !== now.workerPid || before.file !== now.file)
     return false
   if (now.wantedAttachments.size > 0) return false // only `plan` can compare them
+  if (before.servers === now.servers) return true
   if (before.servers.size !== now.servers.size) return false
   for (const [key, server] of now.servers) {
     const old = before.servers.get(key)
@@ -112,6 +113,29 @@ export function planWithoutReload({ wanted }: Change, observed: Observation): Pl
   const keepsName = ([key]: [string, unknown]) => servers.has(key) && !renamed.has(key)
   const targets = new Map([...wanted.servers].filter(keepsName))
   return plan({ loaded, servers }, { config: loaded, servers: targets })
+}
+
+/** Plans the commands for the slots in some backends of the built-in template. It renders nothing. */
+export function planForSlots(
+  running: Running,
+  { servers }: Pick<Decided, 'servers'>,
+  layout: Layout,
+): Plan {
+  const findServer = layout.serverFinder(servers)
+  const targets = new Map<string, ServerTarget>()
+  for (const { title, servers: lines } of running.loaded) {
+    const findInBackend = findServer(nameIn(title))
+    for (const line of lines) {
+      const server = findInBackend(line)
+      if (server === 'unmanaged' || !running.servers.has(line.key)) continue
+      const next =
+        server === 'free'
+          ? line
+          : { ...line, ip: server.wanted.ip, port: server.wanted.port, weight: server.weight }
+      targets.set(line.key, targetOf(next, server))
+    }
+  }
+  return plan(running, { config: running.loaded, servers: targets })
 }
 
 export function commandsOf(planned: Plan): readonly RuntimeCommand[] {

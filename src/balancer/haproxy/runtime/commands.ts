@@ -134,6 +134,11 @@ export function parseServersState(
   return states
 }
 
+/** Removes srv_time_since_last_change from `show servers state`. The rest stays the same while no server changes. */
+export function withoutAges(text: string): string {
+  return text.replace(/(\n(?:[^ \n]+ ){9})\d+/g, '$1')
+}
+
 function isSame(a: ObservedServer, b: ObservedServer): boolean {
   return (
     a.ip === b.ip &&

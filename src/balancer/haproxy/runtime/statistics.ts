@@ -15,8 +15,13 @@ const SINGLE_QUESTIONS_MAX = 200
  * Returns the `show stat` commands for the servers with these IP addresses. A query for all servers can
  * be expensive: the 14,000 lines of a large pool are 4 MB.
  * @param states the response to `show servers state`
+ * @param backends the backends of that response. Default: all
  */
-export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
+export function showStatisticsOf(
+  ips: ReadonlySet<string>,
+  states: string,
+  backends?: readonly string[],
+): string[] {
   const commands: string[] = []
   let count = 0
   for (const [, backendId, serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
@@ -24,7 +29,7 @@ export function showStatisticsOf(ips: ReadonlySet<string>, states: string): stri
     if (ips.has(ip)) commands.push(`show stat ${backendId} 4 ${serverId}`)
   }
   return count <= SINGLE_QUESTIONS_MAX || commands.length > SINGLE_QUESTIONS_MAX
-    ? [SHOW_STATISTICS]
+    ? (backends?.map(name => `show stat ${name} 4 -1`) ?? [SHOW_STATISTICS])
     : commands
 }
 
