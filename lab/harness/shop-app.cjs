@@ -2,7 +2,7 @@
  * The application that tests deploy. The file `version` beside it says how it behaves. A version that has
  * `crash` does not start, and one that has `errors` answers 500 to all but its readiness check. With
  * `bad-cart`, only `/cart` does. `/broken` fails in all versions.
- * The worker of a version that has `badjobs` crashes after 4 s, as one does that first loads a framework.
+ * The worker of a version that has `badjobs` crashes after 4 s, as one does that first loads a framework. With `latejobs`, it takes 8 s.
  *
  *   node app.js build      writes a script with the version in its name
  *   node app.js migrate    notes the version in the file MIGRATIONS
@@ -28,6 +28,7 @@ const tasks = {
     writeFileSync(`${DATA_DIR}/worker`, version)
     setInterval(() => undefined, 1_000)
     if (version.includes('badjobs')) setTimeout(() => process.exit(1), 4_000)
+    if (version.includes('latejobs')) setTimeout(() => process.exit(1), 8_000 - performance.now())
   },
   serve() {
     if (version.includes('crash')) throw new Error('this version does not start')

@@ -44,6 +44,12 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
   expect(deploy.output).toContain('jobs has failed')
   expect(deploy.output).not.toMatch(/jobs: (ready|has run)/)
   expect(await pidsOn(2)).toEqual(pids)
+
+  // The servers switch meanwhile, so they have to go back.
+  fleet.commit('shop', 'v3-latejobs')
+  const late = await fleet.muster('shop', ['deploy', '--watch-for', '0'])
+  expect(late).toMatchObject({ status: 1, output: expect.stringContaining('jobs has failed') })
+  expect(await askMany(fleet.tier.site, 4)).toEqual(['v1'])
 })
 
 test.runIf(canLimitCpu())(

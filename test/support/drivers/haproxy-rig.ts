@@ -61,7 +61,7 @@ export async function rig(
     readonly log?: Log
     readonly port?: number
     readonly accessLog?: string
-  } & Pick<BalancerDeps, 'makeControl'> = {},
+  } & Partial<Pick<BalancerDeps, 'makeControl' | 'clock'>> = {},
 ): Promise<Rig> {
   const dir = await mkdtemp(join(tmpdir(), 'mb-'))
   const haproxyProcess = spawnSupervise(silentLog, systemClock, accessLog)

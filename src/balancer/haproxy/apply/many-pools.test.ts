@@ -1,0 +1,65 @@
+// @module-tag haproxy
+import { readFileSync } from 'node:fs'
+import { afterEach, expect, test } from 'vitest'
+import { until } from '../../../../lab/harness/wait.ts'
+import { poolsOf } from '../../../../test/support/balancer-settings.ts'
+import { endAll, get, rig, web } from '../../../../test/support/index.ts'
+import { systemClock } from '../../../base/tools/index.ts'
+import type { WantedServer } from '../../pool/index.ts'
+import { socketPaths } from '../config/config.ts'
+import { withSession } from '../drivers/runtime-socket.ts'
+import type { Receipt } from './receipts.ts'
+
+afterEach(endAll)
+
+/** Starts a balancer with six pools. Its clock stands still, so no full pass is due until `runFullPass`. */
+async function start() {
+  let stoppedAtMs: number | undefined
+  const clock = { ...systemClock, nowMs: () => stoppedAtMs ?? systemClock.nowMs() }
+  const pools = poolsOf({ web: {}, api: {}, a: {}, b: {}, c: {}, d: {} })
+  const { config, port, start } = await rig({ pools }, { clock })
+  const balancer = await start()
+  const [old, next] = [(await web('127.0.21.2')).server, (await web('127.0.21.3')).server]
+  const setServers = async (...servers: WantedServer[]) => {
+    balancer.setServers([{ ...old, pool: 'api' }, ...servers])
+    const all = () => balancer.status().pools.flatMap(pool => pool.servers)
+    await until(() => all().every(({ state }) => state === 'ready'))
+    await balancer.whenIdle()
+  }
+  const runFullPass = async () => {
+    stoppedAtMs = clock.nowMs() + 1_000
+    balancer.wake()
+    await balancer.whenIdle()
+  }
+  await setServers(old)
+  await runFullPass()
+  const receipts: Receipt[] = []
+  balancer.onReceipt(receipt => receipts.push(receipt))
+  return { balancer, config, port, old, next, receipts, setServers, runFullPass }
+}
+
+test('a server is replaced without the other pools, and the full pass then only writes the file', async () => {
+  const { balancer, config, port, old, next, receipts, setServers, runFullPass } = await start()
+  const file = () => readFileSync(config.configPath, 'utf8')
+
+  await setServers(old, { ...next, weight: 7 })
+  await setServers({ ...old, liveness: 'withdrawn' }, { ...next, weight: 7 })
+  for (const method of ['GET', 'GET', 'POST', 'POST']) expect((await get(port, method)).body).toBe(next.ip)
+  expect(file()).not.toContain(next.ip)
+  const changes = receipts.splice(0).flatMap(receipt => receipt.changes)
+  expect(changes.filter(({ after }) => after === null)).toMatchObject([{ pool: 'web', server: old.name }])
+
+  await runFullPass()
+  expect(file()).toContain(`weight 7 # ${next.name}`)
+  expect(receipts).toEqual([])
+  expect(balancer.status().drifts).toEqual([])
+})
+
+test('a change by hand is reported also if its pool changes at the same time', async () => {
+  const { balancer, config, old, next, setServers } = await start()
+  await withSession(socketPaths(config), { clock: systemClock, timeoutMs: 60_000 }, session =>
+    session.command('set server web/slot1 weight 9'),
+  )
+  await setServers(old, next)
+  expect(balancer.status().drifts).toMatchObject([{ server: `web/${old.name}`, outcome: 'restored' }])
+})
