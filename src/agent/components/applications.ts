@@ -162,9 +162,8 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
   const { balancer } = balancing
   const accessLog = new AccessLogReader(supervisor, balancer)
   const serversOf = (pools: readonly string[]) =>
-    balancer
-      .status()
-      .pools.filter(({ name }) => pools.includes(name))
+    [...new Set(pools)]
+      .flatMap(pool => balancer.status(pool).pools)
       .flatMap(({ name: pool, servers }) => servers.map(server => ({ ...server, pool })))
   return {
     'GET /internal/pool-traffic': ({ pools, after }): PoolTraffic => {

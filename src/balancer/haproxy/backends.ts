@@ -46,9 +46,15 @@ export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): 
 
 /** Returns a function that tells whether HAProxy itself listens at an address. */
 export function frontendTest(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
-  const binds = new Set(bindAddresses(loaded).map(bind => bind.replace(/^ipv[46]@/, '')))
+  const binds = new Set(
+    bindAddresses(loaded.filter(({ title }) => !title.startsWith('backend '))).map(bind =>
+      bind.replace(/^ipv[46]@/, ''),
+    ),
+  )
+  const ports = new Set([...binds].map(bind => Number(bind.slice(bind.lastIndexOf(':') + 1))))
   const isHere = (ip: string) => ip === nodeIp || /^127\.|^::1$/.test(ip)
   return ({ ip, port }) =>
-    binds.has(formatAddress({ ip, port })) ||
-    (isHere(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`)))
+    ports.has(port) &&
+    (binds.has(formatAddress({ ip, port })) ||
+      (isHere(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`))))
 }

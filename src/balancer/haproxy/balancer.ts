@@ -398,15 +398,10 @@ export class Balancer implements AsyncDisposable {
 
   /**
    * Counts for each pool the requests that wait for a server `now`, and the requests that have `ever`
-   * waited.
+   * waited. A pool without any is left out.
    */
   countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
-    const { requestQueue, reconciler } = this.#parts
-    const counts = (pool: string) => ({
-      now: requestQueue.countWaiting(pool),
-      ever: requestQueue.countWaited(pool),
-    })
-    return new Map(Object.keys(reconciler.layout.config.pools).map(pool => [pool, counts(pool)]))
+    return this.#parts.requestQueue.countsByPool()
   }
 
   /** @param onlyPool leaves out the other pools */

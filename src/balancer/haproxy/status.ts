@@ -1,9 +1,9 @@
 /** The status of a balancer, and how it follows from the decisions and from HAProxy's file. Pure. */
 import { formatAddress, groupBy } from '../../base/tools/index.ts'
 import { poolOfBackend } from './backends.ts'
-import type { BalancerConfig } from './config/config.ts'
+import { type BalancerConfig, queuePath } from './config/config.ts'
 import type { DriftReport } from './apply/drift.ts'
-import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
+import type { RequestQueue } from './drivers/request-queue.ts'
 import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import type { HaproxyProblem } from './config/errors.ts'
@@ -90,9 +90,9 @@ export interface BalancerStatus {
 
 /** The parts of a balancer that the status is read from. */
 interface StatusSources {
-  readonly control: Pick<HaproxyControl, 'loaded'>
+  readonly control: Pick<HaproxyControl, 'loaded' | 'workerPid'>
   readonly reconciler: Pick<Reconciler, 'decisions' | 'layout' | 'observedServer'>
-  readonly requestQueue: Pick<RequestQueue, 'countWaiting' | 'isStarting'>
+  readonly requestQueue: Pick<RequestQueue, 'countsByPool' | 'isStarting'>
 }
 
 type PoolInFile = Pick<BalancerStatus['pools'][number], 'holdMs' | 'expects'>
@@ -104,15 +104,16 @@ export function poolStatuses(sources: StatusSources, onlyPool?: string): Balance
     name => name !== NO_SITE_POOL && name === (onlyPool ?? name),
   )
   const serversOf = groupBy(decisions.table.all(), ({ wanted }) => wanted.pool)
+  const waiting = requestQueue.countsByPool()
   return pools.map(name => ({
     name,
     servers: serverStatuses(serversOf.get(name) ?? [], sources),
     staticServers: staticServers(name, sources),
     isDisabled: layout.staticServers()?.areDisabled(name),
     retries: decisions.retries.get(name) ?? 0,
-    waiting: requestQueue.countWaiting(name),
+    waiting: waiting.get(name)?.now ?? 0,
     ...(requestQueue.isStarting(name) && { isStarting: true }),
-    ...poolInFile(name, control.loaded, layout.config),
+    ...poolInFile(name, control, layout.config),
   }))
 }
 
@@ -177,26 +178,25 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
 }
 
 /**
- * A cache of each pool's `PoolInFile`, by the loaded configuration. Finding these values takes a search
- * of the whole file, and the status is read several times a second.
+ * A cache of each pool's `PoolInFile`. Finding these values takes a search of the whole file, and the
+ * status is read several times a second. They change only with a reload.
  */
 const poolsInFile = new WeakMap<
-  object,
-  { readonly config: BalancerConfig; readonly pools: Map<string, PoolInFile> }
+  BalancerConfig,
+  { readonly workerPid: number | undefined; readonly pools: Map<string, PoolInFile> }
 >()
 
 function poolInFile(
   pool: string,
-  loaded: HaproxyControl['loaded'],
+  { loaded, workerPid }: StatusSources['control'],
   config: BalancerConfig,
 ): PoolInFile {
-  const kept = poolsInFile.get(loaded)
-  const pools = kept?.config === config ? kept.pools : new Map<string, PoolInFile>()
+  const kept = poolsInFile.get(config)
+  const pools = kept && kept.workerPid === workerPid ? kept.pools : new Map<string, PoolInFile>()
   const known = pools.get(pool)
   if (known !== undefined) return known
-  const queued = queuedPools(config).find(({ name }) => name === pool)
-  const holdMs = queued !== undefined && usesQueue(loaded, queued.path) ? queued.waitMsMax : 0
+  const holdMs = usesQueue(loaded, queuePath(config, pool)) ? (config.pools[pool]?.hold.time ?? 0) : 0
   const found = { holdMs, expects: expectedResponse(loaded, pool) }
-  poolsInFile.set(loaded, { config, pools: pools.set(pool, found) })
+  poolsInFile.set(config, { workerPid, pools: pools.set(pool, found) })
   return found
 }

@@ -202,7 +202,9 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   #runningFor(wish: Wish): Running | undefined {
-    return this.#running.find(running => isDeepStrictEqual(running.wish, wish))
+    return this.#running.find(
+      running => running.wish.pool === wish.pool && isDeepStrictEqual(running.wish, wish),
+    )
   }
 
   async #start(wish: Wish): Promise<Running> {

@@ -137,7 +137,7 @@ function isOfRunningMember({ liveness, agent = 'answers' }: WantedServer): boole
 
 /** Returns `servers` without those that are also in `others`, compared by pool and address. */
 function withoutThoseOf(others: readonly WantedServer[], servers: readonly WantedServer[]) {
-  if (servers.length === 0) return servers
+  if (servers.length === 0 || others.length === 0) return servers
   const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
   const taken = new Set(others.map(keyOf))
   return servers.filter(server => !taken.has(keyOf(server)))

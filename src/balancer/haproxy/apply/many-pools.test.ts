@@ -44,10 +44,13 @@ test('a server is replaced without the other pools, and the full pass then only 
 
   await setServers(old, { ...next, weight: 7 })
   await setServers({ ...old, liveness: 'withdrawn' }, { ...next, weight: 7 })
-  for (const method of ['GET', 'GET', 'POST', 'POST']) expect((await get(port, method)).body).toBe(next.ip)
+  for (const method of ['GET', 'GET', 'POST', 'POST'])
+    expect((await get(port, method)).body).toBe(next.ip)
   expect(file()).not.toContain(next.ip)
   const changes = receipts.splice(0).flatMap(receipt => receipt.changes)
-  expect(changes.filter(({ after }) => after === null)).toMatchObject([{ pool: 'web', server: old.name }])
+  expect(changes.filter(({ after }) => after === null)).toMatchObject([
+    { pool: 'web', server: old.name },
+  ])
 
   await runFullPass()
   expect(file()).toContain(`weight 7 # ${next.name}`)

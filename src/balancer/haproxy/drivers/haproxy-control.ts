@@ -155,7 +155,7 @@ export class HaproxyControl {
       const states = backends === undefined ? this.#parseAllStates(shown) : parseServersState(shown)
       if (withStatistics.size === 0) return { workerPid, servers: states }
       const servers = new Map(states)
-      const more = showStatisticsOf(withStatistics, shown, backends)
+      const more = showStatisticsOf(withStatistics, shown)
       for (const response of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, response)
       return { workerPid, servers }

@@ -3,24 +3,26 @@ import { VISITORS_TABLE } from '../config/config.ts'
 import { NEARLY_FULL } from '../file/visitors.ts'
 import {
   type LongSessions,
-  type ServerCounters,
-  type ServerStatistics,
   parseLongSessions,
   parseServers,
   parseStatistics,
   parseVisitors,
+  type ServerCounters,
+  type ServerStatistics,
   SHOW_STATISTICS,
+  showBackendsOf,
   statRows,
   type Visitor,
 } from '../runtime/statistics.ts'
 import {
   type EndpointsOf,
   type FormerServers,
+  NO_REQUESTS,
   parseClientAges,
   type RemainingRequests,
   remainingRequests,
+  statesAbout,
   sumOf,
-  NO_REQUESTS,
 } from '../runtime/remaining-requests.ts'
 import { numberIn, parseServersState } from '../runtime/commands.ts'
 import type { FileLimit } from '../plan/layout.ts'
@@ -198,7 +200,9 @@ async function countInWorker(
   endpointsOf: EndpointsOf | undefined,
   formerServers?: FormerServers,
 ): Promise<Map<string, RemainingRequests>> {
-  const texts = { states: await command('show servers state'), stat: await command(SHOW_STATISTICS) }
+  const states = statesAbout(await command('show servers state'), endpoints, formerServers, endpointsOf)
+  const texts = { states, stat: '' }
+  for (const line of showBackendsOf(states)) texts.stat += `${await command(line)}\n`
   const found = remainingRequests(texts, endpoints, formerServers, endpointsOf)
   const isBusy = [...found.values()].some(({ sessions }) => sessions > 0)
   if (also === 'close')

@@ -2,14 +2,15 @@ import { once } from 'node:events'
 import { chmod, chown, rename, rm, stat, symlink } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import {
+  canonicalIp,
   type Clock,
+  ipToBytes,
   Listeners,
   type Log,
   messageOf,
   sleep,
+  sumOf,
   type Timer,
-  canonicalIp,
-  ipToBytes,
 } from '../../../base/tools/index.ts'
 import {
   type BalancerConfig,
@@ -187,17 +188,17 @@ export class RequestQueue {
     this.waitListeners = new Listeners('waiting requests', deps.log)
   }
 
-  countWaiting(pool?: string): number {
-    let count = 0
-    for (const listener of this.#listeners.values())
-      if (listener.waiting.size > 0 && listener.pool.name === (pool ?? listener.pool.name))
-        count += listener.waiting.size
-    return count
+  countWaiting(): number {
+    return sumOf([...this.#listeners.values()], ({ waiting }) => waiting.size)
   }
 
-  /** Counts the requests that have waited since the pool's socket was opened. */
-  countWaited(pool: string): number {
-    return [...this.#listeners.values()].find(listener => listener.pool.name === pool)?.waitedCount ?? 0
+  /** Counts the requests that wait `now`, and those that have `ever` waited since the pool's socket was opened. */
+  countsByPool(): Map<string, { readonly now: number; readonly ever: number }> {
+    const counts = new Map<string, { readonly now: number; readonly ever: number }>()
+    for (const { pool, waiting, waitedCount } of this.#listeners.values())
+      if (waitedCount + waiting.size > 0)
+        counts.set(pool.name, { now: waiting.size, ever: waitedCount })
+    return counts
   }
 
   /** Answers the requests of these pools with 503 at once, because no server is expected soon. */

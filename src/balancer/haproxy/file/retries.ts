@@ -111,10 +111,15 @@ export function logsToStdout(structure: Structure): boolean {
 
 /** Tells whether requests wait at the agent's socket `path` (the request queue) while no server is up. */
 export function usesQueue(structure: Structure, path: string): boolean {
-  return structure.some(({ servers, conditionalServers }) =>
-    [...servers, ...conditionalServers].some(({ rest }) => rest.includes(path)),
-  )
+  return namedServersOf(structure).some(({ rest }) => rest.includes(path))
 }
+
+/** The servers with a host name or a socket in place of an IP address. */
+const namedServersOf = memoize((structure: Structure) =>
+  structure.flatMap(({ servers, conditionalServers }) =>
+    [...servers, ...conditionalServers].filter(({ ip }) => ip === undefined),
+  ),
+)
 
 const proxiesOf = memoize((structure: Structure): readonly ProxySection[] => {
   let inherited: readonly string[] = []

@@ -86,6 +86,33 @@ export function remainingRequests(
   return new Map(counts)
 }
 
+/** Returns the lines of `show servers state` that `remainingRequests` needs for these endpoints. */
+export function statesAbout(
+  states: string,
+  endpoints: readonly string[],
+  former: FormerServers = new Map(),
+  endpointsOf?: EndpointsOf,
+): string {
+  if (endpoints.length > FILTERED_MAX) return states
+  const names = endpoints.flatMap(endpoint => former.get(endpoint) ?? [])
+  const ips = endpoints.map(endpoint => endpoint.replace(/^\[|\]?:\d+$/g, ''))
+  const words = [...new Set([...ips, ...names.map(name => name.split('/')[0])])].map(
+    word => ` ${word} `,
+  )
+  const isAbout = ([server, state]: [string, ObservedServer]) =>
+    names.includes(server) ||
+    (endpointsOf?.(server) ?? [formatAddress(state)]).some(own => endpoints.includes(own))
+  return states
+    .split('\n')
+    .filter(
+      line => words.some(word => line.includes(word)) && [...parseServersState(line)].some(isAbout),
+    )
+    .join('\n')
+}
+
+/** For more endpoints, a filter costs more than it saves. */
+const FILTERED_MAX = 8
+
 export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
   const servers = new Map(a.servers)
   for (const [server, sessions] of b.servers) servers.set(server, sessions + (servers.get(server) ?? 0))

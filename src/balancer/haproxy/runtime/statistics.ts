@@ -15,13 +15,8 @@ const SINGLE_QUESTIONS_MAX = 200
  * Returns the `show stat` commands for the servers with these IP addresses. A query for all servers can
  * be expensive: the 14,000 lines of a large pool are 4 MB.
  * @param states the response to `show servers state`
- * @param backends the backends of that response. Default: all
  */
-export function showStatisticsOf(
-  ips: ReadonlySet<string>,
-  states: string,
-  backends?: readonly string[],
-): string[] {
+export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
   const commands: string[] = []
   let count = 0
   for (const [, backendId, serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
@@ -29,8 +24,17 @@ export function showStatisticsOf(
     if (ips.has(ip)) commands.push(`show stat ${backendId} 4 ${serverId}`)
   }
   return count <= SINGLE_QUESTIONS_MAX || commands.length > SINGLE_QUESTIONS_MAX
-    ? (backends?.map(name => `show stat ${name} 4 -1`) ?? [SHOW_STATISTICS])
+    ? showBackendsOf(states)
     : commands
+}
+
+/** For more backends, one query for all is faster. */
+const SINGLE_BACKENDS_MAX = 16
+
+/** Returns the `show stat` commands for the backends in these lines of `show servers state`. A frontend can have a backend's name, but not its id. */
+export function showBackendsOf(states: string): string[] {
+  const ids = [...new Set(states.match(/^\d+(?= )/gm))]
+  return ids.length > SINGLE_BACKENDS_MAX ? [SHOW_STATISTICS] : ids.map(id => `show stat ${id} 4 -1`)
 }
 
 /** A server in the response to `show stat`. Counters restart at 0 with each reload. */
