@@ -60,7 +60,7 @@ async function addSettings(
     code.text(wsgi, 'manage.py'),
   )?.[1]
   const others = code
-    .find(named ? /settings[/_]prod\w*\.py$/ : /settings([/_](prod\w*|base))?\.py$/)
+    .find(named ? /settings[/_]prod\w*\.py$/ : /(^|\/)settings([/_](prod\w*|base))?\.py$/)
     .sort((a, b) => Number(b.includes('prod')) - Number(a.includes('prod')))
     .map(path => path.slice(0, -3).replaceAll('/', '.'))
   const settings = await draft.ask(

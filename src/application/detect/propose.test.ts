@@ -57,7 +57,7 @@ test('a domain with its subdomains gets both routes, and a question about its DN
     env: { ALLOWED_HOSTS: '.shop.example.org' },
   })
   expect(open).toMatch(/^The certificate .* Assumed: dns-hook.sh$/)
-  expect(text).toContain('dns_hook: dns-hook.sh')
+  expect(text).toContain('dns_hook: ./dns-hook.sh')
 })
 
 test('the words of the code name no data', async () => {

@@ -82,11 +82,12 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
       for (const own of domains.filter(each => `${each}/`.startsWith(`${domain}/`)))
         domains.push(own.replace(hostname, '*.$&'))
   if (!origin.startsWith('https')) return
-  draft.dnsHook = await draft.ask({
+  const hook = await draft.ask({
     text: `The certificate for *.${hostname} needs a TXT record in DNS. Which script of this repository sets it, as for lego's provider exec?`,
     default: 'dns-hook.sh',
     check: path => (project.text(path) === '' ? 'There is no such file' : undefined),
   })
+  draft.dnsHook = hook.includes('/') ? hook : `./${hook}`
 }
 
 /** Marks what a deploy would refuse, and each variable that it would take from the shell. */
