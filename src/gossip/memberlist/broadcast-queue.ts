@@ -7,6 +7,8 @@ export interface Broadcast {
   readonly message: Uint8Array
   /** A newer broadcast replaces an older one with the same key. */
   readonly key?: string | undefined
+  /** From this time on, `dropExpired` drops the message. */
+  readonly untilMs?: number | undefined
   /** Called when the message was sent often enough, replaced or pruned. */
   readonly done?: (() => void) | undefined
 }
@@ -36,8 +38,8 @@ export class BroadcastQueue {
     return this.#queue.length
   }
 
-  add({ message, key, done }: Broadcast): void {
-    const added = { message, key, done, order: this.#nextOrder++, transmits: 0 }
+  add({ message, key, untilMs, done }: Broadcast): void {
+    const added = { message, key, untilMs, done, order: this.#nextOrder++, transmits: 0 }
     const replaced = key === undefined ? undefined : this.#byKey.get(key)
     if (key !== undefined) this.#byKey.set(key, added)
     if (replaced !== undefined) {
@@ -75,6 +77,13 @@ export class BroadcastQueue {
   /** Keeps at most `itemsMax` messages: those that were sent least often. */
   prune(itemsMax: number): void {
     for (const item of this.#queue.splice(itemsMax)) this.#finish(item)
+  }
+
+  dropExpired(nowMs: number): void {
+    const isExpired = ({ untilMs = Infinity }: Queued) => nowMs >= untilMs
+    const expired = this.#queue.filter(isExpired)
+    if (expired.length > 0) this.#queue = this.#queue.filter(item => !isExpired(item))
+    for (const item of expired) this.#finish(item)
   }
 
   #insert(item: Queued): void {

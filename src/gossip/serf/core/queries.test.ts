@@ -96,6 +96,14 @@ test('every member gossips a query unchanged, unless its flags forbid it (Serf 8
   }
 })
 
+test('a query that has waited beyond its timeout is no longer gossiped', () => {
+  const c = core(['a'])
+  receive(c, { ltime: 5 })
+  receive(c, { ltime: 6, timeoutNs: 60e9 })
+  receive(c, { ltime: 7 }, 5_000)
+  expect(gossiped(c)).toMatchObject([{ ltime: 6 }, { ltime: 7 }])
+})
+
 test('a member answers a query only if all filters match, and otherwise does not even acknowledge it (Serf 8.3)', () => {
   const both = (tags: Record<string, string>, nodes: string[]) => encodeFilters({ nodes, tags })
   const heard = (filters: Uint8Array[]) =>

@@ -44,6 +44,8 @@ const VOTE_DELAY_MS_MAX = 60_000
 const PLANNED_VOTES_MAX = 64
 /** Minimum timeout of a query for votes. The voters need time to notice a dead node. */
 const NAME_VOTE_MS_MIN = 5_000
+/** A query is gossiped for its timeout, and at least this long. */
+const GOSSIP_MS_MIN = 2_000
 /** If a vote on this node's name has no result, the next vote waits at least this long. */
 const NAME_VOTE_PAUSE_MS = 30_000
 /** The lowest version of memberlist's protocol that a member must support to relay messages. */
@@ -156,7 +158,11 @@ export class Queries {
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a query that is too old', { name, ltime })]
     if (!this.#seen.add(ltime, message.id)) return []
-    if ((message.flags & QueryFlag.noBroadcast) === 0) this.queue.add({ message: body.slice() })
+    // Unlike in Serf, a query expires. Otherwise the drains of fifty services fill gossip for minutes.
+    this.queue.dropExpired(nowMs)
+    const untilMs = nowMs + Math.max(GOSSIP_MS_MIN, message.timeoutNs / 1e6)
+    if ((message.flags & QueryFlag.noBroadcast) === 0)
+      this.queue.add({ message: body.slice(), untilMs })
     const tags = this.#members.get(this.#config.name)?.tags ?? {}
     if (!filtersMatch(message.filters, this.#config.name, tags)) return []
     const wantsAck = (message.flags & QueryFlag.ack) !== 0
