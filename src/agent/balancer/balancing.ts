@@ -429,7 +429,8 @@ export async function startBalancing(
     eventLog: eventLogWriter.eventLog,
     state: deps.state,
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
-    serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
+    serverStatistics: () =>
+      haproxy.serverStatistics(paths, clock, endpointsOf, slot => balancer.isFreeSlot(slot)),
     longSessions,
     store: scope.use(new TrafficStore(join(config.state_dir, 'traffic'), { clock, log })),
     metrics: new Metrics({

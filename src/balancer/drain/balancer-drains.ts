@@ -261,7 +261,8 @@ export class BalancerDrains {
     const matches = ({ ip, port }: NamedServerStatus) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
-    const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
+    const inPools = servers.flatMap(({ pool }) => this.#poolServers(pool))
+    const poolBelowMinimum = this.#findPoolBelowMinimum(matches, inPools)
     const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
       [formatAddress(address)],
       servers,
@@ -346,8 +347,9 @@ export class BalancerDrains {
 
   #findPoolBelowMinimum(
     wouldBeDrained: (server: NamedServerStatus) => boolean,
+    all = this.#poolServers(),
   ): ServerCounts | undefined {
-    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
+    for (const [pool, servers] of groupBy(all, server => server.pool)) {
       const drained = servers.filter(wouldBeDrained).length
       if (drained === 0) continue
       const min = this.#balancer.minServers(pool)

@@ -374,6 +374,11 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.decisions.endpointsOf(server)
   }
 
+  /** @param server such as `web/slot1` */
+  isFreeSlot(server: string): boolean {
+    return this.#parts.reconciler.layout.isFreeSlot(server)
+  }
+
   /** Returns a function that tells whether HAProxy itself listens at an address. */
   frontendTest(): (address: Address) => boolean {
     const { control, reconciler } = this.#parts

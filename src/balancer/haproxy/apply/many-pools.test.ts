@@ -4,11 +4,12 @@ import { afterEach, expect, test } from 'vitest'
 import { until } from '../../../../lab/harness/wait.ts'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { endAll, get, rig, web } from '../../../../test/support/index.ts'
-import { systemClock } from '../../../base/tools/index.ts'
+import { formatAddress, systemClock } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { socketPaths } from '../config/config.ts'
 import { withSession } from '../drivers/runtime-socket.ts'
 import type { Receipt } from './receipts.ts'
+import { requestCounter } from '../drivers/queries.ts'
 
 afterEach(endAll)
 
@@ -65,4 +66,34 @@ test('a change by hand is reported also if its pool changes at the same time', a
   )
   await setServers(old, next)
   expect(balancer.status().drifts).toMatchObject([{ server: `web/${old.name}`, outcome: 'restored' }])
+})
+
+test('fifty drains that ask together share one look at HAProxy, and each gets its own count', async () => {
+  const { config, port, old, setServers } = await start()
+  let answer: (() => void) | undefined
+  const { server: slow } = await web(
+    '127.0.21.4',
+    undefined,
+    (_, response) => (answer = () => response.end()),
+  )
+  await setServers({ ...old, liveness: 'withdrawn' }, slow)
+  const response = get(port, 'POST')
+  await until(() => answer !== undefined)
+  let looks = 0
+  const count = requestCounter(
+    socketPaths(config),
+    systemClock,
+    slot => void (looks += Number(slot === 'd/slot1')),
+  )
+
+  const asked = [slow, ...Array<WantedServer>(49).fill(old)].map(server =>
+    count([formatAddress(server)]),
+  )
+  const sessions = (await Promise.all(asked)).flatMap(counts =>
+    [...counts.values()].map(each => each.sessions),
+  )
+  expect(sessions).toEqual([1, ...Array(49).fill(0)])
+  expect(looks).toBe(1)
+  answer?.()
+  await response
 })

@@ -1,4 +1,4 @@
-import type { Clock } from '../../../base/tools/index.ts'
+import { type Clock, JobQueue } from '../../../base/tools/index.ts'
 import { VISITORS_TABLE } from '../config/config.ts'
 import { NEARLY_FULL } from '../file/visitors.ts'
 import {
@@ -13,6 +13,7 @@ import {
   showBackendsOf,
   statRows,
   type Visitor,
+  withoutFreeSlots,
 } from '../runtime/statistics.ts'
 import {
   type EndpointsOf,
@@ -40,9 +41,10 @@ export function serverStatistics(
   sockets: Sockets,
   clock: Clock,
   endpointsOf?: EndpointsOf,
+  isFreeSlot: (server: string) => boolean = () => false,
 ): Promise<ServerStatistics[]> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session =>
-    parseStatistics(await session.command(SHOW_STATISTICS)).map(row => {
+    parseStatistics(withoutFreeSlots(await session.command(SHOW_STATISTICS), isFreeSlot)).map(row => {
       const address = endpointsOf?.(`${row.backend}/${row.server}`)?.[0]
       return address === undefined ? row : { ...row, address }
     }),
@@ -169,7 +171,7 @@ export function requestCounter(
 ): CountRequests {
   const formerServers = new Map<string, readonly string[]>()
   const options = { timeoutMs: TIMEOUT_MS, clock }
-  return async (endpoints, also) => {
+  return inBatches(async (endpoints, also) => {
     const { oldWorkerPids } = await showProcesses(sockets.master, clock)
     const requests = await withSession(sockets, options, session =>
       countInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
@@ -190,6 +192,28 @@ export function requestCounter(
       }
     }
     return requests
+  })
+}
+
+/**
+ * Lets the plain counts that wait share the next one. Fifty services that drain together would otherwise keep the
+ * agent so busy that each response is late, and they would stop without one.
+ */
+function inBatches(count: CountRequests): CountRequests {
+  const queue = new JobQueue()
+  let next: { readonly endpoints: Set<string>; readonly counts: ReturnType<CountRequests> } | undefined
+  const countNext = async () => {
+    await Promise.resolve() // `next` may not be set yet
+    const endpoints = [...(next?.endpoints ?? [])]
+    next = undefined
+    return count(endpoints)
+  }
+  return async (endpoints, also) => {
+    if (also !== undefined) return count(endpoints, also)
+    next ??= { endpoints: new Set(), counts: queue.run(countNext) }
+    for (const endpoint of endpoints) next.endpoints.add(endpoint)
+    const counts = await next.counts
+    return new Map(endpoints.map(endpoint => [endpoint, counts.get(endpoint) ?? NO_REQUESTS]))
   }
 }
 

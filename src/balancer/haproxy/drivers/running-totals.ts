@@ -184,5 +184,7 @@ export class RunningTotals {
 }
 
 function sumsOf(valueOf: (name: keyof Sums) => number): Sums {
-  return Object.fromEntries(SUMS.map(name => [name, valueOf(name)])) as Sums
+  const sums = {} as Sums
+  for (const name of SUMS) sums[name] = valueOf(name)
+  return sums
 }

@@ -128,8 +128,17 @@ export class Layout {
    * @param address such as `10.0.0.7:3000`. If it is given, the slot's last address must be the same
    */
   memberInSlot(server: string, address?: string): string | undefined {
-    const slot = this.#slots.get(poolOf(server))?.get(server.slice(server.indexOf('/') + 1))
+    const slot = this.#slotNamed(server)
     return address === undefined || slot?.lastOccupant === address ? slot?.member : undefined
+  }
+
+  isFreeSlot(server: string): boolean {
+    const slot = this.#slotNamed(server)
+    return this.usesSlots && slot !== undefined && slot.occupant === undefined
+  }
+
+  #slotNamed(server: string): Readonly<Slot> | undefined {
+    return this.#slots.get(poolOf(server))?.get(server.slice(server.indexOf('/') + 1))
   }
 
   /**

@@ -93,25 +93,18 @@ export function statesAbout(
   former: FormerServers = new Map(),
   endpointsOf?: EndpointsOf,
 ): string {
-  if (endpoints.length > FILTERED_MAX) return states
-  const names = endpoints.flatMap(endpoint => former.get(endpoint) ?? [])
-  const ips = endpoints.map(endpoint => endpoint.replace(/^\[|\]?:\d+$/g, ''))
-  const words = [...new Set([...ips, ...names.map(name => name.split('/')[0])])].map(
-    word => ` ${word} `,
-  )
-  const isAbout = ([server, state]: [string, ObservedServer]) =>
-    names.includes(server) ||
-    (endpointsOf?.(server) ?? [formatAddress(state)]).some(own => endpoints.includes(own))
-  return states
-    .split('\n')
-    .filter(
-      line => words.some(word => line.includes(word)) && [...parseServersState(line)].some(isAbout),
-    )
-    .join('\n')
+  const wanted = new Set(endpoints.flatMap(endpoint => [endpoint, ...(former.get(endpoint) ?? [])]))
+  const lines: string[] = []
+  for (const { 0: line, 1: backend, 2: name, 3: ip = '', 4: port } of states.matchAll(ADDRESS)) {
+    const server = `${backend}/${name}`
+    const own = endpointsOf?.(server) ?? [formatAddress({ ip, port: Number(port) })]
+    if (wanted.has(server) || own.some(endpoint => wanted.has(endpoint))) lines.push(line)
+  }
+  return lines.join('\n')
 }
 
-/** For more endpoints, a filter costs more than it saves. */
-const FILTERED_MAX = 8
+/** A line of `show servers state`. The groups are be_name, srv_name, srv_addr and srv_port. */
+const ADDRESS = /^\d+ (\S+) \S+ (\S+) (\S+)(?: \S+){13} (\S+)/gm
 
 export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
   const servers = new Map(a.servers)

@@ -148,6 +148,13 @@ export function parseServers(
   return statRows(changed, serverCountersOf)
 }
 
+/** Removes the free slots from the response to `show stat`. @param isFree gets `backend/server` */
+export function withoutFreeSlots(csv: string, isFree: (server: string) => boolean): string {
+  return csv.replace(RESTING_SERVER, (line, backend, server) =>
+    isFree(`${backend}/${server}`) ? '' : line,
+  )
+}
+
 function serverCountersOf(row: StatRow) {
   const count = (column: string) => numberIn(row(column))
   const isHttp = row('mode') === 'http'
