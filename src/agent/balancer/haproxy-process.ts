@@ -27,7 +27,7 @@ export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
       return supervisor.setServices('balancer', [haproxy])
     },
     status() {
-      const haproxy = supervisor.services().find(({ owner }) => owner === 'balancer')
+      const [haproxy] = supervisor.services('balancer')
       const { state = 'stopped', pid, reason } = haproxy ?? {}
       return { state, pid, reason: reason && toSentence(reason) }
     },

@@ -35,7 +35,14 @@ export function updateFirewall(node: NodeContext, firewall: Firewall, configurin
   // This scope ends before the supervisor, which lists no services after its end.
   const updates = node.scope.use(new Scope())
   updates.run(signal => firewall.watch(signal))
-  updates.defer(serf.onChange(update))
+  let membersJson = ''
+  // Most changes are those of tags, which the table does not have.
+  const followMembers = () => {
+    const before = membersJson
+    membersJson = JSON.stringify(serf.members().map(({ name, ip, status }) => [name, ip, status]))
+    if (membersJson !== before) update()
+  }
+  updates.defer(serf.onChange(followMembers))
   updates.defer(supervisor.onChange(update))
   updates.defer(supervisor.onConfigured(update))
   components.add({

@@ -10,7 +10,7 @@ import {
 } from '../../replicas/scheduler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { readMemory } from '../drivers/usage.ts'
-import { HostMeter } from '../services/host-meter.ts'
+import { measureMemory } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
 /** A row of `allow_servers` that another member has changed is restored within this time. */
@@ -22,16 +22,18 @@ export async function scheduleReplicas(
   overrides: Overrides,
   applications: Applications,
 ): Promise<Scheduler> {
-  const { config, clock, supervisor, scope, components } = node
+  const { config, supervisor, scope, components } = node
   const { state_dir: stateDir, cluster } = config
-  const meter = new HostMeter({ clock, stateDir, supervisor })
   const scheduler = await Scheduler.start(
     {
       ...node,
       serf: node.allowed,
       overrides,
       applications,
-      memory: { now: readMemory, byInstance: async () => (await meter.report()).services },
+      memory: {
+        now: readMemory,
+        byInstance: () => measureMemory(supervisor.services().filter(({ spec }) => spec.scale)),
+      },
       path: join(stateDir, 'replicas.json'),
       joinsOthers: cluster.join.length > 0,
     },

@@ -125,14 +125,14 @@ export async function findProcesses(
 /** Returns the memory usage of each instance. */
 export async function measureMemory(
   services: readonly ServiceStatus[],
-): Promise<{ instanceId: string; bytes: number; pids: number[] }[]> {
+): Promise<{ name: string; instanceId: string; bytes: number; pids: number[] }[]> {
   const subjects = services.flatMap(service =>
     service.instance ? { ...subjectOf(service), instanceId: service.instance.id } : [],
   )
   const pidsFor = await findPids(subjects)
   return subjects.map(subject => {
     const pids = pidsFor(subject)
-    return { instanceId: subject.instanceId, bytes: bytesOf(subject, pids), pids }
+    return { name: subject.name, instanceId: subject.instanceId, bytes: bytesOf(subject, pids), pids }
   })
 }
 

@@ -33,6 +33,7 @@ export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
 /** `readAfter` begins with this much of the log's end: about 5,000 requests. */
 const RECENT_BYTES = 2 ** 20
+const QUERY = { logs: [ACCESS_LOG], isWanted: () => true }
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 /** A request that found no server. If it has no route, no counter shows it. */
@@ -125,7 +126,7 @@ export class AccessLogReader {
     const lines: string[] = []
     let position = from
     for (let pages = 0; pages < PAGES_MAX && position < end; pages++) {
-      const page = this.#supervisor.readLogs({ isWanted, after: new Map([[ACCESS_LOG, position]]) })
+      const page = this.#supervisor.readLogs({ ...QUERY, after: new Map([[ACCESS_LOG, position]]) })
       for (const { text } of page.lines) lines.push(text)
       position = page.next.get(ACCESS_LOG) ?? end
       if (!page.more) break
@@ -134,10 +135,6 @@ export class AccessLogReader {
   }
 
   #endOfLog(): number {
-    return this.#supervisor.readLogs({ isWanted, last: 0 }).next.get(ACCESS_LOG) ?? 0
+    return this.#supervisor.readLogs({ ...QUERY, last: 0 }).next.get(ACCESS_LOG) ?? 0
   }
-}
-
-function isWanted(log: string): boolean {
-  return log === ACCESS_LOG
 }

@@ -42,6 +42,8 @@ const COUNTERS = [
 const SERVERS_PER_SECOND = 200
 /** While no pool has traffic, the servers are read only once in this many seconds. */
 const IDLE_SECONDS = 5
+/** The read budget without traffic, in slots per second. Fifty applications have about 1,700. */
+const IDLE_SLOTS_PER_SECOND = 50
 /** The budget for listing sessions, per second. With 1,000 open sessions, they are listed every 2 s. */
 const SESSIONS_PER_SECOND = 500
 /** The name of the placeholder server at which requests wait while a pool has no real server. */
@@ -90,7 +92,9 @@ export class ServerSampler {
     this.#hasUntoldTraffic ||= hasTraffic || Boolean(this.#brokenOff?.size)
     const secondsMin = Math.max(
       this.#serverCount / SERVERS_PER_SECOND,
-      this.#hasUntoldTraffic ? 0 : IDLE_SECONDS,
+      this.#hasUntoldTraffic
+        ? 0
+        : Math.max(IDLE_SECONDS, (this.#last?.rows.size ?? 0) / IDLE_SLOTS_PER_SECOND),
     )
     const isDue = Math.round((nowMs - this.#readAtMs) / 1_000) >= secondsMin
     const found = isDue ? await this.#ask(nowMs).catch(ignoreHaproxyError) : undefined

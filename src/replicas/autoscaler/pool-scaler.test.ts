@@ -53,6 +53,16 @@ test('a balancer scales only pools that it has, and only services with a range',
   expect(scaledPoolsOf({ web: WEB }, members)).toEqual([])
 })
 
+test('a pool skips the rule only after a long rest at its minimum', () => {
+  const scaler = scalerOf()
+  run(scaler, 1, { ready: 1, requests: 1, good: 1 })
+  expect(scaler.skipIdleSecond(1)).toBe(false)
+  run(scaler, 40, { ready: 1 })
+  expect([scaler.skipIdleSecond(1), scaler.skipIdleSecond(0)]).toEqual([true, false])
+  scaler.raiseTo(3)
+  expect(scaler.skipIdleSecond(1)).toBe(false)
+})
+
 test('the highest limits of the living hosts count, and those of failed hosts only if none lives', () => {
   const failed = host('c', { min: 9, max: 30 }, 'web', 'failed')
   const members = [host('a', { min: 3, max: 4 }), host('b'), failed]

@@ -12,11 +12,13 @@ import type { ScalingAlert } from './sentences.ts'
 const USAGE_SECONDS_MAX = 5
 /**
  * The seconds between two usage requests to the hosts, with and without traffic. Without traffic, only
- * the hosts' settings are of interest.
+ * the hosts' settings are of interest. At its `min`, a pool needs those only when the traffic is back.
  */
-const ASK_SECONDS = { busy: 2, quiet: 30 }
+const ASK_SECONDS = { busy: 2, quiet: 30, quietAtMin: 600 }
 /** A pool is quiet after this many seconds without traffic. */
 const QUIET_SECONDS = 10
+/** After this many seconds without traffic, the rule's windows have no trace of it. */
+const REST_SECONDS = 30
 /** A host is busy if its replicas wait for a CPU for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
@@ -115,10 +117,26 @@ export class PoolScaler {
   nextQuestion(): RequestOf<'GET /internal/usage'> | undefined {
     const { service } = this.pool
     const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
-    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)
+    const quietSeconds = ASK_SECONDS[this.#advice?.wanted === this.pool.min ? 'quietAtMin' : 'quiet']
+    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? quietSeconds : ASK_SECONDS.busy)
     if (service === undefined || !isDue) return undefined
     this.#askedAt = this.#seconds
     return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
+  }
+
+  /**
+   * Call it instead of `step` for a second without traffic and without a deploy.
+   * @returns false if the rule must run all the same. It need not for a pool that has long been at its `min`
+   */
+  skipIdleSecond(ready: number): boolean {
+    const { min, max } = this.pool
+    const advice = this.#advice
+    const isSame =
+      advice?.min === min && advice.max === max && advice.wanted === min && advice.ready === ready
+    if (!isSame || this.#seconds - Math.max(0, this.#usedAt) <= REST_SECONDS) return false
+    this.#seconds++
+    this.#rule.age(this.#settings())
+    return true
   }
 
   /**
@@ -130,7 +148,7 @@ export class PoolScaler {
   step(counts: PoolCounts, state: { ready: number; isDeploying: boolean; running?: number }): void {
     this.#seconds++
     const ready = Math.max(state.ready, state.running ?? 0)
-    if (isUsed(counts)) this.#usedAt = this.#seconds
+    if (isUsed(counts) || state.isDeploying) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
     const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
@@ -176,7 +194,7 @@ export class PoolScaler {
   }
 }
 
-function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts): boolean {
+export function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts): boolean {
   return requests + good + lost + inFlight + tunnels > 0
 }
 

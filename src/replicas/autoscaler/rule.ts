@@ -139,6 +139,12 @@ export class ScalingRule {
     this.#wanted = Math.max(this.#wanted, replicas)
   }
 
+  /** Lets one second pass in which the pool is unused. */
+  age({ downAfterMs }: RuleSettings): void {
+    this.#peaks.age(downAfterMs)
+    this.#unusedMs += 1_000
+  }
+
   step(second: Second, settings: RuleSettings): Recommendation {
     const sample = sampleOf(second, settings)
     this.#samples = [...this.#samples, sample].slice(-FULL_SECONDS)

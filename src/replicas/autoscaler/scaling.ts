@@ -10,7 +10,7 @@ import { balancerViewIn, hostsOf, otherBalancers } from '../../cluster/tags/inde
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { AwaitedPools } from '../../balancer/drain/index.ts'
-import type { Balancer, ServerStatus } from '../../balancer/haproxy/index.ts'
+import { type Balancer, type BalancerStatus, type ServerStatus } from '../../balancer/haproxy/index.ts'
 import {
   addTally,
   type CountsExchange,
@@ -25,7 +25,7 @@ import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Demand } from './responses.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
-import { PoolScaler } from './pool-scaler.ts'
+import { isUsed, PoolScaler } from './pool-scaler.ts'
 import { duringDeploy } from './rule.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
@@ -172,19 +172,27 @@ export class Scaling {
     if (own.size === 0) return this.#markStartingPools()
     await counts.ask(false, 'scale')
     if (this.#scalers.size === 0) return // the agent has stopped meanwhile
+    let statuses: BalancerStatus['pools'] | undefined
     const allowed = otherBalancers(serf)
     const others = sumOfBalancers(
       [...counts.ofOthers()].map(([name, heard]) =>
         allowed.includes(name) && typeof heard === 'object' ? heard.second : undefined,
       ),
     )
-    const statuses = balancer.status().pools
     for (const [name, scaler] of this.#scalers) {
-      scaler.step(addTally({ ...emptyTally(), ...own.get(name) }, others.get(name) ?? emptyTally()), {
-        ready: pools.get(name)?.ready ?? 0,
-        isDeploying: this.#deps.isDeploying(scaler.pool.service ?? name),
-        running: runningIn(statuses.find(pool => pool.name === name)?.servers ?? []),
-      })
+      const [ours, theirs] = [own.get(name), others.get(name)]
+      const ready = pools.get(name)?.ready ?? 0
+      const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
+      const isIdle =
+        !isDeploying && ![ours, theirs].some(each => each && (isUsed(each) || each.queued > 0))
+      if (!isIdle || !scaler.skipIdleSecond(ready))
+        scaler.step(addTally({ ...emptyTally(), ...ours }, theirs ?? emptyTally()), {
+          ready,
+          isDeploying,
+          running: runningIn(
+            (statuses ??= balancer.status().pools).find(pool => pool.name === name)?.servers ?? [],
+          ),
+        })
       this.#askHosts(scaler)
     }
     this.#announce()

@@ -18,6 +18,8 @@ const NetworkList = z.string().refine(text => networks.safeParse(split(text)).su
 export class AllowedMembers implements Cluster {
   readonly #serf: Cluster
   readonly #table: Table<string>
+  /** With fifty pools, `members` took 1 ms, and each change calls it a dozen times. */
+  #last: { readonly inputs: readonly object[]; readonly members: readonly SerfMember[] } | undefined
 
   constructor(deps: { readonly serf: Cluster; readonly state: Pick<SharedState, 'table'> }) {
     this.#serf = deps.serf
@@ -30,6 +32,16 @@ export class AllowedMembers implements Cluster {
    */
   members(): SerfMember[] {
     const members = this.#serf.members()
+    const inputs = [...members, ...this.#table.entries()]
+    if (
+      this.#last?.inputs.length !== inputs.length ||
+      this.#last.inputs.some((input, at) => input !== inputs[at])
+    )
+      this.#last = { inputs, members: this.#withoutRefused(members) }
+    return [...this.#last.members]
+  }
+
+  #withoutRefused(members: SerfMember[]): SerfMember[] {
     const limits = this.#limits()
     if (limits.size === 0) return members
     const own = localReplicasIn(this.local())

@@ -19,7 +19,7 @@ export interface HostMemory {
   /** Returns the host's memory now. It is cheap enough for each decision. */
   now(): { readonly usedBytes: number; readonly totalBytes: number }
   /** Returns the memory of each running instance, by its name. */
-  byInstance(): Promise<readonly { readonly name: string; readonly memoryBytes?: number | undefined }[]>
+  byInstance(): Promise<readonly { readonly name: string; readonly bytes: number }[]>
 }
 
 /**

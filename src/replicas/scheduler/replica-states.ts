@@ -54,6 +54,8 @@ export class ReplicaStates {
   readonly #served = new Set<string>()
   /** True if a replica is ready, but counts as failed because the balancers cannot reach it. */
   isUnreachable = false
+  /** True if all instances serve, and none is down. */
+  isAtRest = false
 
   /** @param running the instances from before the service had `scale`. The ready ones serve already */
   constructor(deps: StatesDeps, running: readonly ServiceStatus[] = []) {
@@ -75,8 +77,10 @@ export class ReplicaStates {
     for (const id of this.#ready.keys()) if (!readyIds.includes(id)) this.#ready.delete(id)
     for (const name of this.#served) if (!byName.has(name)) this.#served.delete(name)
     this.isUnreachable = false
+    this.isAtRest = !instances.some(isDown)
     return [...byName].map(([name, ofName]) => {
       const states = ofName.map(status => this.#stateOf(status, isDown))
+      this.isAtRest &&= states.every(each => each === 'serving')
       const state = BEST_FIRST.find(candidate => states.includes(candidate)) ?? 'stopping'
       if (state === 'serving') this.#served.add(name)
       return { name, state }

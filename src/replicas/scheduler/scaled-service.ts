@@ -79,6 +79,11 @@ export class ScaledService {
     return this.template.name
   }
 
+  /** True if the time alone changes no replica of the last `observe`. */
+  get isAtRest(): boolean {
+    return this.#states.isAtRest
+  }
+
   get startMsMax(): number {
     return this.template.ready.timeout ?? START_MS_MAX
   }
@@ -135,7 +140,7 @@ export class ScaledService {
 
   noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
     const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
-    const bytes = Math.max(0, ...own.map(({ memoryBytes = 0 }) => memoryBytes))
+    const bytes = Math.max(0, ...own.map(instance => instance.bytes))
     // Each new value is saved and gossiped, so small changes do not count.
     const known = this.#measuredBytes ?? 0
     if (bytes > known * 1.1 || (bytes > 0 && bytes < known / 2)) this.#measuredBytes = bytes

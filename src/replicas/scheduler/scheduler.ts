@@ -71,10 +71,14 @@ const LOCAL_REPLICAS_CALL: Call<string, LocalReplicas> = {
 
 /** Free memory and the ages of replicas change without an event, so a pass runs at least this often. */
 const PASS_MS = 1_000
-/** If no pass has run for this long, the host has slept. */
+/** While all replicas serve, only free memory changes without an event. Then passes are this rare. */
+const PASS_AT_REST_MS = 10_000
+/** If the timer has not run for this long, the host has slept. */
 const SLEEP_MS = 3_000
 /** The pause after a pass is this many times as long as the pass. So a boot with 100 services leaves time for the rest. */
 const PAUSE_TIMES_PASS = 6
+/** A pass for many services waits a moment. The same event may have to take a server out of traffic first. */
+const LONG_PASS = { servicesMin: 10, delayMs: 50 }
 const MEASURE_MS = 30_000
 /** A new replica is measured this long after it has begun to serve. */
 const FIRST_MEASURE_MS = 2_000
@@ -116,13 +120,15 @@ export class Scheduler {
   #written: Promise<void> = Promise.resolve()
   #locals: ReadonlyMap<string, LocalReplicas> = new Map()
   #peers: readonly Peer[] = []
-  #lastPassMs: number | undefined
+  #awakeAtMs: number | undefined
   #nextMeasureMs = 0
   #hasKnownPeers: boolean
   #isAlone = false
   /** True if something has changed since the last pass. */
   #isWoken = false
   #pauseEndMs = Number.NEGATIVE_INFINITY
+  /** Until this time, only an event leads to a pass. */
+  #restsUntilMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #isStopped = false
 
@@ -141,7 +147,7 @@ export class Scheduler {
     this.#placement = new Placement(placement, clock.nowMs())
     this.#drains = new Drains(deps)
     this.#inTraffic = new InTraffic(deps)
-    this.#timer = new TickTimer(clock, () => this.#pass())
+    this.#timer = new TickTimer(clock, () => this.#tick())
     this.#passes = new Listeners('scheduler', log)
   }
 
@@ -176,7 +182,12 @@ export class Scheduler {
     this.#isWoken = true
     queueMicrotask(() => {
       if (!this.#isWoken) return
-      if (this.#deps.clock.nowMs() < this.#pauseEndMs) this.#timer.schedule(this.#pauseEndMs)
+      const nowMs = this.#deps.clock.nowMs()
+      const dueMs = Math.max(
+        this.#pauseEndMs,
+        nowMs + (this.#services.size < LONG_PASS.servicesMin ? 0 : LONG_PASS.delayMs),
+      )
+      if (nowMs < dueMs) this.#timer.schedule(dueMs)
       else this.#pass()
     })
   }
@@ -243,6 +254,28 @@ export class Scheduler {
     await this.#written
   }
 
+  #tick(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    if (this.#isWoken || nowMs >= this.#restsUntilMs || this.#hasSlept()) return this.#pass()
+    this.#awakeAtMs = nowMs
+    this.#timer.schedule(Math.min(this.#restsUntilMs, nowMs + PASS_MS))
+  }
+
+  #hasSlept(): boolean {
+    return this.#awakeAtMs !== undefined && this.#deps.clock.nowMs() - this.#awakeAtMs > SLEEP_MS
+  }
+
+  #isAtRest(): boolean {
+    const isComplete = ([name, own]: [string, LocalReplicas]) =>
+      own.serving + sumOf(stayingHosts(this.#peers, name), 'serving') === own.desired
+    return (
+      !this.#isLeaving &&
+      this.#newInstances.size === 0 &&
+      [...this.#services.values()].every(service => service.isAtRest) &&
+      [...this.#locals].every(isComplete)
+    )
+  }
+
   #pass(): void {
     const { clock, tags } = this.#deps
     if (this.#isStopped) return
@@ -270,9 +303,12 @@ export class Scheduler {
     this.#freeCapacityIfNeeded()
     this.#allowRemovingIfSafe()
     this.#save()
-    this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
+    this.#awakeAtMs = this.#services.size === 0 ? undefined : clock.nowMs()
     this.#pauseEndMs = clock.nowMs() + Math.min(PASS_MS, PAUSE_TIMES_PASS * (clock.nowMs() - startMs))
     const dueMs = Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS)
+    const restMs = mayStart && this.#isAtRest() ? PASS_AT_REST_MS : 0
+    const measureMs = this.#nextMeasureMs > startMs ? this.#nextMeasureMs : Infinity
+    this.#restsUntilMs = Math.min(decision.nextAtMs ?? Infinity, measureMs, startMs + restMs)
     this.#timer.schedule(Math.max(dueMs, this.#pauseEndMs, clock.nowMs() + crowdPauseMs(this.#peers)))
     this.#passes.notify()
   }
@@ -318,8 +354,7 @@ export class Scheduler {
     const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
     // If only one other member has failed, nobody knows who was cut off.
     const isAlone = count('alive') === 0 && count('failed') > 1
-    const hasSlept = clock.nowMs() - (this.#lastPassMs ?? clock.nowMs()) > SLEEP_MS
-    if (hasSlept || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
+    if (this.#hasSlept() || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
     this.#isAlone = isAlone
     if (peers.length > 0)
       this.#hasKnownPeers = count('left') < peers.length || peers.some(({ locals }) => locals.size > 0)

@@ -11,6 +11,8 @@ export const ACCESS_LOG = 'access'
 /** Chooses logs, and the line at which a page begins. */
 export interface LogQuery {
   readonly isWanted: (service: string) => boolean
+  /** The names of the logs, if the caller knows them. Default: all in the directory. */
+  readonly logs?: readonly string[]
   /** Chooses lines by their text. Default: all. */
   readonly isShown?: ((text: string) => boolean) | undefined
   /**
@@ -148,8 +150,11 @@ function* linesWithGap(reader: LogReader, position: number): Generator<StoredLin
 class OpenLogs implements Disposable {
   readonly #readers = new Map<string, LogReader>()
 
-  constructor(directory: string, { isWanted, isShown = () => true }: LogQuery) {
-    for (const log of logNames(directory).filter(name => isWanted(serviceOf(name)))) {
+  constructor(
+    directory: string,
+    { isWanted, logs = logNames(directory), isShown = () => true }: LogQuery,
+  ) {
+    for (const log of logs.filter(name => isWanted(serviceOf(name)))) {
       try {
         this.#readers.set(log, new LogReader(join(directory, `${log}${SUFFIX}`), isShown))
       } catch (failure) {

@@ -156,8 +156,12 @@ export class Supervisor implements AsyncDisposable {
     this.#schedulePortCheck()
   }
 
-  services(): ServiceStatus[] {
-    return this.#leftRunning ?? [...this.#services.values()].map(service => service.status)
+  services(owner?: Owner): ServiceStatus[] {
+    const isOwned = (service: { readonly owner: Owner }) => service.owner === (owner ?? service.owner)
+    return (
+      this.#leftRunning?.filter(isOwned) ??
+      [...this.#services.values()].filter(isOwned).map(({ status }) => status)
+    )
   }
 
   /**

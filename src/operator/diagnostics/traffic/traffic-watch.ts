@@ -36,6 +36,8 @@ const OTHERS_MAX = 4
 export class TrafficWatch {
   /** The samples of the last minute. The newest is first. */
   #samples: readonly Pick<Sample, 'atMs' | 'wallMs' | 'spanMs' | 'pools' | 'refused'>[] = []
+  /** The time of the last failure of each pool that has one in `#samples`. */
+  readonly #failedAtMs = new Map<string, number>()
   readonly #causes = new RequestCauses()
   #visitors: NotableVisitors = { full: undefined, proxies: [], limited: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
@@ -48,9 +50,12 @@ export class TrafficWatch {
   /** Call this each second. @param sample undefined if HAProxy has not answered */
   add(nowMs: number, sample: Sample | undefined): void {
     this.#samples = this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.max)
+    for (const [pool, atMs] of this.#failedAtMs)
+      if (nowMs - atMs >= WINDOW_MS.max) this.#failedAtMs.delete(pool)
     if (sample !== undefined) {
       const { atMs, wallMs, spanMs, pools, refused } = sample
       this.#samples = [{ atMs, wallMs, spanMs, pools, refused }, ...this.#samples]
+      for (const [pool, counts] of pools) if (failedIn(counts) > 0) this.#failedAtMs.set(pool, atMs)
       this.#causes.add(sample.earlyEnds, wallMs)
       this.#visitors = sample.visitors ?? this.#visitors
     }
@@ -67,6 +72,7 @@ export class TrafficWatch {
   }
 
   #failuresIn(pool: string, nowMs: number): RequestAlert[] {
+    if (!this.#failedAtMs.has(pool)) return []
     const long = this.#window(pool, nowMs, LASTING_REQUESTS_MIN)
     const { samples, begun, fromMs } = long.goesOn
       ? long
@@ -126,6 +132,7 @@ export class TrafficWatch {
       )
       alerts.push({ code: 'visitor-limited', ...worst, others: [...others].slice(0, OTHERS_MAX) })
     }
+    if (proxies.length === 0) return alerts
     const requests = this.#samples.reduce((sum, sample) => sum + rateOf(sample), 0)
     if (sumOf(proxies, 'forwarded') >= Math.max(PROXY.requestsMin, PROXY.shareMin * requests)) {
       const addresses = proxies
