@@ -45,6 +45,8 @@ test('a server is replaced without the other pools, and the full pass then only 
 
   await setServers(old, { ...next, weight: 7 })
   await setServers({ ...old, liveness: 'withdrawn' }, { ...next, weight: 7 })
+  balancer.wake() // this pass sees the effect of the commands
+  await balancer.whenIdle()
   for (const method of ['GET', 'GET', 'POST', 'POST'])
     expect((await get(port, method)).body).toBe(next.ip)
   expect(file()).not.toContain(next.ip)

@@ -264,8 +264,9 @@ export class Reconciler {
     const loaded = control.loaded.filter(({ title }) => titles.has(title))
     const backends = loaded.map(({ title }) => nameIn(title))
     const observed = { loaded, ...(await control.observe(decisions.needsStatistics, backends)) }
+    // A server in the second backend follows the state of the one that it tracks.
     const isForeign = (key: string) =>
-      !this.#commanded.has(key) && wasSet(key, this.#lastObserved, observed)
+      !this.#commanded.has(key.replace('.unsafe/', '/')) && wasSet(key, this.#lastObserved, observed)
     if (
       observed.workerPid !== this.#lastObserved?.workerPid ||
       [...observed.servers.keys()].some(isForeign)
