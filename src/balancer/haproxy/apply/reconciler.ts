@@ -149,7 +149,7 @@ export class Reconciler {
   #hasNewProgram = false
   /** Until this time, a pass covers only the pools that have changed. In ms of the clock. */
   #nextFullPassMs = Number.NEGATIVE_INFINITY
-  /** True if such a pass has sent commands that HAProxy's file lacks. */
+  /** True if a pass for some pools has sent commands that HAProxy's file lacks. */
   #isFileBehind = false
   #followUps = 0
   #lastReloadMs = Number.NEGATIVE_INFINITY
@@ -254,7 +254,7 @@ export class Reconciler {
     return Math.min(nextPassMs, clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps - 1))
   }
 
-  /** Only sends commands. The file, a reload and each drift are left to a full pass. @returns undefined if one must run now */
+  /** Only sends commands. The file, a reload and each drift are left to a full pass. @returns undefined if a full pass must run now */
   async #runForChangedPools(): Promise<number | undefined> {
     const { control, clock } = this.#deps
     const { decisions, layout } = this
@@ -318,7 +318,7 @@ export class Reconciler {
     return nextPassMs
   }
 
-  /** In another template, any line can depend on any server. */
+  /** Lets the next passes cover only the changed pools. That needs `slots`: in another template, any line can depend on any server. */
   #postponeFullPass(): void {
     const { template, drift, pools } = this.layout.config
     if (template === 'slots' && drift !== 'adopt' && Object.keys(pools).length >= FULL_PASS.poolsMin)

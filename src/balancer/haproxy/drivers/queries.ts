@@ -196,7 +196,7 @@ export function requestCounter(
 }
 
 /**
- * Lets the plain counts that wait share the next one. Fifty services that drain together would otherwise keep the
+ * Answers all waiting calls with one look at HAProxy. Fifty services that drain together would otherwise keep the
  * agent so busy that each response is late, and they would stop without one.
  */
 function inBatches(count: CountRequests): CountRequests {
