@@ -38,7 +38,7 @@ export const SUITES = {
     slowFiles('swarm', ['swarm']),
     slowFiles('traffic', ['demo', 'posts', 'restarts', 'status', 'traffic-scaling']),
     { ...script('test/slow', 'upgrade'), paths: ['test/slow/previous-version'] },
-    ...['fifty', 'serf-matrix', 'haproxy-matrix'].map(name => script('test/slow', name)),
+    ...['fifty', 'serf-matrix', 'haproxy-matrix', 'debian-13'].map(name => script('test/slow', name)),
     ...[
       'package',
       'daemons',

@@ -1,9 +1,10 @@
 # shellcheck shell=sh
-# A network for bare Debian 12 machines with systemd, for the scripts that set up a site as a person does. The folder
+# A network for bare Debian machines with systemd, for the scripts that set up a site as a person does. The folder
 # $SITE_FILES is /mnt there. To be sourced, after setting
 #   script        test:slow   how a person starts the sourcing script
 #   downloads     nodejs      the packages that the machines will install, besides those that Muster needs
 #   with_package  yes         optional: makes the Debian package, as /mnt/muster.deb
+#   SITE_DEBIAN   trixie      optional: the release of the machines. Default: bookworm, which is Debian 12
 # It starts the sourcing script again, in namespaces of its own. Needs to be root.
 
 say() { printf '%s\n' "muster: $*" >&2; }
@@ -28,15 +29,16 @@ if [ -z "${SITE_FILES:-}" ]; then
   version=$(node -p 'require("./packaging/node.json").version')
   export SITE_NODE="$PWD/node_modules/.cache/$node-$version.tgz"
   [ -e "$SITE_NODE" ] || (mkdir -p node_modules/.cache && cd node_modules/.cache && npm pack --silent "$node@$version" >/dev/null)
-  need_root bookworm
+  release=${SITE_DEBIAN:-bookworm}
+  need_root "$release"
   # The machines have no network outside, so apt gets here what it will install there. Another run may use apt in this root.
   needed=$(sed -En 's/ \([^)]*\)|,//g; s/^(Depends|Recommends): //p' packaging/control | xargs)
   for packages in "$needed" 'restic sqlite3' "${downloads:?}"; do
     fetch="apt-get -qq -y --download-only install $packages"
-    flock "$cache/lock" chroot "$cache/bookworm" sh -c "$fetch || { apt-get -qq update && $fetch; }" >"$SITE_FILES/log" 2>&1 ||
+    flock "$cache/lock" chroot "$cache/$release" sh -c "$fetch || { apt-get -qq update && $fetch; }" >"$SITE_FILES/log" 2>&1 ||
       { cat "$SITE_FILES/log" >&2 && exit 1; }
   done
-  export SITE_FILES SITE_ROOT="$cache/bookworm"
+  export SITE_FILES SITE_ROOT="$cache/$release"
   # All that follows ends with the first process of these namespaces.
   unshare -m -n -p -f --kill-child=KILL --mount-proc sh "$0" "$@"
   exit
