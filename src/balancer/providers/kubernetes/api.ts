@@ -17,9 +17,6 @@ const GROUPS = {
 type Resource = keyof typeof GROUPS
 type Query = NonNullable<HttpRequest['query']>
 
-/** The API server ends a watch after this time. */
-export const WATCH_MS = 30_000
-
 export class KubernetesApi {
   readonly #client: HttpClient
   readonly #access: RegistryAccess
@@ -62,12 +59,17 @@ export class KubernetesApi {
     }
   }
 
-  /** Watches a resource. Yields the events in batches, as they arrive. */
-  async *watch<T>(resource: Resource, given: Query, event: z.ZodType<T>, signal: AbortSignal) {
+  /** Watches a resource. Yields the events in batches, as they arrive. The API server ends it after `timeoutSeconds`. */
+  async *watch<T>(
+    resource: Resource,
+    given: Query & { readonly timeoutSeconds: number },
+    event: z.ZodType<T>,
+    signal: AbortSignal,
+  ) {
     const path = await this.#pathOf(resource)
-    const query = { ...given, watch: 1, allowWatchBookmarks: 'true', timeoutSeconds: WATCH_MS / 1_000 }
+    const query = { ...given, watch: 1, allowWatchBookmarks: 'true' }
     try {
-      yield* this.#client.watch({ path, query, timeoutMs: WATCH_MS * 1.5, signal }, event)
+      yield* this.#client.watch({ path, query, timeoutMs: given.timeoutSeconds * 1_500, signal }, event)
     } catch (failure) {
       throw await this.#explained(failure, `watch ${resource}`)
     }

@@ -1,17 +1,19 @@
 /** The provider `kubernetes`: the endpoints of a service, from its EndpointSlices. */
 import * as z from 'zod'
-import { type Clock, quoteLine } from '../../../base/tools/index.ts'
+import { type Clock, quoteLine, type Random } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import type { Entries, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
-import { KubernetesApi, WATCH_MS } from './api.ts'
+import { KubernetesApi } from './api.ts'
 import { DeploymentWorkload } from './deployment.ts'
 import { KubernetesService, Slice, toEntries, whyEmpty } from './slices.ts'
 
 type FromKubernetes = NonNullable<From['kubernetes']>
 
 const SLICES_MAX = 10_000
+/** A watch lasts a random time, as in client-go. Otherwise all pools renew theirs together, and a change waits for seconds. */
+const WATCH_SECONDS = { min: 20, max: 30 }
 
 const Event = z.discriminatedUnion('type', [
   z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: Slice }),
@@ -34,6 +36,7 @@ class KubernetesRegistry implements Registry {
   readonly workload: DeploymentWorkload
   readonly #api: KubernetesApi
   readonly #clock: Clock
+  readonly #random: Random
   readonly #name: string
   readonly #port: string | number | undefined
 
@@ -42,6 +45,7 @@ class KubernetesRegistry implements Registry {
     this.list = `Kubernetes's service ${service}`
     this.#api = new KubernetesApi(context.clock, context, namespace)
     this.#clock = context.clock
+    this.#random = context.random
     this.#name = name
     this.#port = port
     this.workload = new DeploymentWorkload(this.#api, { service: name, deployment }, context.clock)
@@ -76,7 +80,9 @@ class KubernetesRegistry implements Registry {
     const slices = new Map(listed.items.splice(0).map(slice => [slice.metadata.name, slice]))
     for (let resourceVersion = listed.version; ; ) {
       yield { slices: [...slices.values()], isNewWatch: true }
-      const [beganMs, query] = [this.#clock.nowMs(), { labelSelector, resourceVersion }]
+      const timeoutSeconds =
+        WATCH_SECONDS.min + this.#random.below(WATCH_SECONDS.max - WATCH_SECONDS.min + 1)
+      const [beganMs, query] = [this.#clock.nowMs(), { labelSelector, resourceVersion, timeoutSeconds }]
       let hasAnswered = false
       for await (const events of this.#api.watch('endpointslices', query, Event, signal)) {
         for (const event of events) {
@@ -91,7 +97,7 @@ class KubernetesRegistry implements Registry {
           yield { slices: [...slices.values()], isNewWatch: false }
       }
       // After a loss of data, the API server ends its watches. For a version that is too high, it sends no bookmark.
-      if (!hasAnswered || this.#clock.nowMs() - beganMs < 0.9 * WATCH_MS) return
+      if (!hasAnswered || this.#clock.nowMs() - beganMs < 0.9 * timeoutSeconds * 1_000) return
     }
   }
 
