@@ -204,13 +204,14 @@ function statisticsFor(
   const rows =
     server.slot === undefined
       ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
-      : (byName.get(server.slot) ?? []).filter(row => row.address === address)
+      : (byAddress.get(address) ?? []).filter(row => row.server === server.slot)
   // If a user's template names the backend differently, search all backends.
   const found = rows.find(row => row.backend === server.pool) ?? rows[0]
   if (found === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = found
   // A pool has a second backend with the same servers, for requests that are unsafe to retry.
-  const unsafe = byName.get(found.server)?.find(row => row.backend === `${found.backend}.unsafe`)
+  const namesakes = server.slot === undefined ? byName.get(found.server) : rows
+  const unsafe = namesakes?.find(row => row.backend === `${found.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   // HAProxy's own counters include the errors of versions that are gone, and a reload resets them.
   const { requests = 0, errors = 0, connectErrors = 0, broken = 0 } = series?.totals ?? {}
