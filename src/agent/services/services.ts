@@ -432,9 +432,10 @@ export class HostServices {
       (a, b) => rankOf(b) - rankOf(a),
     )
     const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
-    for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
+    for (const name of others) if (reports.every(hasStarted)) reports.push(await reportOf(name))
     const shown =
-      reports.find(report => !isDone(report)) ??
+      reports.find(report => !hasStarted(report)) ??
+      reports.find(({ state }) => state !== 'done') ??
       reports.find(({ why }) => why.code === 'rollout-done') ??
       reports[0]
     return { ...shown, service }
@@ -506,8 +507,9 @@ export class HostServices {
   }
 }
 
-function isDone({ state }: RolloutReport): boolean {
-  return state === 'done'
+/** True if a replica is done, or in the second half of its trial. */
+function hasStarted({ state, why }: RolloutReport): boolean {
+  return state === 'done' || why.code === 'rollout-running'
 }
 
 /**
