@@ -35,17 +35,19 @@ import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 const TIMEOUT_MS = 2_000
 /** The shorter timeout for urgent queries to HAProxy. A client may be waiting for the result. */
 const QUICK_TIMEOUT_MS = 1_000
+/** Each command for an old worker needs a connection of its own. So many cover the backends of one pool. */
+const OLD_WORKER_COMMANDS_MAX = 2
 
 /** Reads all servers' checks and traffic in the current worker. @throws RuntimeSocketError */
 export function serverStatistics(
   sockets: Sockets,
   clock: Clock,
-  endpointsOf?: EndpointsOf,
-  isFreeSlot: (server: string) => boolean = () => false,
+  endpointsOf: EndpointsOf,
+  isFreeSlot: (server: string) => boolean,
 ): Promise<ServerStatistics[]> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session =>
     parseStatistics(withoutFreeSlots(await session.command(SHOW_STATISTICS), isFreeSlot)).map(row => {
-      const address = endpointsOf?.(`${row.backend}/${row.server}`)?.[0]
+      const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
       return address === undefined ? row : { ...row, address }
     }),
   )
@@ -217,6 +219,7 @@ function inBatches(count: CountRequests): CountRequests {
   }
 }
 
+/** @param formerServers undefined for an old worker */
 async function countInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
@@ -226,7 +229,8 @@ async function countInWorker(
 ): Promise<Map<string, RemainingRequests>> {
   const states = statesAbout(await command('show servers state'), endpoints, formerServers, endpointsOf)
   const texts = { states, stat: '' }
-  for (const line of showBackendsOf(states)) texts.stat += `${await command(line)}\n`
+  const commandsMax = formerServers === undefined ? OLD_WORKER_COMMANDS_MAX : undefined
+  for (const line of showBackendsOf(states, commandsMax)) texts.stat += `${await command(line)}\n`
   const found = remainingRequests(texts, endpoints, formerServers, endpointsOf)
   const isBusy = [...found.values()].some(({ sessions }) => sessions > 0)
   if (also === 'close')
@@ -257,7 +261,8 @@ export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingP
       const worker = workerOf(await session.command('show info'))
       const serving = new Map<string, readonly string[]>()
       for (const pool of pools) {
-        const addresses = servingIn(await session.command(`show stat ${pool} 4 -1`))
+        const [line] = showBackendsOf(await session.command(`show servers state ${pool}`))
+        const addresses = line === undefined ? [] : servingIn(await session.command(line))
         // Also adds a pool whose servers all use unix sockets, but with an empty list.
         if (addresses.length > 0) serving.set(pool, addresses.filter(isIpAndPort))
       }

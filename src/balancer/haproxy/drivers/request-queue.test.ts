@@ -1,6 +1,6 @@
 // @module-tag system
 import { readdirSync, statSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { Agent, createServer, request, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -11,6 +11,7 @@ import type { WantedServer } from '../../pool/index.ts'
 import { endAll, endings, freshPort, rig } from '../../../../test/support/index.ts'
 import { RequestQueue, type QueuedPool, type ServingPools } from './request-queue.ts'
 import { frontendsOf, poolsOf } from '../../../../test/support/balancer-settings.ts'
+import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
 import { servingIn, workerOf } from './queries.ts'
 import { until } from '../../../../lab/harness/wait.ts'
 
@@ -152,6 +153,22 @@ test.each(['slots', 'named'] as const)(
     )
   },
 )
+
+test("a waiting request finds its server also if a user's template gives a frontend the name of the pool", async () => {
+  const port = freshPort()
+  const { config, start } = await rig({
+    frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
+  })
+  const path = join(config.runDir, 'own.hbs')
+  await writeFile(path, BUILT_IN_TEMPLATES.slots.replace('frontend {{name}}', 'frontend web'))
+  const balancer = await start()
+  await balancer.apply({ ...config, template: { path } }, { actor: 'test', causes: [] })
+  const { server } = await ledgerServer('127.0.182.32')
+  const waiting = ask({ host: IP, port })
+  await until(() => balancer.status().pools[0]?.waiting === 1)
+  balancer.setServers([server])
+  expect(await waiting).toMatchObject({ status: 200 })
+})
 
 test('a new server in a free slot gets the waiting requests without a reload', async () => {
   const port = freshPort()

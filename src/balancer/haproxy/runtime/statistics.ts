@@ -19,9 +19,9 @@ const SINGLE_QUESTIONS_MAX = 200
 export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
   const commands: string[] = []
   let count = 0
-  for (const [, backendId, serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
+  for (const [, backendId = '', serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
     count++
-    if (ips.has(ip)) commands.push(`show stat ${backendId} 4 ${serverId}`)
+    if (ips.has(ip)) commands.push(showServer(backendId, serverId))
   }
   return count <= SINGLE_QUESTIONS_MAX || commands.length > SINGLE_QUESTIONS_MAX
     ? showBackendsOf(states)
@@ -31,10 +31,18 @@ export function showStatisticsOf(ips: ReadonlySet<string>, states: string): stri
 /** For more backends, one query for all is faster. */
 const SINGLE_BACKENDS_MAX = 16
 
-/** Returns the `show stat` commands for the backends in these lines of `show servers state`. A frontend can have a backend's name, but not its id. */
-export function showBackendsOf(states: string): string[] {
+/** Returns the `show stat` commands for the backends in these lines of `show servers state`. */
+export function showBackendsOf(states: string, commandsMax = SINGLE_BACKENDS_MAX): string[] {
   const ids = [...new Set(states.match(/^\d+(?= )/gm))]
-  return ids.length > SINGLE_BACKENDS_MAX ? [SHOW_STATISTICS] : ids.map(id => `show stat ${id} 4 -1`)
+  return ids.length > commandsMax ? [SHOW_STATISTICS] : ids.map(id => showServer(id))
+}
+
+/**
+ * Asks by id, because a frontend can have a backend's name. Without `#`, HAProxy would prefer a pool whose name is that number.
+ * @param serverId default: all
+ */
+function showServer(backendId: string, serverId = '-1'): string {
+  return `show stat #${backendId} 4 ${serverId}`
 }
 
 /** A server in the response to `show stat`. Counters restart at 0 with each reload. */
