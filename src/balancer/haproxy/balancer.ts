@@ -446,6 +446,7 @@ export class Balancer implements AsyncDisposable {
     this.#stopProcessReports?.()
     this.#parts.reconciler.decisions.stop()
     await stopping
+    await this.#parts.reconciler.flushFile()
     if (!options.keepHaproxy) {
       await this.#parts.haproxyProcess.stop()
       await this.#parts.control.removeSockets()

@@ -112,6 +112,7 @@ export class ServerTable {
     for (const [key, server] of announced) this.#updateAnnounced(key, server, nowMs)
     for (const [key, server] of this.#servers)
       if (!announced.has(key)) this.#updateMissing(server, members, nowMs)
+    this.#markTakenAddresses()
     this.#updateNeverClaimedKeys()
     if (2 * this.#neverClaimedKeys.size <= this.#adoptedCount) this.#halfClaimedAtMs ??= nowMs
   }
@@ -286,6 +287,13 @@ export class ServerTable {
       server.lastDownMs = undefined
     this.#setLiveness(server, liveness, nowMs)
     server.wanted = wanted
+  }
+
+  /** A pool also changes if the address of its server now belongs to a server of another pool. */
+  #markTakenAddresses(): void {
+    const owners = this.#aliveOwners()
+    for (const { liveness, endpoint, wanted } of this.#servers.values())
+      if (liveness !== 'alive' && owners.has(endpoint)) this.changedPools.add(wanted.pool)
   }
 
   /** Sets the liveness of a server that is not announced, from the state of its member. */

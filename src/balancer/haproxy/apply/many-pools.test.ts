@@ -7,17 +7,17 @@ import { endAll, get, rig, web } from '../../../../test/support/index.ts'
 import { formatAddress, systemClock } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { socketPaths } from '../config/config.ts'
+import { requestCounter } from '../drivers/queries.ts'
 import { withSession } from '../drivers/runtime-socket.ts'
 import type { Receipt } from './receipts.ts'
-import { requestCounter } from '../drivers/queries.ts'
 
 afterEach(endAll)
 
-/** Starts a balancer with six pools. Its clock stands still, so no full pass is due until `runFullPass`. */
-async function start() {
+/** Starts a balancer with six pools, or more. Its clock stands still, so no full pass is due until `runFullPass`. */
+async function start(morePools = {}) {
   let stoppedAtMs: number | undefined
   const clock = { ...systemClock, nowMs: () => stoppedAtMs ?? systemClock.nowMs() }
-  const pools = poolsOf({ web: {}, api: {}, a: {}, b: {}, c: {}, d: {} })
+  const pools = poolsOf({ web: {}, api: {}, a: {}, b: {}, c: {}, d: {}, ...morePools })
   const { config, port, start } = await rig({ pools }, { clock })
   const balancer = await start()
   const [old, next] = [(await web('127.0.21.2')).server, (await web('127.0.21.3')).server]
@@ -61,6 +61,23 @@ test('a server is replaced without the other pools, and the full pass then only 
   expect(balancer.status().drifts).toEqual([])
 })
 
+test('an agent that stops before the full pass leaves a file with the new servers', async () => {
+  const { balancer, config, old, next, setServers } = await start()
+  await setServers(old, next)
+  await balancer.stop({ keepHaproxy: false })
+  expect(readFileSync(config.configPath, 'utf8')).toContain(next.ip)
+})
+
+test("a failed member's server is out as soon as another pool has its address", async () => {
+  const { balancer, old, next, setServers, runFullPass } = await start()
+  const failed = { ...next, liveness: 'failed' } as const
+  await setServers(old, next)
+  await setServers(old, failed)
+  await runFullPass()
+  await setServers(old, failed, { ...next, name: 'other', host: 'other', pool: 'a' })
+  expect(balancer.status('web').pools[0]?.servers).toMatchObject([{ name: old.name }])
+})
+
 test('a change by hand is reported also if its pool changes at the same time', async () => {
   const { balancer, config, old, next, setServers } = await start()
   await withSession(socketPaths(config), { clock: systemClock, timeoutMs: 60_000 }, session =>
@@ -71,7 +88,9 @@ test('a change by hand is reported also if its pool changes at the same time', a
 })
 
 test('fifty drains that ask together share one look at HAProxy, and each gets its own count', async () => {
-  const { config, port, old, setServers } = await start()
+  // One of these names is the id of the backend that has the request.
+  const numbered = Object.fromEntries(Array.from({ length: 20 }, (_, index) => [40 + index, {}]))
+  const { config, port, old, setServers } = await start(numbered)
   let answer: (() => void) | undefined
   const { server: slow } = await web(
     '127.0.21.4',

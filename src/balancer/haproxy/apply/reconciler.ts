@@ -275,6 +275,8 @@ export class Reconciler {
     await this.#sendLimits({ workerPid: observed.workerPid, loaded: control.loaded })
     const decided = this.#decide(observed, pools)
     if (decided === undefined) return undefined
+    // Another pool can have changed while HAProxy answered.
+    if ([...decisions.table.changedPools].some(pool => !pools.has(pool))) this.wake()
     await this.#renewAffinity()
     const plan = planForSlots(observed, decided, layout)
     if (plan.kind === 'nothing') return decided.recheckAtMs
@@ -557,6 +559,14 @@ export class Reconciler {
   }
 
   // --- HAProxy's file
+
+  /** Writes the changes that still wait for a full pass. Call it after the last pass. */
+  async flushFile(): Promise<void> {
+    if (!this.#isFileBehind || this.#lastObserved === undefined) return
+    const decided = { servers: this.decisions.table.snapshot(), removed: [] }
+    await this.#writeFile(planFor(this.#lastObserved, decided, this.layout).file)
+    this.#isFileBehind = false
+  }
 
   #isEdited({ file }: Observation): boolean {
     return file !== undefined && file !== this.#deps.control.fileText
