@@ -160,7 +160,8 @@ test("a waiting request finds its server also if a user's template gives a front
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
   })
   const path = join(config.runDir, 'own.hbs')
-  await writeFile(path, BUILT_IN_TEMPLATES.slots.replace('frontend {{name}}', 'frontend web'))
+  const namesake = `frontend web\n    bind ${IP}:${freshPort()}\n`
+  await writeFile(path, BUILT_IN_TEMPLATES.slots.replace('frontend {{name}}', `${namesake}$&`))
   const balancer = await start()
   await balancer.apply({ ...config, template: { path } }, { actor: 'test', causes: [] })
   const { server } = await ledgerServer('127.0.182.32')
