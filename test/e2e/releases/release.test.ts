@@ -134,17 +134,16 @@ test.for(['an overlay', 'a copy'])(
 
     await asApplication(fleet, 1, INTRUDER)
     expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
-    expect(await muster(fleet, ['deploy'], 2, 'second-secret')).toContain('would start without that')
-    const output = await muster(fleet, ['deploy', '--force'], 0, 'second-secret')
-    const [, folder] =
-      /has written shop.sqlite3 and uploads\/a beside.* stays in (\S+)/.exec(output) ?? []
+    expect(await muster(fleet, ['deploy'], 2, 'second-secret')).toContain('which no volume')
+    const output = await muster(fleet, ['deploy', '--set-aside'], 0, 'second-secret')
+    const [, folder] = /set aside in (\S+): .*shop.sqlite3/.exec(output) ?? []
     expect(await host(`cat ${folder}/shop.sqlite3`)).toBe('rows\n')
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     expect(await asApplication(fleet, 1, 'cat BUILDER')).not.toContain('npmrc')
     await until(async () => !(await isIntruderAlive()))
 
     await asApplication(fleet, 1, INTRUDER)
-    await muster(fleet, ['rollback'])
+    await muster(fleet, ['rollback', '--set-aside'])
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     await untilServes(fleet, 'v1')
 
