@@ -188,6 +188,7 @@ test('deploys start no run, and let one finish in its release; --clean ends it',
     command,
     schedule: FAR_AWAY,
     hosts: [fleet.destination(2)],
+    ephemeral: ['child'],
     pre_deploy: 'echo "prepared $(cat version)"',
   }
   fleet.configure('shop', [1, 2], { report })
