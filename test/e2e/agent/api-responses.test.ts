@@ -19,6 +19,8 @@ import {
 } from '../../../src/cluster/api/index.ts'
 import { loadResponseSchema } from '../../../src/cluster/api/server.ts'
 import { pathsOf } from '../../../src/replicas/applications/schema.ts'
+import { tokenFor } from '../../../src/replicas/backups/drivers/pull.ts'
+import { Repository } from '../../../src/replicas/backups/drivers/repository.ts'
 import { ALL_ROUTES } from '../../../src/agent/routes.ts'
 import { askPeer } from '../../support/ask-peer.ts'
 
@@ -238,6 +240,29 @@ async function deployApplication(lb: string): Promise<void> {
   await ask(lb, 'POST /internal/own-request', { pool: 'web', address, path: '/' })
 }
 
+async function useBackups(lb: string, ip: string): Promise<void> {
+  const [application, password] = ['shop', 'a'.repeat(32)]
+  const { stateDir } = await ask(lb, 'GET /internal/application', { application })
+  await new Repository(stateDir, application).writeSettings({
+    password,
+    exclude: [],
+    include: [],
+    sources: {},
+  })
+  await ask(lb, 'POST /internal/backups', { application })
+  await ask(lb, 'GET /internal/backups', { application })
+  await ask(lb, 'GET /internal/backup-hosts', { application })
+  const piece = { application, token: tokenFor(password), path: 'keys/', offset: 0, length: 100 }
+  const keys = [Buffer.from(cluster.encrypt, 'base64')] as const
+  const { body } = await askPeer(
+    'lb',
+    { ip, port: 7947 },
+    { keys },
+    toRawRequest('GET /internal/backup-file', piece),
+  )
+  check('GET /internal/backup-file', body)
+}
+
 test('real agents answer each request with the fields of its schema, and with no others', async () => {
   await shareAddress()
   await using tier = await Tier.open()
@@ -245,6 +270,8 @@ test('real agents answer each request with the fields of its schema, and with no
   // The changes come first, so that the later responses have something to tell.
   await restart(web, lb)
   await deployApplication(lb)
+  await useBackups(lb, tier.ip(1))
+  await ask(lb, 'POST /internal/firewall')
   await ask(web, 'GET /internal/service-context', { service })
   await configure(lb)
   await scale(lb)

@@ -67,6 +67,7 @@ export const CommandRecord = record('command', {
       number: integer,
       outcome: text,
       reason: text.optional(),
+      buildLines: texts.optional().describe('The last lines of a build that has failed.'),
       offer: ApplicationDeploy.optional(),
     })
     .optional()
