@@ -138,7 +138,7 @@ a second line"
   ! muster run web --host web-1 -- test -e /run/dbus/system_bus_socket || fail 'the application can ask for a systemd of its OWN'
   is_closed 10.0.0.2:5432
   echo 'SELECT count(*) FROM django_migrations' |
-    muster run db -- sh -c 'PGPASSWORD=$POSTGRES_PASSWORD psql -At -h 10.0.0.2' | grep -x 1 || fail 'muster run does NOT reach the database'
+    muster run db -- sh -c 'PGPASSWORD=$POSTGRES_PASSWORD psql -At -U postgres -h 10.0.0.2' | grep -x 1 || fail 'muster run does NOT reach the database'
 done
 expect_same_database
 echo 'muster: the deploys work, and only the version that answers 500 has cost requests'
