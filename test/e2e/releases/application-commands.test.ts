@@ -34,7 +34,7 @@ test("the daily commands in an application's folder act on all its hosts", async
   await using load = loadOn(fleet.tier, { ratePerSecond: 10 })
   const before = await pids()
   expect(await muster('restart web')).toMatch(/^application shop\n/)
-  await eventually(pids, after => after.every(pid => pid !== undefined && !before.includes(pid)))
+  await eventually(pids, after => after.every((pid, host) => pid !== undefined && pid !== before[host]))
   expect(await muster(`status --host ${fleet.tier.ip(1)}`)).toMatch(/^shop_web +host-2 .* ready/m)
   expect(await muster('history web --kind command')).toContain('restart')
   expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
