@@ -32,8 +32,8 @@ import { sitesTable } from './sites.ts'
 import { rulesTable } from './rules.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
-/** Some minutes more than it takes on two CPUs, without the table `memory`. */
-const DEADLINE_S = 7_500
+/** Ends a run that hangs. The load of the table `memory` comes on top. */
+const DEADLINE_S = 3 * 3_600
 /** The tables that have recorded ratios. */
 const CHECKED = ['request', 'sites', 'memory', 'large-pool', 'applications']
 
@@ -86,7 +86,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
 const HELP = `npm run bench [-- [--only TABLE,…] [--each] [--minutes N] [--check | --record]]
 
 Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes about an hour; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
+Everything takes hours; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)
