@@ -29,6 +29,12 @@ const act = fc.record({
 })
 type Act = typeof act extends fc.Arbitrary<infer T> ? T : never
 
+const RENAMED_AND_BACK: Act[] = [
+  { kind: 'edit', edits: [{ name: 'store' }], consents: true },
+  { kind: 'edit', edits: [{ name: 'shop' }], consents: true },
+  { kind: 'edit', edits: [{ name: 'store' }], consents: false },
+]
+
 function fileOf({ name, hosts, db, dbHost, volume, target, image, web, webHost, path }: File) {
   const on = (host: string) => (host && hosts.includes(host) ? { hosts: host } : {})
   const services = {
@@ -101,6 +107,12 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
       mayRestart: CHOICES.db,
       consents,
     }
+    // A real balancer gives a domain to one application only, so the former one must go first.
+    if (file.name !== last.name) {
+      const removal = { ...command, kind: 'remove', file: fileOf(last) } as const
+      if (site.plan(removal).refusals.length > 0) continue
+      await site.run(removal)
+    }
     const { refusals } = site.plan(command)
     for (const { code } of refusals) outcomes.add(code)
     const doubts = refusals.filter(refusal => 'consent' in refusal)
@@ -133,7 +145,7 @@ async function search(numRuns: number): Promise<string[]> {
     fc.asyncProperty(fc.array(act, { minLength: 1, maxLength: 8 }), acts =>
       play(start, acts, outcomes),
     ),
-    { numRuns },
+    { numRuns, examples: [[RENAMED_AND_BACK]] },
   )
   return [...outcomes]
 }
