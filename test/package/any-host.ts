@@ -483,7 +483,8 @@ async function restore(): Promise<void> {
     /"orders" does not exist/,
   )
 
-  say("the database's host is destroyed")
+  say("the database's host is destroyed, and DNS leads there")
+  await setDns(second)
   await destroy(second)
   await setUp(third)
   await writeExample(third)
@@ -492,9 +493,25 @@ async function restore(): Promise<void> {
     /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--abandon '?data@1/,
   )
   await type('shop', 'force-leave host-2 --prune')
-  await type('shop', `restore --from ${second.ip} --yes`)
+  assert.match(
+    await type('shop', `restore --from ${second.ip} --yes`),
+    /does not work from here.*must lead to 203.0.113.10/,
+  )
   assert.match(await query('table orders'), /a red bicycle/)
-  assert.doesNotMatch(await type('shop', 'doctor'), /different values/)
+  await setDns(first)
+  const alerts = await type('shop', 'doctor', 1)
+  assert.match(alerts, /muster restore blog --from 203.0.113.11[^]*200 OK/)
+  assert.doesNotMatch(alerts, /different values|critical/)
+}
+
+async function setDns({ ip }: Host): Promise<void> {
+  await sh(`nsupdate <<END
+server ${OUTSIDE}
+key ${bind.key}
+update delete ${SHOP} A
+update add ${SHOP} 30 A ${ip}
+send
+END`)
 }
 
 async function destroy(host: Host): Promise<void> {

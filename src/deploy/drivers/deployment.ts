@@ -50,6 +50,8 @@ export class Deployment implements World, Disposable {
   #connections: Map<string, Connection | Error> | undefined
   /** The number of the deploy that has stopped the application. */
   #stopNumber = 0
+  /** True if this command goes on without a host that the application had. */
+  #lacksHost = false
   #facts = firstFacts()
   #about = { commit: '', subject: '', user: '' }
 
@@ -104,6 +106,7 @@ export class Deployment implements World, Disposable {
   }
 
   note(note: Note): void {
+    if (note.code === 'hosts-skipped' || note.code === 'hosts-dropped') this.#lacksHost = true
     this.#work.output.remark(note)
   }
 
@@ -180,7 +183,7 @@ export class Deployment implements World, Disposable {
 
   /** See `visitSite`. */
   visit(entrance: Entrance, isRepeat: boolean) {
-    return visitSite(entrance, isRepeat, this.#work)
+    return visitSite(entrance, { isRepeat, lacksHost: this.#lacksHost }, this.#work)
   }
 
   /** Lists the volumes on all hosts. Undefined if the host that is asked cannot tell. */

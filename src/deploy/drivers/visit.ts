@@ -20,10 +20,13 @@ const MOVE_MS = 90_000
 /**
  * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
  * else was to do, it also requests each, and prints the problems. It always tries the ports of several balancers.
+ *
+ * If a host is missing, it requests them too, because DNS may still lead there. That alone leaves `works` true:
+ * a restore that seems to have failed would be repeated, and that takes the newer writes away.
  */
 export async function visitSite(
   entrance: Entrance,
-  isRepeat: boolean,
+  { isRepeat, lacksHost }: { isRepeat: boolean; lacksHost: boolean },
   work: Work,
 ): Promise<{ addresses: string[]; works: boolean }> {
   const { balancers, httpPort, httpsPort, awaitsDns } = entrance
@@ -37,16 +40,17 @@ export async function visitSite(
     ? 'The reason for a missing certificate is above'
     : `Its name must lead to ${host}, and the ports ${httpPort} and ${httpsPort} must be open there`
   const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
+  const mustWork = isRepeat || entrance.areDomainsNew
   let works = true
-  for (const address of isRepeat || entrance.areDomainsNew ? addresses : []) {
+  for (const address of mustWork || lacksHost ? addresses : []) {
     const failed = await request(address, untilMs, work)
     if (failed === undefined) continue
     const problem =
       failed.status === undefined
-        ? `${failed.result}. ${advice}. To check again: muster deploy`
+        ? `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
         : `it answers ${failed.status}. To see why: muster logs`
     work.output.say(`but ${address} does not work from here: ${problem}${fileOption}`)
-    works = false
+    if (mustWork) works = false
   }
   const tried =
     balancers.length > 1
