@@ -125,7 +125,7 @@ test('muster members -watch runs until Ctrl-C and exits with 0', async () => {
 
 test('muster reports output that it cannot write, and ends silently when the reader of a pipe has gone', () => {
   const shell = (line: string) =>
-    spawnSync('bash', ['-c', line, 'bash', process.execPath, MUSTER], { encoding: 'utf8' })
+    spawnSync('bash', ['--norc', '-c', line, 'bash', process.execPath, MUSTER], { encoding: 'utf8' })
   const full = shell('"$1" "$2" version > /dev/full')
   expect([full.status, full.stderr]).toEqual([
     1,

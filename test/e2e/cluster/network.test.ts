@@ -59,7 +59,10 @@ test('clients reach host 1 while its cables are cut, and no part of the network 
       () => ask(tier.site),
       name => name === 'web-1',
     )
-    expect(Object.keys(networkInterfaces())).toContain(hosts.network.clientCable)
+    await eventually(
+      () => Object.keys(networkInterfaces()),
+      names => names.includes(hosts.network.clientCable),
+    )
   }
   await eventually(
     () => Object.keys(networkInterfaces()),
