@@ -21,8 +21,8 @@ const MOVE_MS = 90_000
  * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
  * else was to do, it also requests each, and prints the problems. It always tries the ports of several balancers.
  *
- * If a host is missing, it requests them too, because DNS may still lead there. That alone leaves `works` true:
- * a restore that seems to have failed would be repeated, and that takes the newer writes away.
+ * If a host is missing, it also requests the addresses, because DNS may still lead to that host. Such a request does not
+ * change `works`. Otherwise the operator might repeat a good restore, and lose the newer writes.
  */
 export async function visitSite(
   entrance: Entrance,
