@@ -169,6 +169,6 @@ export {
   signalProcess,
 } from './drivers/process-identity.ts'
 export { ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
-export { ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
+export { BASH, ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
 export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'
 export { probePort } from './drivers/probe-port.ts'

@@ -2,7 +2,14 @@
 import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { DockerClient, type InspectedContainer } from '../../../base/docker/index.ts'
-import { messageOf, run, scriptText, succeeds, writeFileAtomic } from '../../../base/tools/index.ts'
+import {
+  BASH,
+  messageOf,
+  run,
+  scriptCommand,
+  succeeds,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
 import {
   anonymousVolumesOf,
@@ -190,7 +197,7 @@ export class HostData implements DataPlace {
       await (move.replica === PROCESSES
         ? this.#copyFromLayer(move, staging)
         : this.#copyFromContainer(move, staging))
-      await run(['bash', '-c', scriptText('merge-files.sh'), 'merge-files', staging, folder, aside], {
+      await run(scriptCommand('merge-files.sh', staging, folder, aside), {
         failure: `cannot move ${move.path}:`,
       })
     } finally {
@@ -346,7 +353,7 @@ export class HostData implements DataPlace {
   async #copyOut({ Id }: InspectedContainer, path: string, folder: string): Promise<void> {
     const script =
       'set -o pipefail; mkdir -p "$2" && docker --host "$0" cp "$1" - | tar -C "$2" -x --numeric-owner'
-    await run(['bash', '-c', script, `unix://${this.socket}`, `${Id}:${path}`, folder], {
+    await run([...BASH, '-c', script, `unix://${this.socket}`, `${Id}:${path}`, folder], {
       failure: `cannot copy ${path}:`,
     })
   }

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { PassThrough, Readable } from 'node:stream'
-import { deferred, run, scriptCommand } from '../../../base/tools/index.ts'
+import { BASH, deferred, run, scriptCommand } from '../../../base/tools/index.ts'
 import { isDump } from '../rules.ts'
 import type { Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
@@ -114,7 +114,7 @@ export async function takeSnapshot(
     const store = [...IN_BACKGROUND, ...backUp, '--stdin', '--stdin-filename=dump.sql']
     const command = [
       ...UNSHARED,
-      'bash',
+      ...BASH,
       '-o',
       'pipefail',
       '-c',

@@ -4,7 +4,7 @@
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { rmSync } from 'node:fs'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { eventually } from '../../../../lab/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { run, silentLog, systemClock } from '../../../base/tools/index.ts'
@@ -69,6 +69,13 @@ test('an unchanged volume keeps its snapshot, an old one frees its room, and a l
   expect(await new Repository(stateDir, 'wiki').list(signal)).toMatchObject([
     { volume: 'DATA_DIR', atMs: catalog.snapshots[0]?.atMs },
   ])
+})
+
+test("a backup works whatever root's .bashrc does", async () => {
+  vi.stubEnv('HOME', folderWith({ '.bashrc': 'exit 1' }))
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const { runTask } = await host()
+  expect(await runTask()).toBeUndefined()
 })
 
 test('the check finds a damaged file', async () => {
