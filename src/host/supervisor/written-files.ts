@@ -30,12 +30,24 @@ const SCRATCH = [
   /(^|\/)\.(\w+_history|lesshst|viminfo|wget-hsts|mongodb)(\/|$)/,
 ]
 
+/** Strapi has its database in `.tmp/data.db` by default, and AdonisJS in `tmp/db.sqlite3`. */
+const TEMPORARY_DATABASE = /(^|\/)\.?te?mp\/(?!.*(cache|celerybeat))[^/]+\.(db|sqlite3?)$/i
+
 export function isData(path: string, { kept, ephemeral }: NamedPaths): boolean {
   if (kept.some(folder => isWithin(folder, path))) return true
-  return (
-    !ephemeral.some(folder => isWithin(folder, mainFileOf(path))) &&
-    !SCRATCH.some(rule => rule.test(path))
-  )
+  const main = mainFileOf(path)
+  if (ephemeral.some(folder => isWithin(folder, main))) return false
+  return !isScratch(path) || isTemporaryDatabase(main)
+}
+
+/** False if no file in this folder can be data, so that nobody needs to look. */
+export function mayHoldData(folder: string, named: NamedPaths): boolean {
+  return isData(`${folder}/any.db`, named)
+}
+
+/** True for a database that lies directly in a temporary folder. Deeper down, browsers and other tools have their own. */
+export function isTemporaryDatabase(path: string): boolean {
+  return TEMPORARY_DATABASE.test(path) && !isScratch(posix.join(path, '../..'))
 }
 
 /**
@@ -59,6 +71,10 @@ export function groupData(
 export function foldersAbove(path: string): string[] {
   const parent = posix.dirname(path)
   return parent === '.' || parent === '/' ? [] : [...foldersAbove(parent), parent]
+}
+
+function isScratch(path: string): boolean {
+  return SCRATCH.some(rule => rule.test(path))
 }
 
 /** SQLite has the newest writes in a file beside the database. */

@@ -110,21 +110,21 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   fleet.commit('wiki', 'v1')
   const web = { command: 'node server.js', domains }
   await deploy({ web })
-  const paths = ['data/page.txt', 'conf/users.php', '~/.wiki/key']
+  const paths = ['data/page.txt', 'conf/users.php', '~/.wiki/key', '.tmp/data.db']
   for (const host of [1, 2]) {
-    const write = `mkdir data thumbs cache ~/.wiki; for f in ${paths.join(' ')} thumbs/a cache/a; do printf x${host} >$f; done`
+    const write = `mkdir .tmp data thumbs cache ~/.wiki; for f in ${paths.join(' ')} thumbs/a cache/a; do printf x${host} >$f; done`
     await muster(0, 'run', '--host', fleet.tier.ip(host), 'web', '--', 'sh', '-c', write)
   }
 
   fleet.commit('wiki', 'bad')
   expect(await deploy({ web }, 2, '--force')).toContain(
-    'data: [conf/users.php, data, thumbs, "~/.wiki"]',
+    'data: [.tmp, conf/users.php, data, thumbs, "~/.wiki"]',
   )
-  const named = { ...web, data: ['conf/users.php', 'data', '~/.wiki'], ephemeral: ['thumbs'] }
+  const named = { ...web, data: ['.tmp', 'conf/users.php', 'data', '~/.wiki'], ephemeral: ['thumbs'] }
   expect(await deploy({ web: named }, 2)).toContain('Name the host whose files count')
   await deploy({ web: { ...named, ...onSecond() } }, 1)
-  expect(paths.map(path => ask(`+${path}`))).toEqual(['x2x', 'x2x', 'x2x'])
-  expect(aside(1).match(/:x1/g)).toHaveLength(3)
+  expect(paths.map(path => ask(`+${path}`))).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
+  expect(aside(1).match(/:x1/g)).toHaveLength(4)
 
   fleet.commit('wiki', 'v2')
   await deploy({ web: named })
@@ -134,7 +134,7 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   )
   expect(await muster(2, 'rollback')).toContain('stray.txt')
   await muster(0, 'rollback', '--watch-for', '0', '--set-aside')
-  expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x'])
+  expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
   expect(aside(2)).toMatch(/^\S+\/stray.txt:x\n$/)
 
   const status = await muster(0, 'status')
@@ -177,6 +177,21 @@ test('a container keeps its files over a crash and a restart, and a deploy moves
   await deploy({ web: { ...web, volumes } }, 0, '--clean')
   expect(['/data/a', '/www/shell.php'].map(ask)).toEqual(['xx', ''])
   expect(aside(2)).toContain('shell.php')
+})
+
+test("a container's database in a temporary folder stops a deploy, and is moved into a volume", {
+  tags: 'slow',
+}, async () => {
+  const { deploy, ask, domains } = application('tasks')
+  const web = { image: 'notes:1', port: 80, ready: { tcp: true }, domains, ...onSecond() }
+  await deploy({ web })
+  const paths = ['/tmp/a.db', '/var/tmp/b.sqlite', '/www/.tmp/data.db']
+  for (const path of paths) ask(`+${path}`)
+
+  const next = { ...web, image: 'notes:2' }
+  expect(await deploy({ web: next }, 2)).toMatch(/volumes: .*:\/tmp, .*:\/var\/tmp, .*:\/www\/.tmp/)
+  await deploy({ web: { ...next, volumes: ['a:/tmp', 'b:/var/tmp', 'c:/www/.tmp'] } })
+  expect(paths.map(ask)).toEqual(['x', 'x', 'x'])
 })
 
 test('a renamed database waits for the old one, and a new image that fails leaves the data as it was', async () => {

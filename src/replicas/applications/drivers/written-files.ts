@@ -11,6 +11,7 @@ import {
   groupData,
   hasRun,
   isAside,
+  isTemporaryDatabase,
   LABELS,
   listContainers,
   type NamedPaths,
@@ -136,7 +137,7 @@ export async function dataOfLayer(layer: string, release: Release | undefined, g
 async function checkTemporary(layer: string, named: readonly NamedByService[]): Promise<[]> {
   const ephemeral = named.flatMap(each => each[PROCESSES]?.ephemeral ?? [])
   const isWanted = (name: string) =>
-    /^(?!.*(cache|celerybeat))[\w.-]+\.(db|sqlite3?)$/i.test(name) &&
+    isTemporaryDatabase(`/tmp/${name}`) &&
     !ephemeral.some(path => path.endsWith(`tmp/${name}`) || /(^|\/)tmp\/?$/.test(path))
   const [name] = await findFiles(`${layer}/current/tmp`, { isWanted, countMax: 1 })
   if (name === undefined) return []

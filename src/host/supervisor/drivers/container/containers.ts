@@ -12,6 +12,7 @@ import {
   foldersAbove,
   groupData,
   isData,
+  mayHoldData,
   type NamedPaths,
   type WrittenPath,
 } from '../../written-files.ts'
@@ -93,7 +94,7 @@ export function anonymousVolumesOf({ Mounts, HostConfig }: InspectedContainer) {
   return Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name) && !named.includes(Name))
 }
 
-/** Returns the image's own volumes that hold data. One that this agent cannot read counts, too. */
+/** Returns the image's own volumes that hold data. One that this agent cannot read counts, too, unless it is temporary. */
 export async function dataInVolumes(container: InspectedContainer, given: NamedPaths) {
   const named = withOwnPaths(container, given)
   const createdMs = Date.parse(container.Created)
@@ -112,13 +113,13 @@ export async function dataInVolumes(container: InspectedContainer, given: NamedP
     const isInherited = container.HostConfig.Mounts?.some(({ Source }) => Source === volume)
     // The next settings may keep only a part of the volume.
     const parts = named.kept.filter(part => part !== path && isWithin(path, part))
-    for (const part of [...parts, path].filter(each => isData(each, named))) {
+    for (const part of [...parts, path].filter(each => mayHoldData(each, named))) {
       const isOwn = (file: string) => (parts.find(each => isWithin(each, file)) ?? path) === part
       const [file] = await findFiles(folder, {
         tests: isInherited ? [] : isWritten,
         isWanted: each => isOwn(`${path}/${each}`) && isData(`${path}/${each}`, named),
         countMax: 1,
-      }).catch(() => [''])
+      }).catch(() => (isData(part, named) ? [''] : []))
       // Redis has its data in memory, and may write it only when it stops.
       const willSave =
         container.State.Running && named.kept.includes(path) && runsServerAt(container, part)
