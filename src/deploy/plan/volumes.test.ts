@@ -34,6 +34,10 @@ const RENAMED_AND_BACK: Act[] = [
   { kind: 'edit', edits: [{ name: 'shop' }], consents: true },
   { kind: 'edit', edits: [{ name: 'store' }], consents: false },
 ]
+const REPLACED_AND_BACK: Act[] = [
+  { kind: 'edit', edits: [{ volume: '/srv/data' }, { db: 'pg' }], consents: true },
+  { kind: 'rollback', edits: [], consents: true },
+]
 
 function fileOf({ name, hosts, db, dbHost, volume, target, image, web, webHost, path }: File) {
   const on = (host: string) => (host && hosts.includes(host) ? { hosts: host } : {})
@@ -129,8 +133,10 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
       kind === 'rollback' &&
       databases.length > 1 &&
       doubts.some(({ code }) => code === 'volume-older')
-    )
-      return expect(databases[0]?.all).not.toBe(databases[1]?.all)
+    ) {
+      expect(databases[0]?.all).not.toBe(databases[1]?.all)
+      return
+    }
     checkAndWrite()
     if (command.kind === 'deploy')
       expect(site.plan({ ...command, isClean: false })).toMatchObject({ steps: [], refusals: [] })
@@ -145,7 +151,7 @@ async function search(numRuns: number): Promise<string[]> {
     fc.asyncProperty(fc.array(act, { minLength: 1, maxLength: 8 }), acts =>
       play(start, acts, outcomes),
     ),
-    { numRuns, examples: [[RENAMED_AND_BACK]] },
+    { numRuns, examples: [[RENAMED_AND_BACK], [REPLACED_AND_BACK]] },
   )
   return [...outcomes]
 }
