@@ -32,12 +32,14 @@ const SCRATCH = [
 
 /** Strapi has its database in `.tmp/data.db` by default, and AdonisJS in `tmp/db.sqlite3`. */
 const TEMPORARY_DATABASE = /(^|\/)\.?te?mp\/(?!.*(cache|celerybeat))[^/]+\.(db|sqlite3?)$/i
+/** AdonisJS 5 keeps uploads in `tmp/uploads` by default. This matches that `tmp/`, but not the system's own. */
+const TMP_ABOVE_UPLOADS = /(?<=^|\/)(?<!^\/(var\/)?)\.?te?mp\/(?=uploads\/)/i
 
 export function isData(path: string, { kept, ephemeral }: NamedPaths): boolean {
   if (kept.some(folder => isWithin(folder, path))) return true
   const main = mainFileOf(path)
   if (ephemeral.some(folder => isWithin(folder, main))) return false
-  return !isScratch(path) || isTemporaryDatabase(main)
+  return !isScratch(path.replace(TMP_ABOVE_UPLOADS, '')) || isTemporaryDatabase(main)
 }
 
 /** False if no file in this folder can be data, so that nobody needs to look. */
