@@ -71,7 +71,7 @@ export {
   volumesOf,
   withExec,
 } from './volumes.ts'
-export { groupData, isTemporaryDatabase, type NamedPaths, type WrittenPath } from './written-files.ts'
+export { groupData, isData, type NamedPaths, type WrittenPath } from './written-files.ts'
 export { findFiles, hasFiles, sizeOf } from './drivers/folders.ts'
 export {
   anonymousVolumesOf,

@@ -19,37 +19,36 @@ export interface NamedPaths {
   readonly ephemeral: readonly string[]
 }
 
-/** The well-known caches, logs and temporary files. All else is data. */
+/** The well-known caches and temporary files. An application's own `tmp` is not among them: Strapi and AdonisJS keep data there. */
 const SCRATCH = [
-  /(^|\/)([._]?caches?|\.?te?mp|logs?|__pycache__|node_modules)(\/|$)/i,
-  /\.(log(\.\d+)?(\.gz)?|pid|sock|pyc|te?mp|cache|tsbuildinfo)$/i,
+  /(^|\/)([._]?caches?|__pycache__|node_modules)(\/|$)/i,
+  /\.(log(\.\d+)?(\.gz)?|pid|sock|pyc|(?<=[^/]\.)te?mp|cache|tsbuildinfo)$/i,
   /^\/((var\/)?(run|lock)|dev|var\/lib\/(nginx|php\/sessions))(\/|$)/,
+  // What Rails, CakePHP and Tomcat keep in their own temporary folder.
+  /(^|\/)(tmp\/(pids|sockets|sessions|restart\.txt)|tomcat\/temp)(\/|$)/,
+  // The databases of browsers, of caches and of Celery's clock.
+  /^\/(var\/)?tmp\/([^/]*(chrom|profile)[^/]*\/|.*(cache|celerybeat))/i,
   // The caches of frameworks and of package managers.
   /(^|\/)(storage\/framework|\.next|\.nuxt|\.npm|\.yarn|\.bundle|\.?venv|\.pm2|\.pki|\.fontconfig)(\/|$)/,
   /(^|\/)\.config\/([\w-]+-nodejs|configstore|psysh|chromium|google-chrome)(\/|$)/,
   /(^|\/)\.(\w+_history|lesshst|viminfo|wget-hsts|mongodb)(\/|$)/,
 ]
 
-/** Strapi has its database in `.tmp/data.db` by default, and AdonisJS in `tmp/db.sqlite3`. */
-const TEMPORARY_DATABASE = /(^|\/)\.?te?mp\/(?!.*(cache|celerybeat))[^/]+\.(db|sqlite3?)$/i
-/** AdonisJS 5 keeps uploads in `tmp/uploads` by default. This matches that `tmp/`, but not the system's own. */
-const TMP_ABOVE_UPLOADS = /(?<=^|\/)(?<!^\/(var\/)?)\.?te?mp\/(?=uploads\/)/i
+/** In the system's temporary folders and among logs, only a database is data. */
+const TEMPORARY_OR_LOGS = /(^\/(var\/)?tmp|(^|\/)logs?)(\/|$)/i
+const DATABASE = /\.(db|sqlite3?)$/i
 
 export function isData(path: string, { kept, ephemeral }: NamedPaths): boolean {
   if (kept.some(folder => isWithin(folder, path))) return true
   const main = mainFileOf(path)
   if (ephemeral.some(folder => isWithin(folder, main))) return false
-  return !isScratch(path.replace(TMP_ABOVE_UPLOADS, '')) || isTemporaryDatabase(main)
+  if (SCRATCH.some(rule => rule.test(path))) return false
+  return !TEMPORARY_OR_LOGS.test(path) || DATABASE.test(main)
 }
 
 /** False if no file in this folder can be data, so that nobody needs to look. */
 export function mayHoldData(folder: string, named: NamedPaths): boolean {
   return isData(`${folder}/any.db`, named)
-}
-
-/** True for a database that lies directly in a temporary folder. Deeper down, browsers and other tools have their own. */
-export function isTemporaryDatabase(path: string): boolean {
-  return TEMPORARY_DATABASE.test(path) && !isScratch(posix.join(path, '../..'))
 }
 
 /**
@@ -73,10 +72,6 @@ export function groupData(
 export function foldersAbove(path: string): string[] {
   const parent = posix.dirname(path)
   return parent === '.' || parent === '/' ? [] : [...foldersAbove(parent), parent]
-}
-
-function isScratch(path: string): boolean {
-  return SCRATCH.some(rule => rule.test(path))
 }
 
 /** SQLite has the newest writes in a file beside the database. */

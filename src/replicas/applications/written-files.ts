@@ -1,5 +1,5 @@
 /** Says which written files the settings of an application name. Pure. */
-import { mountsOf, type NamedPaths, plainPath } from '../../host/supervisor/index.ts'
+import { isWithin, mountsOf, type NamedPaths, plainPath } from '../../host/supervisor/index.ts'
 import type { DeclaredService, Release } from './schema.ts'
 import { dataPathsOf, isContainer, pathInCode } from './volumes.ts'
 
@@ -25,7 +25,9 @@ export function namedPathsOf(services: readonly DeclaredService[]): NamedByServi
     [PROCESSES]: {
       kept: processes.flatMap(dataPathsOf).map(plainPath).sort(),
       ephemeral: processes.flatMap(service =>
-        (service.settings.ephemeral ?? []).map(path => pathInCode(service, path)),
+        (service.settings.ephemeral ?? []).map(path =>
+          isWithin('/tmp', path) ? path : pathInCode(service, path),
+        ),
       ),
     },
   }

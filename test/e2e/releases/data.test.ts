@@ -110,7 +110,7 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   fleet.commit('wiki', 'v1')
   const web = { command: 'node server.js', domains }
   await deploy({ web })
-  const paths = ['data/page.txt', 'conf/users.php', '~/.wiki/key', '.tmp/data.db']
+  const paths = ['data/page.txt', 'conf/users.php', '~/.wiki/key', '.tmp/orders']
   for (const host of [1, 2]) {
     const write = `mkdir .tmp data thumbs cache ~/.wiki; for f in ${paths.join(' ')} thumbs/a cache/a; do printf x${host} >$f; done`
     await muster(0, 'run', '--host', fleet.tier.ip(host), 'web', '--', 'sh', '-c', write)

@@ -121,9 +121,9 @@ test('the proposed file serves a static site, and an API whose data stays on its
   await answer(0, [], [['other.db outlast', '\r']])
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
 
-  await inApi('echo x >/tmp/shop.db')
+  await inApi('mkdir /tmp/shop; echo x >/tmp/shop/orders.db')
   fleet.commit('shop', 'v4')
-  expect(await deploy(2)).toContain('the database /tmp/shop.db')
+  expect(await deploy(2)).toContain('the database /tmp/shop/orders.db')
 
   // A second clone must not give new secrets to the application, nor to the data that it has left.
   const [secrets, first] = [join(folder, '.env.muster'), readFileSync(path)]
@@ -134,7 +134,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
   }
   await expectNoNewSecret()
   writeFileSync(path, first)
-  await inApi('rm /tmp/shop.db')
+  await inApi('rm -r /tmp/shop')
   await deploy(0, '--remove')
   await expectNoNewSecret()
   for (const host of [1, 2]) await fleet.agent(host).process.end('SIGKILL')

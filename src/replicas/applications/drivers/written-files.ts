@@ -11,7 +11,7 @@ import {
   groupData,
   hasRun,
   isAside,
-  isTemporaryDatabase,
+  isData,
   LABELS,
   listContainers,
   type NamedPaths,
@@ -136,9 +136,7 @@ export async function dataOfLayer(layer: string, release: Release | undefined, g
 /** Some applications have their database in /tmp by default, where no volume can keep it. @throws if there is one */
 async function checkTemporary(layer: string, named: readonly NamedByService[]): Promise<[]> {
   const ephemeral = named.flatMap(each => each[PROCESSES]?.ephemeral ?? [])
-  const isWanted = (name: string) =>
-    isTemporaryDatabase(`/tmp/${name}`) &&
-    !ephemeral.some(path => path.endsWith(`tmp/${name}`) || /(^|\/)tmp\/?$/.test(path))
+  const isWanted = (name: string) => isData(`/tmp/${name}`, { kept: [], ephemeral })
   const [name] = await findFiles(`${layer}/current/tmp`, { isWanted, countMax: 1 })
   if (name === undefined) return []
   throw new Error(
