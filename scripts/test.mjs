@@ -1,6 +1,7 @@
-// node scripts/test.mjs test|system|slow [NAME…] [VITEST_OPTION…]        (npm test, npm run test:system, npm run test:slow)
+// node scripts/test.mjs test|system|slow [NAME…] [--shard=K/N] [VITEST_OPTION…]        (npm test, npm run test:system, npm run test:slow)
 //
 // Runs the parts of a suite, one after another. A name chooses the part of that name, or else the files that have it in their path.
+// `--shard=K/N` runs only every Nth of these parts, from the Kth on, so that N machines can share a suite.
 // Exit status 1: a test has failed. 2: there was no test to run.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,7 +20,8 @@ const NEEDS = {
 const [suite, ...words] = process.argv.slice(2)
 const firstOption = words.findIndex(word => word.startsWith('-'))
 const names = firstOption < 0 ? words : words.slice(0, firstOption)
-const givenOptions = words.slice(names.length)
+const shardOption = words.find(word => word.startsWith('--shard'))
+const givenOptions = words.slice(names.length).filter(word => word !== shardOption)
 const missing = Object.keys(NEEDS).filter(need => spawnSync('sh', ['-c', NEEDS[need]]).status !== 0)
 
 let running
@@ -33,7 +35,7 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
 const taken = new Set(Object.values(SUITES).flat().flatMap(filesOf))
 const forgotten = TEST_FILES.find(file => !taken.has(file))
 if (forgotten !== undefined) refuse(`${forgotten} is in no part of scripts/suites.mjs`)
-const parts = chooseParts()
+const parts = shardOf(chooseParts())
 if (suite !== 'test' && missing.length > 0) refuse(`this suite needs ${missing.join(' and ')}`)
 mkdirSync(LOGS, { recursive: true })
 if (
@@ -81,6 +83,12 @@ function chooseParts() {
     const files = part.files.filter(file => pieces.some(piece => file.includes(piece)))
     return files.length > 0 ? { ...part, files } : []
   })
+}
+
+function shardOf(all) {
+  const [, number, count] = /^--shard=([1-9]\d*)\/([1-9]\d*)$/.exec(shardOption ?? '--shard=1/1') ?? []
+  if (!(Number(number) <= Number(count))) refuse('write the shard like this: --shard=1/2')
+  return all.filter((_, index) => index % count === number - 1)
 }
 
 /** Runs a part. A script counts as one test. */

@@ -58,10 +58,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test", "test:system"]' || '["test", "test:system", "test:slow"]') }}
+        suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test", "test:system"]' || '["test", "test:system", "test:slow -- --shard=1/2", "test:slow -- --shard=2/2"]') }}
         node: ["20.19", packaged] # the oldest that Muster supports, and that of packaging/node.json
         exclude:
-          - { suite: "test:slow", node: "20.19" }
+          - { suite: "test:slow -- --shard=1/2", node: "20.19" }
+          - { suite: "test:slow -- --shard=2/2", node: "20.19" }
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
@@ -83,9 +84,11 @@ jobs:
         with:
           node-version: ${{ steps.node.outputs.version }}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: npm run "$SUITE"
-        env:
-          SUITE: ${{ matrix.suite }}
+      - if: startsWith(matrix.suite, 'test:slow')
+        uses: mamba-org/setup-micromamba@v2 # for the registries, the orchestrators and the gallery
+      - if: startsWith(matrix.suite, 'test:slow')
+        run: apt-get update && apt-get install --yes golang-go maven # for the gallery
+      - run: npm run ${{ matrix.suite }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
