@@ -53,7 +53,7 @@ interface Task {
   failures: number
   /** The action of the last call, if it has failed. */
   failed?: HookAction | undefined
-  /** The time at which a check has worked again. */
+  /** The time at which a check has worked again, or at which this balancer has got servers again. */
   onlineAtMs?: number
 }
 
@@ -167,12 +167,15 @@ export class FailoverHook {
     const { names: running = [] } = this.#call ?? {}
     if (isSplit && claimed !== undefined && running.some(name => !claimed.includes(name)))
       this.#call?.kill()
+    // When a cut heals, the servers answer before the other balancer does, which may have the visitors now.
+    const hasNothing = claimed?.length === 0
+    if (hasNothing && this.routedSinceMs !== undefined) task.onlineAtMs = nowMs
     if (claimed === undefined || this.#call !== undefined) return false
     task.done = task.done.filter(name => claimed.includes(name))
     const isNews = claimed.length > task.done.length && task.failed === undefined
     const { onlineAtMs = -Infinity } = task
     const awaitsOthers = isSplit && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
-    if (awaitsOthers || (task.dueMs > nowMs && !isNews)) return false
+    if ((awaitsOthers && !hasNothing) || (task.dueMs > nowMs && !isNews)) return false
     const names = claimed.filter(name => !task.done.includes(name) || repeated.includes(name))
     // After a failure in a split, this host may be the one that is offline. A check shows when it is back.
     const mayBeOffline = isSplit && task.failed !== undefined && !this.#isCheckBroken
