@@ -215,6 +215,25 @@ test.each<[string, Partial<History>, string]>([
   expect(judge({ ...GOOD, ...change }).violations[0]).toContain(words)
 })
 
+test.for([
+  ['a jump of its clock', 'web-1', 'dropped', 0],
+  ["a jump of another host's clock", 'web-2', 'dropped', 1],
+  ['a jump of its clock, and no report', 'web-1', 'agent', 1],
+] as const)(
+  'a host lacks a log line, and writes two hours later, with %s',
+  ([, host, dataset, count]) => {
+    const { violations } = judge({
+      ...GOOD,
+      acts: [...WORK, { kind: 'clock-jump', hosts: [host], startMs: 55_000, endMs: 70_000 }],
+      logs: [
+        ...GOOD.logs.slice(1),
+        { atMs: 7_265_000, host: 'web-1', dataset, id: undefined, server: undefined },
+      ],
+    })
+    expect(violations).toHaveLength(count)
+  },
+)
+
 test('the judge refuses a soak in which each later deploy fails, even if a fault has hit each one', () => {
   const later = [2, 3, 4, 5, 6, 7, 8].flatMap((number): Act[] => {
     const span = { startMs: number * 120_000, endMs: number * 120_000 + 30_000 }

@@ -277,18 +277,24 @@ function excuseForLine(request: Request, host: string, { acts, logs }: History):
   const faults = acts.filter(({ hosts }) => hosts.includes(host))
   const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
   if (faults.some(act => act.kind === 'power-loss' && isNear(act))) return 'log line at a power loss'
-  const hasReported = (dataset: string, untilMs = Number.POSITIVE_INFINITY) =>
+  const hasReported = (dataset: string, { startMs, endMs }: Span) =>
     logs.some(
       record =>
         record.dataset === dataset &&
         record.host === host &&
-        record.atMs > request.startMs &&
-        record.atMs < untilMs,
+        record.atMs > startMs &&
+        record.atMs < endMs,
     )
   const unshipped = { startMs: request.startMs, endMs: request.endMs + UNSYNCED_MS }
-  if (faults.some(act => act.kind === 'full-disk' && overlap(act, unshipped)) && hasReported('gap'))
+  if (
+    faults.some(act => act.kind === 'full-disk' && overlap(act, unshipped)) &&
+    hasReported('gap', { ...unshipped, endMs: Infinity })
+  )
     return 'log line on a full disk'
-  return hasReported('dropped', request.endMs + DROP_REPORT_MS)
+  const soon = { startMs: request.startMs, endMs: request.endMs + DROP_REPORT_MS }
+  // A record has the time of its host.
+  const hasWrongClock = faults.some(act => act.kind === 'clock-jump' && overlap(act, soon))
+  return hasReported('dropped', hasWrongClock ? { startMs: -Infinity, endMs: Infinity } : soon)
     ? 'log line dropped by HAProxy'
     : undefined
 }
