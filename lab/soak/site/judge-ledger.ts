@@ -49,6 +49,11 @@ export function checkRows({ writes, rows }: Ledger): string[] {
   })
 }
 
+/** True unless the operator is one complete edit ahead of what the judge demands for so many minutes. */
+export function needsCompleteEdit({ edits }: Ledger, minutes: number): boolean {
+  return edits.filter(({ status }) => status === 0).length < minutes / MINUTES_PER_COMPLETE_EDIT_MAX + 1
+}
+
 /** Lists the kinds of edit that a soak of this length still needs. */
 export function missingEdits({ minutes, ledger }: History): Edit['kind'][] {
   const needed = minutes >= ALL_EDITS_MINUTES ? EDITS : (['rename-database'] as const)

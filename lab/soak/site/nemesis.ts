@@ -4,7 +4,7 @@ import { JobQueue, type Random, seededRandom } from '../../../src/base/tools/ind
 import { type Act, EDITS, type Edit, type History } from './history.ts'
 import type { Host } from './host.ts'
 import { DETECTION_MS } from './judge.ts'
-import { hasRun, missingEdits } from './judge-ledger.ts'
+import { hasRun, missingEdits, needsCompleteEdit } from './judge-ledger.ts'
 import type { Orders } from './orders.ts'
 import { APPLICATIONS, type Site } from './laptop.ts'
 import { commit, muster, upgradeMuster } from '../../booted/laptop.ts'
@@ -26,8 +26,8 @@ export class Nemesis {
   readonly #say: (line: string) => void
   /** The active faults that can make a command fail. */
   readonly #disturbing = new Set<Promise<unknown>>()
-  /** Resolves when a command has been repeated. Until then, no fault begins that could make it fail. */
-  #repeated: Promise<unknown> = Promise.resolve()
+  /** Resolves when a command has ended that must show that it works. Until then, no fault begins that could make it fail. */
+  #spared: Promise<unknown> = Promise.resolve()
   /** An edit runs beside the other deploys, but not beside an upgrade or a change of the key. */
   readonly #turns = new JobQueue()
   #count = 0
@@ -53,7 +53,7 @@ export class Nemesis {
         random => this.#disturb(() => this.#freeze(random)),
       ],
       [
-        random => this.#repeated.then(() => this.#hang(random)),
+        random => this.#spared.then(() => this.#hang(random)),
         random => this.#surge(random, visitors),
         random => this.#losePackets(random),
       ],
@@ -98,8 +98,18 @@ export class Nemesis {
     return await this.#command({ kind, hosts, application, version }, 'deploy', ...skips)
   }
 
-  /** Runs all edits in a random order, again and again. A command begins while all hosts work, and no fault waits for its end. */
+  /**
+   * Runs all edits in a random order, again and again. A command begins while all hosts work. Faults hit most edits,
+   * so they wait for the end of one if too few were complete.
+   */
   async #runEdits(orders: Orders, random: Random, signal: AbortSignal): Promise<void> {
+    const startMs = Date.now()
+    const runEdit = (kind: Edit['kind']) => {
+      const ended = orders.edit(kind)
+      if (needsCompleteEdit(this.#history.ledger, (Date.now() - startMs) / 60_000))
+        this.#spared = Promise.all([this.#spared, ended])
+      return ended
+    }
     const begin = async <T>(command: () => Promise<T>) => {
       do await pause(5_000)
       while (this.#disturbing.size > 0)
@@ -107,7 +117,7 @@ export class Nemesis {
     }
     for (let left: Edit['kind'][] = []; !signal.aborted; ) {
       if (left.length === 0) left = [...EDITS]
-      const edit = await begin(() => orders.edit(chosen(left, random)))
+      const edit = await begin(() => runEdit(chosen(left, random)))
       if (hasRun(edit)) left = left.filter(kind => kind !== edit.kind)
       if (edit.status !== 0) await begin(() => orders.deploy())
     }
@@ -130,15 +140,15 @@ export class Nemesis {
    */
   async #insist(command: () => Promise<number>): Promise<void> {
     if ((await command()) === 0) return
-    this.#repeated = Promise.all(this.#disturbing)
+    this.#spared = Promise.all(this.#disturbing)
       .then(() => pause(DETECTION_MS + 1_000))
       .then(command)
-    await this.#repeated
+    await this.#spared
   }
 
   /** Makes a fault that can fail a command, but not while a command is repeated. */
   async #disturb(fault: () => Promise<void>): Promise<void> {
-    await this.#repeated
+    await this.#spared
     const ended = fault()
     this.#disturbing.add(ended)
     await ended
