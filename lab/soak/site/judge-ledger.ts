@@ -49,7 +49,7 @@ export function checkRows({ writes, rows }: Ledger): string[] {
   })
 }
 
-/** True unless the operator is one complete edit ahead of what the judge demands for so many minutes. */
+/** The operator aims at one complete edit more than the judge demands. True while he has fewer. */
 export function needsCompleteEdit({ edits }: Ledger, minutes: number): boolean {
   return edits.filter(({ status }) => status === 0).length < minutes / MINUTES_PER_COMPLETE_EDIT_MAX + 1
 }

@@ -26,7 +26,7 @@ export class Nemesis {
   readonly #say: (line: string) => void
   /** The active faults that can make a command fail. */
   readonly #disturbing = new Set<Promise<unknown>>()
-  /** Resolves when a command has ended that must show that it works. Until then, no fault begins that could make it fail. */
+  /** No fault that can fail a command begins until this resolves. It protects a repeated command, or an edit. */
   #spared: Promise<unknown> = Promise.resolve()
   /** An edit runs beside the other deploys, but not beside an upgrade or a change of the key. */
   readonly #turns = new JobQueue()
@@ -99,8 +99,8 @@ export class Nemesis {
   }
 
   /**
-   * Runs all edits in a random order, again and again. A command begins while all hosts work. Faults hit most edits,
-   * so they wait for the end of one if too few were complete.
+   * Runs all edits in a random order, again and again. A command begins while all hosts work. Faults hit most edits.
+   * So if too few edits are complete, new faults wait until the edit has ended.
    */
   async #runEdits(orders: Orders, random: Random, signal: AbortSignal): Promise<void> {
     const startMs = Date.now()
@@ -146,7 +146,7 @@ export class Nemesis {
     await this.#spared
   }
 
-  /** Makes a fault that can fail a command, but not while a command is repeated. */
+  /** Makes a fault that can fail a command, but not while a command is spared. */
   async #disturb(fault: () => Promise<void>): Promise<void> {
     await this.#spared
     const ended = fault()

@@ -167,7 +167,7 @@ export class FailoverHook {
     const { names: running = [] } = this.#call ?? {}
     if (isSplit && claimed !== undefined && running.some(name => !claimed.includes(name)))
       this.#call?.kill()
-    // When a cut heals, the servers answer before the other balancer does, which may have the visitors now.
+    // The other balancer may have the visitors now. When a cut heals, it answers later than the servers.
     const hasNothing = claimed?.length === 0
     if (hasNothing && this.routedSinceMs !== undefined) task.onlineAtMs = nowMs
     if (claimed === undefined || this.#call !== undefined) return false
