@@ -3,6 +3,7 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
+import { VirtualClock } from '../../../../lab/simulator/virtual-clock.ts'
 import { systemClock } from '../../../base/tools/index.ts'
 import { RuntimeSocketError } from '../config/errors.ts'
 import { askMaster, openRuntimeSession } from './runtime-socket.ts'
@@ -48,6 +49,18 @@ test('if a socket is gone, the error has its path', async () => {
 test('a command fails after its timeout if HAProxy does not answer', async () => {
   await haproxy((line, socket) => void (line === 'prompt' && socket.write(PROMPT)))
   await expect(open(200)).rejects.toThrow('no response within 200 ms')
+})
+
+test('a reply counts if it has arrived while the agent was stalled', async () => {
+  const clock = new VirtualClock()
+  await haproxy((line, socket) => {
+    socket.write(`reply${PROMPT}`)
+    // After a stall, Node runs the timers before it reads the sockets.
+    if (!isGreeting(line)) setImmediate(() => clock.advance(5_000))
+  })
+  const session = await openRuntimeSession(path, { timeoutMs: 2_000, clock })
+  for (const line of ['show info', 'show stat']) expect(await session.command(line)).toBe('reply')
+  session.close()
 })
 
 test('all waiting commands fail if HAProxy closes the connection', async () => {

@@ -109,7 +109,11 @@ class SocketSession implements RuntimeSession {
   #startTimer(): void {
     const { clock, timeoutMs } = this.#options
     this.#timer?.cancel()
-    this.#timer = clock.after(timeoutMs, () => this.#end(`no response within ${timeoutMs} ms`))
+    this.#timer = clock.after(timeoutMs, () => {
+      // After a stall of this process, timers run before the events of sockets. The reply may be there.
+      const last = setImmediate(() => this.#end(`no response within ${timeoutMs} ms`))
+      this.#timer = { cancel: () => clearImmediate(last) }
+    })
   }
 
   #end(reason: string, cause?: Error): void {
