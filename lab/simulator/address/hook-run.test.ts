@@ -58,6 +58,21 @@ test('a floating address ends on the side that serves more, and stays there afte
   expect(await toggle('b', 'path')).toEqual([])
 })
 
+test.for([
+  ['stays if its balancer learns late', 18_000, []],
+  ['moves if its balancer never learns', Infinity, ['shop,notes to b']],
+] as const)('a floating address %s that a host is back', async ([, lagMs, moves]) => {
+  const { site, toggle } = await open(FLOATING, SHOP, notesOn('c'))
+  await toggle('c', 'dead')
+  site.lagsUntilMs.set('a', site.clock.nowMs() + lagMs)
+  expect(await toggle('c', 'dead', 40_000)).toEqual(moves)
+})
+
+test('a floating address leaves a balancer that cannot connect to a server, within 20 s', async () => {
+  const { toggle } = await open(FLOATING, SHOP, notesOn('b'))
+  expect(await toggle('a', 'one-way', 20_000)).toEqual(['shop,notes to b'])
+})
+
 test('a backup with closed ports is an alert, and takes no visitors', async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'closed')

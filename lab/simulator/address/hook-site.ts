@@ -71,6 +71,8 @@ export class HookSite {
   /** The balancers that have told of a move, in order. */
   readonly told: string[] = []
   readonly agents = new Map<string, Agent>()
+  /** Maps a balancer to the time until which it notices no change of a host. */
+  readonly lagsUntilMs = new Map<string, number>()
   readonly #faults = new Set<string>()
   #hasResolved = false
 
@@ -224,7 +226,8 @@ export class HookSite {
         const isNoticed = last
           ? last.isUp === works || clock.nowMs() - last.atMs > NOTICE_MS / (works ? 2 : 1)
           : works
-        if (isNoticed) seen.set(host, { isUp: works, atMs: clock.nowMs() })
+        const lags = clock.nowMs() < (this.lagsUntilMs.get(name) ?? 0)
+        if (isNoticed && !lags) seen.set(host, { isUp: works, atMs: clock.nowMs() })
       }
       if (this.reaches(name, other)) this.#poll(name, agent, other)
       pass()

@@ -34,6 +34,8 @@ export interface HealthFacts {
    */
   readonly isAlone: boolean
   readonly isUnreachable?: boolean
+  /** True if a move of the address would break the open connections. */
+  readonly doesMoveBreak?: boolean
 }
 
 export interface MeasuredHealth {
@@ -50,10 +52,15 @@ export interface MeasuredHealth {
  */
 const HOLD_DOWN_MS = 1_000
 /**
- * Replaces `HOLD_DOWN_MS` when only some pools are empty. It is longer, so that one flapping server does
- * not move the address that all pools use.
+ * Replaces `HOLD_DOWN_MS` for empty pools.
+ * - `usual`: one flapping server must not move the address that all pools use.
+ * - `lagging`: this balancer has lost no pool, but another one has gained one, and a move would break connections.
+ *   A busy balancer has needed 13 s longer to take a host back. Lost gossip comes with the next push/pull, each 30 s.
  */
-const PARTIAL_HOLD_DOWN_MS = 10_000
+const POOLS_HOLD_DOWN_MS: Partial<Record<Health, { usual: number; lagging: number }>> = {
+  'some-pools-empty': { usual: 10_000, lagging: 30_000 },
+  'all-pools-empty': { usual: HOLD_DOWN_MS, lagging: 10_000 },
+}
 
 /** Returns a negative number if `a` is better than `b`. */
 export function compareHealth(a: Health, b: Health): number {
@@ -67,7 +74,10 @@ export class HealthMeter {
    * a dead HAProxy are not stored here, because they take effect at once.
    */
   #condition: Health | undefined
-  #worseSinceMs: number | undefined
+  /** Maps each health to the time since which the facts have been at least that bad. */
+  readonly #sinceMs = new Map<Health, number>()
+  /** The number of live pools at the last time when no other balancer had more. */
+  #livePoolsBefore = 0
 
   /** @param livePoolsElsewhere the highest `livePools` that any other balancer reports */
   measure(
@@ -80,7 +90,9 @@ export class HealthMeter {
       this.#condition = undefined
       return { health: 'down', livePools: 0, canServe: false }
     }
-    const condition = this.#holdDown(conditionOf(facts, livePoolsElsewhere), nowMs)
+    if (facts.livePools >= livePoolsElsewhere) this.#livePoolsBefore = facts.livePools
+    const isLagging = facts.doesMoveBreak === true && facts.livePools >= this.#livePoolsBefore
+    const condition = this.#holdDown(conditionOf(facts, livePoolsElsewhere), isLagging, nowMs)
     const unlessLeaving = facts.isDrained ? 'drained' : condition
     return {
       health: isLeaving ? 'leaving' : unlessLeaving,
@@ -89,14 +101,14 @@ export class HealthMeter {
     }
   }
 
-  #holdDown(present: Health, nowMs: number): Health {
+  #holdDown(present: Health, isLagging: boolean, nowMs: number): Health {
+    for (const health of HEALTH)
+      if (compareHealth(health, present) > 0) this.#sinceMs.delete(health)
+      else if (!this.#sinceMs.has(health)) this.#sinceMs.set(health, nowMs)
     const before = this.#condition ?? present
-    const isWorse = compareHealth(present, before) > 0
-    const sinceMs = isWorse ? (this.#worseSinceMs ?? nowMs) : nowMs
-    const holdDownMs = present === 'some-pools-empty' ? PARTIAL_HOLD_DOWN_MS : HOLD_DOWN_MS
-    const mustWait = isWorse && nowMs - sinceMs < holdDownMs
-    this.#worseSinceMs = mustWait ? sinceMs : undefined
-    this.#condition = mustWait ? before : present
+    const lastedMs = nowMs - (this.#sinceMs.get(present) ?? nowMs)
+    const holdDownMs = POOLS_HOLD_DOWN_MS[present]?.[isLagging ? 'lagging' : 'usual'] ?? HOLD_DOWN_MS
+    this.#condition = compareHealth(present, before) > 0 && lastedMs < holdDownMs ? before : present
     return this.#condition
   }
 }

@@ -208,13 +208,14 @@ export class LocalBalancer {
     const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
     const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
     const withData = Math.min(facts.health.livePools, facts.split?.found?.livePools ?? Infinity)
+    const [obstacle] = [...facts.addresses.values()].flatMap(address => address.obstacle ?? [])
+    const doesMoveBreak = obstacle !== undefined
     const { health, livePools, canServe } = this.#meter.measure(
-      { ...facts.health, livePools: withData, isUnreachable: this.isUnreachable },
+      { ...facts.health, livePools: withData, isUnreachable: this.isUnreachable, doesMoveBreak },
       this.#isLeaving,
       livePoolsElsewhere,
       nowMs,
     )
-    const [obstacle] = [...facts.addresses.values()].flatMap(address => address.obstacle ?? [])
     this.#self = { node: this.#self.node, health, livePools, obstacle }
     return canServe
   }

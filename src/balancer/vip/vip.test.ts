@@ -76,6 +76,32 @@ test('a balancer is worse a second after it loses all servers, and ten seconds a
   expect(meter.measure({ ...HEALTHY, haproxy: 'down' }, false, 2, 14_001).health).toBe('down')
 })
 
+test.for([
+  ['another one gains a pool', [1, 1], true, 30_000],
+  ['another one gains the only pool', [0, 0], true, 10_000],
+  ['another one gains a pool, and a move breaks nothing', [1, 1], false, 10_000],
+  ['it loses a pool', [2, 1], true, 10_000],
+  ['it loses the only pool', [1, 0], true, 1_000],
+] as const)(
+  'a balancer keeps its visitors for a limited time if %s',
+  ([, [before, after], doesMoveBreak, holdDownMs]) => {
+    const meter = new HealthMeter()
+    meter.measure({ ...HEALTHY, doesMoveBreak, livePools: before }, false, before, 0)
+    const canServeAt = (nowMs: number) =>
+      meter.measure({ ...HEALTHY, doesMoveBreak, livePools: after }, false, after + 1, nowMs).canServe
+    expect([0, holdDownMs - 1, holdDownMs].map(canServeAt)).toEqual([true, true, false])
+  },
+)
+
+test('a late response of HAProxy neither ends nor extends the wait for an empty pool', () => {
+  const meter = new HealthMeter()
+  meter.measure(HEALTHY, false, 2, 0)
+  const at = (nowMs: number, haproxy: HealthFacts['haproxy'] = 'running') =>
+    meter.measure({ ...HEALTHY, haproxy, livePools: 1 }, false, 2, nowMs).health
+  expect([at(0), at(5_000, 'unresponsive'), at(5_500)]).toEqual(['ready', 'ready', 'ready'])
+  expect(at(10_000)).toBe('some-pools-empty')
+})
+
 test('a pool without servers on all balancers makes none of them worse', () => {
   expect(new HealthMeter().measure({ ...HEALTHY, livePools: 0 }, false, 0, 0).health).toBe('ready')
 })
