@@ -105,6 +105,15 @@ test('a POST runs once, also if its server resets the connection before HAProxy 
   expect(runsOf('/reset')).toBe(100)
 })
 
+test("a POST runs once if the system's clock steps forward, and then its server dies", async () => {
+  const { servers, runsOf } = await application(2)
+  // After such a step, the request seems to have begun two hours ago.
+  const line = 'http-request set-var(txn.muster_since) date(-7200000,ms)'
+  const site = await siteWith(servers, { extra: { pools: { web: line } } })
+  for (const path of ['/close', '/reset'])
+    expect([await secondRequest(site.http, path, '--data', 'x'), runsOf(path)]).toEqual(['504', 1])
+})
+
 test('a POST whose client has left runs once, and does not count as a death of its server', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)

@@ -170,7 +170,9 @@ local function watch(txn, retries_max)
     return
   end
   local since_ms = txn:get_var('txn.muster_since')
-  local date_ms = txn.f:date() * 1000 + txn.f:date_us() // 1000 -- the clock of the rules. After a step of the system's clock, \`now_ms\` differs
+  -- For a whole request, a rule has noted the time. Rules have only the system's clock, which can step.
+  local has_system_clock = retries_max == 0 and txn:get_var('txn.muster_whole')
+  local time_ms = has_system_clock and txn.f:date() * 1000 + txn.f:date_us() // 1000 or now_ms()
   local is_upload = txn:get_var('txn.muster_upload')
   local timeout_ms = txn.f:cur_server_timeout()
   local has_error = (txn.f:bc_err() or 0) ~= 0
@@ -179,20 +181,22 @@ local function watch(txn, retries_max)
     -- The request has the timeout of a stream, so HAProxy does not limit the wait for the headers.
     local limit_ms = txn.f:be_server_timeout()
     if is_upload then limit_ms = math.max(limit_ms, ${UPLOAD_MS}) + length // ${UPLOAD_BYTES_PER_MS} end
-    if since_ms then return date_ms - since_ms > limit_ms - 20 and answer(txn, 504) end -- or no valid response has come
-    txn:set_var('txn.muster_since', date_ms)
+    if since_ms then return time_ms - since_ms > limit_ms - 20 and answer(txn, 504) end -- or no valid response has come
+    txn:set_var('txn.muster_since', time_ms)
     act.wake_time(limit_ms)
     return act.YIELD
   end
   if txn.res:may_recv() and not has_error then
     if since_ms then return end -- something has come that is no valid response
-    txn:set_var('txn.muster_since', date_ms)
+    txn:set_var('txn.muster_since', time_ms)
     act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
     return act.YIELD
   end
   if not txn.req:may_recv() and txn.req:output() == 0 then return end -- the buffer is not full, so the client has left
-  if since_ms and date_ms - since_ms > timeout_ms - 20 then
-    return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
+  if since_ms and time_ms - since_ms > timeout_ms - 20 then
+    -- HAProxy answers its own timeout. But the server may have died in a long upload, or after a step of the clock.
+    local may_have_stepped = has_system_clock and time_ms - since_ms > timeout_ms + 1000
+    return (is_upload or may_have_stepped) and answer(txn, 504)
   end
   if may_retry then return end
   if may_excuse then
