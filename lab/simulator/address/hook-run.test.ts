@@ -58,6 +58,34 @@ test('a floating address ends on the side that serves more, and stays there afte
   expect(await toggle('b', 'path')).toEqual([])
 })
 
+test.for<[string, string, FaultKind, Application[]]>([
+  ['the backup had no server', 'b', 'path', [notesOn('c')]],
+  ['the former active balancer had no server', 'a', 'path', [notesOn('c')]],
+  ['only the tunnel was cut', 'b', 'tunnel', [SHOP, notesOn('c')]],
+])(
+  'a floating address stays if the servers are back before the other balancer: %s',
+  async ([, host, kind, applications]) => {
+    const { site, toggle } = await open(FLOATING, ...applications)
+    await toggle(host, kind)
+    site.balancersMeetAtMs = site.clock.nowMs() + 7_000
+    expect(await toggle(host, kind)).toEqual([])
+  },
+)
+
+test('a backup that gets its servers back does not wait for a dead balancer', async () => {
+  const { toggle } = await open(FLOATING, notesOn('c'))
+  await toggle('c', 'path')
+  await toggle('a', 'dead')
+  expect(await toggle('c', 'path', 5_000)).toEqual(['notes to b'])
+})
+
+test('a backup that gets its servers back takes the address if the other balancer stays cut off', async () => {
+  const { toggle } = await open(FLOATING, notesOn('c'))
+  await toggle('c', 'path')
+  await toggle('a', 'tunnel')
+  expect(await toggle('c', 'path', 14_000)).toEqual(['notes to b'])
+})
+
 test.for([
   ['stays if its balancer learns late', 18_000, []],
   ['moves if its balancer never learns', Infinity, ['shop,notes to b']],

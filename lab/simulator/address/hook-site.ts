@@ -73,6 +73,8 @@ export class HookSite {
   readonly agents = new Map<string, Agent>()
   /** Maps a balancer to the time until which it notices no change of a host. */
   readonly lagsUntilMs = new Map<string, number>()
+  /** The tunnel between the two balancers is down until this time. After a cut, each pair of hosts meets again by itself. */
+  balancersMeetAtMs = 0
   readonly #faults = new Set<string>()
   #hasResolved = false
 
@@ -122,6 +124,8 @@ export class HookSite {
   /** True if one host can connect to another: in the cluster, or at its public address. */
   reaches(from: string, to: string, isPublic = false): boolean {
     if (from === to) return true
+    const areBalancers = BALANCERS.includes(from) && BALANCERS.includes(to)
+    if (areBalancers && !isPublic && this.clock.nowMs() < this.balancersMeetAtMs) return false
     const isCut = [from, to].some(
       host => this.has(host, 'dead', 'offline', 'path') || (!isPublic && this.has(host, 'tunnel')),
     )

@@ -71,16 +71,6 @@ test('a balancer that is cut off from all servers does not call the visitors', a
   expect(await next(SPLIT)).toBe('0 activate')
 })
 
-test('a balancer that gets its servers back waits for the others before it calls the visitors again', async () => {
-  const { next, follow } = startHook()
-  const cutOff = { ...SPLIT, claimed: [] }
-  expect([await next(ACTIVE), await next(cutOff)]).toEqual(['0 activate', '4 check'])
-  expect(await next(SPLIT)).toBe('10 activate')
-  // Nobody waits for a balancer that is dead.
-  follow(cutOff)
-  expect(await next({ ...SPLIT, unansweredAtMs: Infinity })).toBe('0 activate')
-})
-
 test('a balancer that was offline waits for the others before it calls the visitors', async () => {
   const { next, set, hook } = startHook()
   set('offline', true)

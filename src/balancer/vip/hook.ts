@@ -1,6 +1,7 @@
 /** Runs the command `failover.hook`, which sends the visitors to this balancer. */
 import { backoffMs, type Clock, type Log, runHook } from '../../base/tools/index.ts'
 import { DNS } from './schema.ts'
+import { REJOIN_MS } from './split.ts'
 
 /**
  * - `activate`: send the visitors to this balancer.
@@ -53,7 +54,7 @@ interface Task {
   failures: number
   /** The action of the last call, if it has failed. */
   failed?: HookAction | undefined
-  /** The time at which a check has worked again, or at which this balancer has got servers again. */
+  /** The time at which a check has worked again. */
   onlineAtMs?: number
 }
 
@@ -71,8 +72,6 @@ const PER_NAME_MS = 1_000
 const TIMEOUT_MS = 60_000
 /** A backup checks the hook after each change, and then this often, so that an expired token is found before it is needed. */
 const BACKUP_CHECK_MS = 3_600_000
-/** After this host was offline, it needs this long to hear the others again. WireGuard tries each 5 s. */
-const REJOIN_MS = 10_000
 
 /** Runs the hook once. Never rejects. @returns the problem, if it has failed */
 export function callHook(
@@ -167,15 +166,12 @@ export class FailoverHook {
     const { names: running = [] } = this.#call ?? {}
     if (isSplit && claimed !== undefined && running.some(name => !claimed.includes(name)))
       this.#call?.kill()
-    // The other balancer may have the visitors now. When a cut heals, it answers later than the servers.
-    const hasNothing = claimed?.length === 0
-    if (hasNothing && this.routedSinceMs !== undefined) task.onlineAtMs = nowMs
     if (claimed === undefined || this.#call !== undefined) return false
     task.done = task.done.filter(name => claimed.includes(name))
     const isNews = claimed.length > task.done.length && task.failed === undefined
     const { onlineAtMs = -Infinity } = task
     const awaitsOthers = isSplit && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
-    if ((awaitsOthers && !hasNothing) || (task.dueMs > nowMs && !isNews)) return false
+    if (awaitsOthers || (task.dueMs > nowMs && !isNews)) return false
     const names = claimed.filter(name => !task.done.includes(name) || repeated.includes(name))
     // After a failure in a split, this host may be the one that is offline. A check shows when it is back.
     const mayBeOffline = isSplit && task.failed !== undefined && !this.#isCheckBroken

@@ -66,6 +66,8 @@ interface Round {
   readonly answering: readonly string[]
 }
 
+/** After a cut, a host needs up to this time to hear all others again. WireGuard tries each peer every 5 s. */
+export const REJOIN_MS = 10_000
 const PAUSE_MS = { min: 500, perHost: 50 }
 /** Any member can invent more hosts than a cluster has. */
 const HOSTS_MAX = 300
@@ -78,6 +80,8 @@ export class SplitDetector {
   /** Probes count only for the balancers that were unreached when they began. */
   #state: { readonly key: string; isProbing?: boolean; last?: Round } = { key: '' }
   #cutAtMs = -Infinity
+  /** Maps each host to the start of the last probe that it has not answered. */
+  #missedAtMs = new Map<string, number>()
 
   constructor(others: OtherBalancers, deps: SplitDeps) {
     this.#others = others
@@ -150,13 +154,17 @@ export class SplitDetector {
       ...asked.flatMap(({ ip }, index) => (open[index] ? ip : [])),
       ...unreached.flatMap(({ host }, index) => (inside[index] ? host?.ip : [])),
     ]
-    state.last = {
-      atMs,
-      cut: new Set(asked.map(({ ip }) => ip).filter(ip => !here.includes(ip))),
-      answering: unreached.flatMap(({ name, isSilent }, index) =>
-        isSilent && (inside[index] || outside[index]) ? name : [],
-      ),
-    }
+    const answering = unreached.flatMap(({ name, isSilent }, index) =>
+      isSilent && (inside[index] || outside[index]) ? name : [],
+    )
+    this.#missedAtMs = new Map(
+      asked.map(({ ip }) => [ip, here.includes(ip) ? (this.#missedAtMs.get(ip) ?? -Infinity) : atMs]),
+    )
+    // When a cut heals, servers can answer sooner than the balancer that has the visitors. This side would take them
+    // for a moment. So a host that is back counts only after `REJOIN_MS`, or after two probes if that balancer is dead.
+    const sinceMs = answering.length > 0 ? atMs - REJOIN_MS : (state.last?.atMs ?? atMs)
+    const cut = [...this.#missedAtMs].flatMap(([ip, missedAtMs]) => (missedAtMs >= sinceMs ? ip : []))
+    state.last = { atMs, cut: new Set(cut), answering }
     wake()
   }
 
