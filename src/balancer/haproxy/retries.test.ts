@@ -105,10 +105,13 @@ test('a POST runs once, also if its server resets the connection before HAProxy 
   expect(runsOf('/reset')).toBe(100)
 })
 
-test("a POST runs once if the system's clock steps forward, and then its server dies", async () => {
+test.for([
+  ['just at the timeout', 30_000],
+  ["after a step of the system's clock", 7_200_000],
+] as const)('a POST runs once if its server dies %s', async ([, ageMs]) => {
   const { servers, runsOf } = await application(2)
-  // After such a step, the request seems to have begun two hours ago.
-  const line = 'http-request set-var(txn.muster_since) date(-7200000,ms)'
+  // The request seems to have begun this long ago.
+  const line = `http-request set-var(txn.muster_since) date(-${ageMs},ms)`
   const site = await siteWith(servers, { extra: { pools: { web: line } } })
   for (const path of ['/close', '/reset'])
     expect([await secondRequest(site.http, path, '--data', 'x'), runsOf(path)]).toEqual(['504', 1])

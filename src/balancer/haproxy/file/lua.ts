@@ -194,9 +194,8 @@ local function watch(txn, retries_max)
   end
   if not txn.req:may_recv() and txn.req:output() == 0 then return end -- the buffer is not full, so the client has left
   if since_ms and time_ms - since_ms > timeout_ms - 20 then
-    -- HAProxy answers its own timeout. But the server may have died in a long upload, or after a step of the clock.
-    local may_have_stepped = has_system_clock and time_ms - since_ms > timeout_ms + 1000
-    return (is_upload or may_have_stepped) and answer(txn, 504)
+    -- This looks like HAProxy's timeout. But the server may have died, and then HAProxy would close the client's connection.
+    return (is_upload or retries_max == 0) and answer(txn, 504)
   end
   if may_retry then return end
   if may_excuse then
