@@ -17,6 +17,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
   readonly isSuspect: boolean
   /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
   readonly isStalledUpload: boolean
+  /** True for any other 504 of `muster_watch`. HAProxy's counters of the server lack such a timeout. */
+  readonly isUncountedTimeout: boolean
 }
 
 /**
@@ -48,13 +50,14 @@ export function accessRecordOf(
   const loggedEnding = isEarlyResponse(found) ? '--' : request.ending
   const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? loggedEnding
   const isSuspect = isWatched && ending === 'SH' && backend === pool && isRetried
-  const isStalledUpload = isWatched && ending === 'sH' && isUpload === true
+  const isWatchedTimeout = isWatched && ending === 'sH'
   return {
     pool,
     ...request,
     ending,
     isSuspect,
-    isStalledUpload,
+    isStalledUpload: isWatchedTimeout && isUpload === true,
+    isUncountedTimeout: isWatchedTimeout && isUpload !== true,
     server: hasServer ? member : undefined,
     address: hasServer ? (decisions.endpointsOf(`${backend}/${server}`)?.[0] ?? address) : undefined,
   }

@@ -18,6 +18,7 @@ function failureFor(changes: Partial<AccessRecord>) {
     server: 'web-1',
     isSuspect: false,
     isStalledUpload: false,
+    isUncountedTimeout: false,
     ...changes,
   })
 }

@@ -2,10 +2,12 @@
 import { afterEach, expect, test } from 'vitest'
 import { until } from '../../../lab/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
+import { curl, serversWith, siteWith, STATUS } from '../../../test/support/drivers/site.ts'
 import { formatAddress, Scope, silentLog, sumOf, systemClock } from '../../base/tools/index.ts'
 import { longSessions, notableVisitors, serverCounters, socketPaths } from '../haproxy/index.ts'
 import { Metrics } from './metrics.ts'
 import type { Sample } from './sample.ts'
+import { ServerSampler } from './server-sampler.ts'
 
 afterEach(endAll)
 
@@ -55,4 +57,22 @@ test('a sample adds up both backends of a server, and tells a stream from a requ
   ])
   const sums = (['requests', 'responses', 'errors'] as const).map(name => sumOf(servers(), name))
   expect(sums).toEqual([4, 3, 1])
+})
+
+test.for(['GET', 'POST'])('a %s that times out counts once against its server', async method => {
+  const servers = await serversWith(1, request => void request.resume())
+  const site = await siteWith(servers, { pools: { web: { timeouts: { server: '1s' } } } })
+  const paths = socketPaths(site.config)
+  const sampler = new ServerSampler({
+    balancer: site.balancer,
+    serverCounters: before => serverCounters(paths, systemClock, () => undefined, before),
+    longSessions: () => longSessions(paths, systemClock),
+  })
+  await sampler.read(0, true, [])
+
+  expect(await curl(...STATUS, '--request', method, '--data', 'x', site.http)).toContain('504')
+  await until(() => site.requests().length === 1)
+
+  const sample = await sampler.read(1_000, true, site.requests())
+  expect(sample.servers).toMatchObject([{ requests: 1, broken: 1 }])
 })

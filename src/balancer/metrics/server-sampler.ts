@@ -62,8 +62,11 @@ export class ServerSampler {
   /** The time up to which earlier samples have reported the traffic of the servers. */
   #toldUntilMs: number | undefined
   #hasUntoldTraffic = false
-  /** The broken off responses in the access log since the last read, by `pool address`. Undefined without that log. */
-  #brokenOff: Map<string, number> | undefined
+  /**
+   * The responses that have broken off since the last read, and the timeouts that only the access log has.
+   * By `pool address`. Undefined without that log.
+   */
+  #brokenInLog: Map<string, number> | undefined
   #long: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
   /** True if the last list of sessions is out of date: a session has begun, got a response or ended. */
@@ -84,12 +87,13 @@ export class ServerSampler {
     hasTraffic: boolean,
     earlyEnds?: readonly AccessRecord[],
   ): Promise<OfServers> {
-    this.#brokenOff = earlyEnds && (this.#brokenOff ?? new Map())
-    for (const { pool, address } of earlyEnds?.filter(isBrokenOff) ?? []) {
+    this.#brokenInLog = earlyEnds && (this.#brokenInLog ?? new Map())
+    const broken = earlyEnds?.filter(request => isBrokenOff(request) || request.isUncountedTimeout)
+    for (const { pool, address } of broken ?? []) {
       const key = `${this.#deps.balancer.poolOfBackend(pool)} ${address}`
-      this.#brokenOff?.set(key, (this.#brokenOff.get(key) ?? 0) + 1)
+      this.#brokenInLog?.set(key, (this.#brokenInLog.get(key) ?? 0) + 1)
     }
-    this.#hasUntoldTraffic ||= hasTraffic || Boolean(this.#brokenOff?.size)
+    this.#hasUntoldTraffic ||= hasTraffic || Boolean(this.#brokenInLog?.size)
     const secondsMin = Math.max(
       this.#serverCount / SERVERS_PER_SECOND,
       this.#hasUntoldTraffic
@@ -129,7 +133,7 @@ export class ServerSampler {
     this.#readAtMs = nowMs
     this.#serverCount = groups.size
     const servers = [...groups.values()].map(group => this.#sampleOf(group))
-    this.#brokenOff?.clear()
+    this.#brokenInLog?.clear()
     return { servers, isReloaded, backups }
   }
 
@@ -157,12 +161,12 @@ export class ServerSampler {
     const { serverAborts, ...counters } = countersOf(name => sumOf(rows, name))
     // The counters take an early response for one that broke off. So the log decides about all of these.
     const counted = Math.min(counters.broken, serverAborts)
-    const brokenOff = this.#brokenOff ? (this.#brokenOff.get(`${pool} ${address}`) ?? 0) : counted
+    const logged = this.#brokenInLog ? (this.#brokenInLog.get(`${pool} ${address}`) ?? 0) : counted
     return {
       pool,
       address,
       ...counters,
-      broken: counters.broken - counted + brokenOff,
+      broken: counters.broken - counted + logged,
       open: sumOf(rows, 'open'),
       long: sumOf(sessions, 'long'),
       tunnels: sumOf(sessions, 'tunnels'),
