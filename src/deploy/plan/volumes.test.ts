@@ -38,6 +38,12 @@ const REPLACED_AND_BACK: Act[] = [
   { kind: 'edit', edits: [{ volume: '/srv/data' }, { db: 'pg' }], consents: true },
   { kind: 'rollback', edits: [], consents: true },
 ]
+const LOST_DURING_A_MOVE: Act[] = [
+  { kind: 'edit', edits: [{ webHost: 'b' }], consents: false },
+  { kind: 'reinstall', edits: [], consents: false },
+  { kind: 'edit', edits: [{ webHost: 'a' }], consents: true },
+  { kind: 'edit', edits: [{ volume: 'pgdata' }], consents: false },
+]
 
 function fileOf({ name, hosts, db, dbHost, volume, target, image, web, webHost, path }: File) {
   const on = (host: string) => (host && hosts.includes(host) ? { hosts: host } : {})
@@ -151,7 +157,7 @@ async function search(numRuns: number): Promise<string[]> {
     fc.asyncProperty(fc.array(act, { minLength: 1, maxLength: 8 }), acts =>
       play(start, acts, outcomes),
     ),
-    { numRuns, examples: [[RENAMED_AND_BACK], [REPLACED_AND_BACK]] },
+    { numRuns, examples: [[RENAMED_AND_BACK], [REPLACED_AND_BACK], [LOST_DURING_A_MOVE]] },
   )
   return [...outcomes]
 }
@@ -170,4 +176,19 @@ test('neither does any of 2,000 such sequences', { tags: 'slow' }, async () => {
       'volume-of-other-name',
     ]),
   )
+})
+
+test('the consent for a lost volume does not count for the data that is written afterwards', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run({ file: fileOf(FIRST) })
+  site.host('a').volumes.delete('shop_data')
+  const script = { mayRestart: ['db'], consents: { abandon: ['data@1'], confirm: [] } }
+  expect(await site.run({ ...script, file: fileOf(FIRST), version: 2 })).toBe('complete')
+
+  const { refusals } = site.plan({
+    ...script,
+    file: fileOf({ ...FIRST, volume: 'pgdata' }),
+    version: 3,
+  })
+  expect(refusals).toMatchObject([{ code: 'volume-left', consent: { value: 'data@2' } }])
 })

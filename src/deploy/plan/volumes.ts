@@ -107,12 +107,16 @@ export function* planVolumes(
     )
       yield { code: 'older-copy-kept', volume, on }
   const placed = placedOf(site)
+  // A step of this deploy can end a doubt, as when it creates a lost volume again. Its consent must still expire.
+  const consented = [...intent.consents.abandon, ...intent.consents.confirm]
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
     const kept =
       transferOf(site, use) || doubts.some(({ volume }) => volume === use.name)
         ? undefined
-        : same.find(each => each.isCurrent && each.host === use.host)
+        : same.find(
+            each => each.isCurrent && each.host === use.host && !consented.includes(consentFor(each)),
+          )
     const saved = facts.offsite?.snapshots.filter(({ volume }) => volume === use.name) ?? []
     const generation =
       kept?.generation ?? Math.max(0, ...[...same, ...saved].map(each => each.generation)) + 1
