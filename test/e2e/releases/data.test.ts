@@ -299,6 +299,21 @@ test('the data of a removed application outlasts a prune of Docker, and no older
   expect(await muster(0, 'volumes')).not.toContain('data.removed')
 })
 
+test('the consent for a lost volume does not let a later deploy leave the new data behind', {
+  tags: 'slow',
+}, async () => {
+  const { deploy } = application('forum')
+  const jobs = { command: 'sleep 600', data: ['uploads'], ...onSecond() }
+  await deploy({ jobs })
+  sh(`rm -r ${fleet.tier.directory}/host-2/s/apps/forum/data`)
+  fleet.commit('forum', 'v2')
+  expect(await deploy({ jobs }, 2)).toContain('DATA_DIR@1')
+  const script = ['--abandon', 'DATA_DIR@1']
+  await deploy({ jobs }, 0, ...script)
+
+  expect(await deploy({ jobs: { command: jobs.command } }, 2, ...script)).toContain('DATA_DIR@2')
+})
+
 test('a volume that gets the right path also gets what its server has had only in memory; a backup pauses that server', async () => {
   const { deploy, muster } = application('queue')
   const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
