@@ -28,7 +28,7 @@ const FIRST = [
   'test/interop/serf-interop.test.ts',
   'src/balancer/pool/outliers.test.ts',
   'test/interop/cluster-interop.test.ts',
-  'lab/fuzz/fuzz.test.ts',
+  'test/fuzz/fuzz.test.ts',
 ]
 
 class LongestFirst extends BaseSequencer {
@@ -41,7 +41,7 @@ class LongestFirst extends BaseSequencer {
 /** `scripts/suites.mjs` chooses the tests of each suite by their folder and their tags. */
 export default defineConfig({
   test: {
-    include: ['{src,lab,examples,schema,test}/**/*.test.ts'],
+    include: ['{src,bench,examples,schema,test}/**/*.test.ts'],
     tags: [
       { name: 'system', description: 'A test beside the code that runs in `npm run test:system`.' },
       { name: 'slow', description: 'Runs in `npm run test:slow`.', timeout: 900_000 },

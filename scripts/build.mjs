@@ -1,6 +1,6 @@
 // Bundles the command line, `muster/ledger` and the sample application into dist/, so that the published package has no
 // dependencies to resolve. With --types it also writes the declarations of `muster/ledger`. Code behind an `import()` gets a
-// file of its own: a backend agent loads neither the template engine nor lab/. The new dist/ replaces the old one in one
+// file of its own: a backend agent loads neither the template engine nor the demo. The new dist/ replaces the old one in one
 // step, so that nobody starts from half of it. The dashboard becomes one compressed file, dist/page.html.br.
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,10 +10,10 @@ import { rolldown } from 'rolldown'
 const input = {
   main: 'src/cli/main.ts',
   ledger: 'src/operator/ledger/index.ts',
-  webapp: 'examples/webapp/main.ts',
-  'scale-app': 'lab/harness/scale-app.ts',
-  'transfer-app': 'lab/harness/transfer-app.ts',
-  'workers-app': 'lab/harness/workers-app.ts',
+  webapp: 'src/sandbox/drivers/apps/webapp/main.ts',
+  'scale-app': 'test/harness/scale-app.ts',
+  'transfer-app': 'test/harness/transfer-app.ts',
+  'workers-app': 'src/sandbox/drivers/apps/workers.ts',
 }
 
 const fresh = `dist-${process.pid}.tmp`

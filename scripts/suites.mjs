@@ -4,7 +4,13 @@
 // the tag `only`, and none of the tags `without`. `isSerial`: one file at a time. `needsConda`: see conda-parts.sh.
 import { readdirSync, readFileSync } from 'node:fs'
 
-const MODULES = ['src/', 'lab/', 'examples/', 'schema/', 'test/repository/']
+const MODULES = [
+  'src/',
+  'bench/',
+  'examples/',
+  'schema/',
+  ...['repository', 'harness', 'simulator', 'fuzz', 'soak'].map(name => `test/${name}/`),
+]
 const AGENTS = ['test/e2e/', 'test/interop/', 'test/dashboard/']
 
 const script = (folder, name) => ({ name, script: `${folder}/${name}.sh` })
@@ -58,7 +64,7 @@ export const SUITES = {
   ],
 }
 
-export const TEST_FILES = ['src', 'lab', 'examples', 'schema', 'test']
+export const TEST_FILES = ['src', 'bench', 'examples', 'schema', 'test']
   .flatMap(folder => readdirSync(folder, { recursive: true }).map(name => `${folder}/${name}`))
   .filter(path => path.endsWith('.test.ts') && !path.includes('/node_modules/'))
 

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
-import { Bind } from '../../lab/harness/bind.ts'
+import { Bind } from '../../test/harness/bind.ts'
 import { callHook } from '../../src/balancer/vip/index.ts'
 import { systemClock } from '../../src/base/tools/index.ts'
 

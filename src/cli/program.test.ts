@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { MUSTER } from '../../lab/harness/programs.ts'
+import { MUSTER } from '../../test/harness/programs.ts'
 import { COMMON_COMMANDS, runMuster, wholeProgram } from './program.ts'
 
 const whole = await wholeProgram()

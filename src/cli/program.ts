@@ -1,6 +1,6 @@
 /**
  * The list of all commands. The options and the code of a command are in `commands/NAME.ts`, which
- * is loaded only when that command is named. `demo` and `prove` have their files in `lab/`.
+ * is loaded only when that command is named.
  */
 import { existsSync } from 'node:fs'
 import { Command, type Option, type OptionValues } from 'commander'
@@ -210,12 +210,12 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     {
       usage: 'prove [arguments...]',
       description: 'send requests while a command runs, and count those that are lost or run twice',
-      load: () => import('../../lab/prove/command.ts'),
+      load: () => import('./prove/command.ts'),
     },
     {
       usage: 'demo',
       description: 'show on this machine how replicas follow the traffic, and replace a killed host',
-      load: () => import('../../lab/demo/command.ts'),
+      load: () => import('./demo/command.ts'),
     },
   ],
   'Other commands': [

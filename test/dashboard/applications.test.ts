@@ -1,9 +1,9 @@
 /** A deployed application in the report, in `muster status`, and on the page. */
 import { writeFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { axeFindings, openPage, startBrowser } from '../../lab/harness/browser.ts'
-import { DeployTier } from '../../lab/harness/deploy-tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { axeFindings, openPage, startBrowser } from '../harness/browser.ts'
+import { DeployTier } from '../harness/deploy-tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const SECRET = 'only-the-services-may-know-this'

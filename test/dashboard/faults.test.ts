@@ -12,8 +12,8 @@ import {
   PHONE,
   startBrowser,
   WIDE,
-} from '../../lab/harness/browser.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/browser.ts'
+import { eventually } from '../harness/wait.ts'
 import { Shop } from './support/shop.ts'
 import { CALM, type Fault, FAULTS } from './support/faults.ts'
 

@@ -3,9 +3,9 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
-import { beginDeploy, runDeploy } from '../../lab/harness/releases.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../harness/tier.ts'
+import { beginDeploy, runDeploy } from '../harness/releases.ts'
+import { eventually } from '../harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const cluster = { encrypt: randomBytes(32).toString('base64') }

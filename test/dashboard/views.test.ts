@@ -9,10 +9,10 @@ import {
   PHONE,
   startBrowser,
   WIDE,
-} from '../../lab/harness/browser.ts'
+} from '../harness/browser.ts'
 import { ScriptedAgent } from './support/scripted-agent.ts'
 import { erring, inTrouble, withApplications, NOW_MS, REPORTS } from './support/reports.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually } from '../harness/wait.ts'
 
 const VIEWS = {
   light: { ...WIDE, colorScheme: 'light' },

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { seededRandom, silentLog, systemClock } from '../../src/base/tools/index.ts'
 import { startSerf } from '../../src/gossip/serf/index.ts'
-import { MUSTER, programPath } from '../../lab/harness/programs.ts'
-import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
-import { linesOf, Tier } from '../../lab/harness/tier.ts'
-import { BROKEN_MS, eventually } from '../../lab/harness/wait.ts'
+import { MUSTER, programPath } from '../harness/programs.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { members, type ClusterAgent, serf } from '../harness/members.ts'
+import { linesOf, Tier } from '../harness/tier.ts'
+import { BROKEN_MS, eventually } from '../harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(5), log: silentLog }
 

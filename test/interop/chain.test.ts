@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { startSerf } from '../../src/gossip/serf/index.ts'
-import { serf } from '../../lab/harness/members.ts'
+import { serf } from '../harness/members.ts'
 import {
   ask,
   loadOn,
@@ -15,8 +15,8 @@ import {
   Tier,
   untilReady,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { type MemberRow, members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
-import { Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { type MemberRow, members, type ClusterAgent, serf } from '../harness/members.ts'
+import { Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
 type Start = readonly ['serf' | 'muster', string]

@@ -1,10 +1,10 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { programPath } from '../../lab/harness/programs.ts'
-import { serf } from '../../lab/harness/members.ts'
-import { ask, linesOf, Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { programPath } from '../harness/programs.ts'
+import { serf } from '../harness/members.ts'
+import { ask, linesOf, Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 /** The usual hand-made balancer: a `server` line per member, and a reload by hand. */
 const JOIN = `#!/bin/bash

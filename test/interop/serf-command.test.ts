@@ -1,10 +1,10 @@
 /** The stock `serf` and Muster's own commands, in one cluster of a Muster agent and a Serf agent. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { type ClusterAgent, members, serf } from '../../lab/harness/members.ts'
-import { programPath } from '../../lab/harness/programs.ts'
-import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { type ClusterAgent, members, serf } from '../harness/members.ts'
+import { programPath } from '../harness/programs.ts'
+import { linesOf, Tier, type TierAgent } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 let cluster: Tier
 let ours: TierAgent

@@ -11,11 +11,11 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Namespace } from '../../lab/harness/namespaces.ts'
-import { MUSTER, programPath } from '../../lab/harness/programs.ts'
-import { TestProcess } from '../../lab/harness/test-process.ts'
-import { type MemberRow } from '../../lab/harness/members.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { Namespace } from '../harness/namespaces.ts'
+import { MUSTER, programPath } from '../harness/programs.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { type MemberRow } from '../harness/members.ts'
+import { eventually } from '../harness/wait.ts'
 
 const IP = '10.9.9.1'
 const RPC = [`-rpc-addr=${IP}:7373`, '-rpc-auth=sekret']

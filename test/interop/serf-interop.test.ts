@@ -4,7 +4,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { Keyring } from '../../src/gossip/memberlist/index.ts'
 import { type Serf, type SerfConfig, type SerfEvent, startSerf } from '../../src/gossip/serf/index.ts'
-import { until } from '../../lab/harness/wait.ts'
+import { until } from '../harness/wait.ts'
 
 /**
  * Muster and real Serf agents in one cluster, on loopback. The packages `serf` and `util-linux` have to be installed; without

@@ -2,9 +2,9 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
-import { Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { members, type ClusterAgent, serf } from '../harness/members.ts'
+import { Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 type Kind = 'serf' | 'muster'
 const other = (kind: Kind): Kind => (kind === 'serf' ? 'muster' : 'serf')

@@ -2,8 +2,8 @@
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type ClusterAgent, serf } from '../../lab/harness/members.ts'
-import { Tier } from '../../lab/harness/tier.ts'
+import { members, type ClusterAgent, serf } from '../harness/members.ts'
+import { Tier } from '../harness/tier.ts'
 
 const MAKES = ['serf', 'muster'] as const
 

@@ -1,7 +1,7 @@
 import { test } from 'vitest'
-import { serf } from '../../lab/harness/members.ts'
-import { askMany, Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { serf } from '../harness/members.ts'
+import { askMany, Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 test('a web server beside a stock Serf agent gets traffic while the agent has the tag role=backend and has not left', async () => {
   await using tier = await Tier.open()

@@ -1,9 +1,9 @@
 /** `muster deploy` over real SSH, to hosts whose agents run. `test/system/journey.ts` begins with bare machines. */
 // @module-tag haproxy
 import { expect, test } from 'vitest'
-import { get } from '../../lab/harness/get.ts'
-import { loadOn, verdictOn } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { get } from '../../src/sandbox/drivers/get.ts'
+import { loadOn, verdictOn } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { deploy, openShop, pidsOn, SECRET, untilAllRun } from '../support/deployed-shop.ts'
 
 test('a deploy, a deploy that does not start, and a rollback lose no request and show no secret', {

@@ -3,7 +3,7 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { serf } from '../../lab/harness/members.ts'
+import { serf } from '../harness/members.ts'
 import {
   askMany,
   loadOn,
@@ -12,9 +12,9 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
-import type { Load } from '../../lab/load/index.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
+import type { Load } from '../../src/load/index.ts'
 
 let tier: Tier
 let balancer: TierAgent

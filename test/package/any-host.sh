@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 script=test:slow
 downloads='openssh-server wireguard-tools wireguard-go bind9-dnsutils curl docker.io postgresql postgresql-client restic'
 export BOOT_CONTAINERS=yes
-. lab/booted/site.sh
+. test/booted/site.sh
 
 ip addr add 203.0.113.100/24 dev site
 serve_authority

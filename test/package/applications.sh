@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:slow with_package=yes downloads='nodejs gunicorn python3-django puma ruby-rack python3-grpcio curl iproute2'
-. lab/booted/site.sh
+. test/booted/site.sh
 
 fail() {
   for machine in lb-1 web-1 web-2; do
@@ -16,7 +16,7 @@ fail() {
   say "$*" && exit 1
 }
 
-root_of() { echo "/proc/$(sh lab/booted/host.sh pid "$1")/root"; } # root_of NAME: the files of a machine
+root_of() { echo "/proc/$(sh test/booted/host.sh pid "$1")/root"; } # root_of NAME: the files of a machine
 
 init() { # init NAME COMMAND
   type_on "$1" "$2 --force && echo done"

@@ -10,7 +10,7 @@ export CONDA_PARTS
 [ -e "$CONDA_PARTS/bin/weed" ] ||
   micromamba create --yes --quiet --prefix "$CONDA_PARTS" --override-channels --channel conda-forge postgresql=17 seaweedfs
 script=test:slow downloads='--no-install-recommends openssh-server docker.io python3-psycopg2 python3-pymysql postgresql mariadb-server'
-. lab/booted/site.sh
+. test/booted/site.sh
 
 chmod 755 "$SITE_FILES"
 touch "$SITE_FILES/resolv.conf" "$SITE_FILES/trusted.crt" "$SITE_FILES/hosts"

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
-import type { Host } from '../../lab/booted/host.ts'
-import { folderOf, setUpLaptop } from '../../lab/booted/laptop.ts'
-import { FILES, sh } from '../../lab/booted/shell.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import type { Host } from '../booted/host.ts'
+import { folderOf, setUpLaptop } from '../booted/laptop.ts'
+import { FILES, sh } from '../booted/shell.ts'
+import { eventually } from '../harness/wait.ts'
 import { Application, CONDA, HOSTS, otherThan, pointDnsTo, say, setUpHosts } from './backups/site.ts'
 
 const [shop, blog, wiki] = [new Application('shop'), new Application('blog'), new Application('wiki')]

@@ -8,7 +8,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:slow with_package=yes downloads=nodejs
-. lab/booted/site.sh
+. test/booted/site.sh
 
 say 'booting four machines'
 boot lb-1 10.0.0.1

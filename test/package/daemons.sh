@@ -21,7 +21,7 @@ if [ "${1:-}" != booted ]; then
   cp "$(command -v node)" "$files/package/bin"
   cp "$0" "$files/test/package"
   cp -r bin dist packaging examples package.json "$files"
-  BOOT_CONTAINERS=yes sh lab/booted/boot-root.sh "$cache/bookworm" "$files" sh /mnt/test/package/daemons.sh booted
+  BOOT_CONTAINERS=yes sh test/booted/boot-root.sh "$cache/bookworm" "$files" sh /mnt/test/package/daemons.sh booted
   exit
 fi
 

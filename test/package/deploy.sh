@@ -13,7 +13,7 @@ script=test:slow
 downloads="openssh-server sudo docker.io nodejs gunicorn python3-django python3-psycopg2 postgresql ${DOWNLOADS:-}"
 export BOOT_CONTAINERS=yes
 node scripts/runtimes.mjs
-. lab/booted/site.sh
+. test/booted/site.sh
 
 say 'booting four machines'
 boot lb-1 10.0.0.1
@@ -29,7 +29,7 @@ home=$SITE_FILES/home laptop=$SITE_FILES/laptop
 mount --bind "$SITE_FILES/passwd" /etc/passwd
 mkdir -p "$home/.ssh" "$home/.cache/muster" "$home/muster"
 cp "$SITE_NODE" node_modules/.cache/runtimes/* "$home/.cache/muster"
-cp -r bin dist packaging examples package.json test/package/deploy lab/harness/shop-app.cjs "$home/muster"
+cp -r bin dist packaging examples package.json test/package/deploy test/harness/shop-app.cjs "$home/muster"
 ssh-keygen -q -t ed25519 -N '' -f "$home/.ssh/id_ed25519"
 printf '[user]\nname = Ada\nemail = ada@example.org\n[init]\ndefaultBranch = main\n' >"$home/.gitconfig"
 cat >"$home/.ssh/config" <<'END'

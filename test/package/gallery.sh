@@ -54,7 +54,7 @@ listen mise
 global
   stats socket $RELAY/admin level admin
 END
-  setpriv --pdeathsig KILL node --import tsx lab/harness/mise-stand-in.ts "$RELAY/mise" 10.0.0.99:8099 >"$RELAY/mise.env" &
+  setpriv --pdeathsig KILL node --import tsx test/harness/mise-stand-in.ts "$RELAY/mise" 10.0.0.99:8099 >"$RELAY/mise.env" &
   setpriv --pdeathsig KILL haproxy -q -f "$RELAY/out.cfg" &
   trap 'kill $!; rm -rf "$RELAY"' EXIT
   sh test/package/deploy.sh --as-root sh test/package/gallery.sh "$@"

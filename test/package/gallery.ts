@@ -11,7 +11,7 @@ import { request } from 'node:https'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually } from '../harness/wait.ts'
 
 interface Example {
   /** Runs in the empty folder, on the laptop. The files of test/package/gallery are copied over its result. */
@@ -40,7 +40,7 @@ interface Site {
   readonly type: (command: string) => Promise<string>
 }
 
-/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
+/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const HOSTS = ['lb-1', 'web-1']
 const APT = 'apt-get install -qq -y --no-install-recommends'

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 script=test:slow
 downloads='--no-install-recommends openssh-server python3 dbus php-common docker.io postgresql chromium imagemagick default-jdk-headless'
-. lab/booted/site.sh
+. test/booted/site.sh
 
 ip addr add 169.254.169.254/32 dev site
 serve_authority

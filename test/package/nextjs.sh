@@ -5,5 +5,5 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-node --import tsx -e 'import("./lab/harness/next-app.ts").then(app => app.downloadNextApp())'
+node --import tsx -e 'import("./test/harness/next-app.ts").then(app => app.downloadNextApp())'
 DOWNLOADS=libatomic1 exec sh test/package/deploy.sh --as-root node --import tsx test/package/nextjs.ts

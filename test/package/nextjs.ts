@@ -9,12 +9,12 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Page, startBrowser } from '../../lab/harness/browser.ts'
-import { copyNextApp, nextService, setNextVersion } from '../../lab/harness/next-app.ts'
-import { BROKEN_MS } from '../../lab/harness/wait.ts'
+import { type Page, startBrowser } from '../harness/browser.ts'
+import { copyNextApp, nextService, setNextVersion } from '../harness/next-app.ts'
+import { BROKEN_MS } from '../harness/wait.ts'
 
 const DOMAIN = 'shop.example.org'
-/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
+/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const FOLDER = join(FILES, 'home/shop')
 const [TWO_HOSTS, THREE_HOSTS] = [

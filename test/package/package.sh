@@ -51,6 +51,6 @@ for suite; do
   need_root "$suite"
   fetch_dependencies "$suite"
   say "$suite: booting"
-  sh lab/booted/boot-root.sh "$cache/$suite" "$files" sh /mnt/test.sh || { say "the package FAILED on $suite" && exit 1; }
+  sh test/booted/boot-root.sh "$cache/$suite" "$files" sh /mnt/test.sh || { say "the package FAILED on $suite" && exit 1; }
 done
 say "the package works on $*: installation, upgrade under traffic, full disk, leave, remove and purge"

@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:slow with_package=yes downloads=nodejs
-. lab/booted/site.sh
+. test/booted/site.sh
 
 shared=10.0.0.50
 

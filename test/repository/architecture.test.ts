@@ -14,7 +14,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
 /** These modules join the levels into one program. */
-const PROGRAM = ['config', 'init', 'application', 'deploy', 'agent', 'cli']
+const PROGRAM = ['config', 'init', 'application', 'deploy', 'agent', 'load', 'sandbox', 'cli']
 const MODULES = [
   ...Object.entries(LEVELS).flatMap(([level, modules]) => modules.map(name => `${level}/${name}`)),
   ...PROGRAM,
@@ -76,28 +76,30 @@ const order: Record<string, readonly string[]> = {
     '.',
     'components',
   ],
-  cli: ['output', 'options', 'host', 'client', 'commands', '.'],
+  cli: ['output', 'options', 'host', 'client', 'commands', 'prove', 'demo', '.'],
+  load: ['.', 'drivers'],
+  sandbox: ['.', 'drivers'],
   init: ['.', 'drivers'],
   application: ['file', 'release', 'detect'],
   deploy: ['protocol', 'plan', 'host', 'drivers'],
 }
-/** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
-const labMayImport: Record<string, readonly string[]> = {
-  load: [],
+/** The test rigs in `test/`, and the other rigs that each may import. All of them may also import `src`. */
+const RIGS: Readonly<Record<string, readonly string[]>> = {
   simulator: [],
-  harness: ['load'],
-  demo: ['load', 'harness'],
-  prove: ['load', 'harness'],
-  picture: ['harness'],
-  fuzz: ['simulator', 'harness'],
+  harness: [],
   booted: [],
-  soak: ['load', 'harness', 'booted'],
-  bench: ['load', 'simulator', 'harness', 'prove'],
+  fuzz: ['simulator', 'harness'],
+  soak: ['harness', 'booted'],
 }
 const root = resolve(import.meta.dirname, '../..')
 const src = join(root, 'src')
 const files = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(name =>
   /\.tsx?$/.test(name),
+)
+const rigFiles = [...Object.keys(RIGS).map(name => `test/${name}`), 'bench'].flatMap(directory =>
+  readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' })
+    .filter(name => name.endsWith('.ts'))
+    .map(name => join(root, directory, name)),
 )
 
 interface Import {
@@ -157,11 +159,7 @@ test('a module imports only modules that come before it', () => {
 })
 
 test('no file imports itself through other files, not even for types', () => {
-  const lab = readdirSync(join(root, 'lab'), { recursive: true, encoding: 'utf8' })
-  const paths = [
-    ...files.map(name => join(src, name)),
-    ...lab.filter(name => name.endsWith('.ts')).map(name => join(root, 'lab', name)),
-  ]
+  const paths = [...files.map(name => join(src, name)), ...rigFiles]
   const targetsOf = (path: string) =>
     importsOf(path).flatMap(({ target }) =>
       target.startsWith('.') ? resolve(dirname(path), target) : [],
@@ -240,30 +238,20 @@ test('only cluster/tags knows how the tags of pools and the role of balancers ar
   expect(TAGS.flatMap(path => importsOf(join(src, path)))).toEqual([])
 })
 
-test('the product loads test tools only when one of their commands is called', () => {
-  const wrong = everyLocal.filter(({ file, to, isLate }) => {
-    if (!to.startsWith('../')) return false
-    if (file.endsWith('.test.ts')) return !/^\.\.\/(lab|test|schema)\//.test(to)
-    return !(isLate && moduleOf(file) === 'cli' && to.startsWith('../lab/'))
-  })
+test('nothing that ships imports from outside src/', () => {
+  const wrong = everyLocal.filter(({ file, to }) => to.startsWith('../') && !file.endsWith('.test.ts'))
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-test('the folders of the test tools import in one direction', () => {
-  const lab = join(root, 'lab')
-  const names = readdirSync(lab, { recursive: true, encoding: 'utf8' }).filter(
-    name => name.endsWith('.ts') && !name.endsWith('.test.ts'),
-  )
-  const wrong = names
-    .flatMap(name => importsOf(join(lab, name)))
+test('the test rigs import each other in one direction', () => {
+  const rigOf = (path: string) => /^test\/([^/]+)\//.exec(path)?.[1]
+  const wrong = rigFiles
+    .filter(path => !path.endsWith('.test.ts'))
+    .flatMap(importsOf)
     .filter(({ file, target }) => {
-      const to = relative(lab, resolve(root, dirname(file), target))
-      if (!target.startsWith('.') || to.startsWith('../')) return false
-      const [from, folder] = [
-        relative(lab, join(root, file)).split('/')[0] as string,
-        to.split('/')[0] as string,
-      ]
-      return from !== folder && !(labMayImport[from] ?? []).includes(folder)
+      const from = rigOf(file)
+      const to = target.startsWith('.') ? rigOf(join(dirname(file), target)) : undefined
+      return from !== undefined && to !== undefined && from !== to && !RIGS[from]?.includes(to)
     })
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
@@ -297,10 +285,10 @@ const world =
 const worldModules = /^node:(fs|net|dgram|child_process|http|https|dns|os|tls)/
 
 test('the world is touched in drivers, base and cli only', () => {
-  const simulator = readdirSync(join(root, 'lab/simulator'), { recursive: true, encoding: 'utf8' })
+  const simulator = readdirSync(join(root, 'test/simulator'), { recursive: true, encoding: 'utf8' })
   const outside = [
     ...files,
-    ...simulator.filter(name => !name.startsWith('command/')).map(name => `../lab/simulator/${name}`),
+    ...simulator.filter(name => !name.startsWith('command/')).map(name => `../test/simulator/${name}`),
   ].filter(name => /\.tsx?$/.test(name) && !/^(base\/tools|cli)\/|\/drivers\/|\.test\.ts$/.test(name))
   const modules = outside
     .flatMap(name => importsOf(join(src, name)))

@@ -24,7 +24,7 @@ function citationsIn(file: string, text: string): { page: string; section: strin
 }
 
 test('every section of the wire reference that code or tests cite exists', () => {
-  const files = ['src', 'lab', 'test'].flatMap(folder =>
+  const files = ['src', 'bench', 'test'].flatMap(folder =>
     readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).map(
       name => `${folder}/${name}`,
     ),

@@ -2,9 +2,9 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Consul } from '../../lab/harness/consul.ts'
-import { IMAGE, TestEngine } from '../../lab/harness/docker-engine.ts'
-import { get } from '../../lab/harness/get.ts'
+import { Consul } from '../harness/consul.ts'
+import { IMAGE, TestEngine } from '../harness/docker-engine.ts'
+import { get } from '../../src/sandbox/drivers/get.ts'
 import {
   sentencesIn,
   askMany,
@@ -14,8 +14,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually, until } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually, until } from '../harness/wait.ts'
 import { fragileService } from '../support/fragile-service.ts'
 import { untilAlert } from '../support/registry-conformance.ts'
 

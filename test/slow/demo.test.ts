@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { identify, type ProcessIdentity, signalProcess } from '../../src/base/tools/index.ts'
-import { send } from '../../lab/harness/keys.ts'
-import { processesWith } from '../../lab/harness/leftovers.ts'
-import { MUSTER } from '../../lab/harness/programs.ts'
-import { TestProcess } from '../../lab/harness/test-process.ts'
-import { until } from '../../lab/harness/wait.ts'
+import { send } from '../harness/keys.ts'
+import { processesWith } from '../../src/sandbox/drivers/leftovers.ts'
+import { MUSTER } from '../harness/programs.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { until } from '../harness/wait.ts'
 
 test('the demo adds replicas, replaces a killed host, removes replicas, and loses no request', async () => {
   const { demo, leftovers } = startDemo()
@@ -20,7 +20,7 @@ test('the demo adds replicas, replaces a killed host, removes replicas, and lose
   const story = [
     'traffic rises',
     'web: 3 → \\d+ replicas',
-    'kill -9 of (host-\\d)',
+    'Killing (host-\\d)',
     'starts, because \\1 is lost',
     'traffic falls',
     'web: \\d+ → 3 replicas',

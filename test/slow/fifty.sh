@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:slow downloads=openssh-server
-. lab/booted/site.sh
+. test/booted/site.sh
 
 say 'booting two machines'
 export BOOT_MEMORY=1536M

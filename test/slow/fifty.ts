@@ -12,12 +12,12 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { promisify } from 'node:util'
-import { TINY_APP } from '../../lab/harness/programs.ts'
-import { until } from '../../lab/harness/wait.ts'
+import { TINY_APP } from '../harness/programs.ts'
+import { until } from '../harness/wait.ts'
 import { JobQueue } from '../../src/base/tools/index.ts'
 import type { Alert } from '../../src/cluster/api/index.ts'
 
-/** The folder of lab/booted/site.sh. It is /mnt on the hosts. */
+/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const BALANCER = '10.0.0.1'
 const ATTACKER = '10.0.0.66'
@@ -79,11 +79,11 @@ await timeCrashes()
 /** Both hosts lose their power. */
 async function timeBoot(): Promise<void> {
   const host = (words: string) => promisify(execFile)('sh', ['-c', words])
-  for (const name of HOSTS) await host(`sh lab/booted/host.sh cut-power ${name}`)
+  for (const name of HOSTS) await host(`sh test/booted/host.sh cut-power ${name}`)
   await host('ip neighbour flush all')
   const startMs = Date.now()
   const boot = (name: string, index: number) =>
-    host(`BOOT_KEEP=${FILES}/disk-${index + 1} sh lab/booted/host.sh boot ${name} 10.0.0.${index + 1}`)
+    host(`BOOT_KEEP=${FILES}/disk-${index + 1} sh test/booted/host.sh boot ${name} 10.0.0.${index + 1}`)
   await Promise.all(HOSTS.map(boot))
   for (const name of [...QUIET, ...TROUBLED]) await untilServes(name)
   console.log(`from a boot until all fifty serve: ${Date.now() - startMs} ms`)

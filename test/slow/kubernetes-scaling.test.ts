@@ -2,9 +2,9 @@
 // @module-tag slow
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { DEPLOYMENTS, type Kubernetes } from '../../lab/harness/kubernetes.ts'
-import { WORKERS_APP } from '../../lab/harness/programs.ts'
-import type { TestProcess } from '../../lab/harness/test-process.ts'
+import { DEPLOYMENTS, type Kubernetes } from '../harness/kubernetes.ts'
+import { WORKERS_APP } from '../harness/programs.ts'
+import type { TestProcess } from '../harness/test-process.ts'
 import {
   sentencesIn,
   ask,
@@ -14,8 +14,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { addService, openHosts, POD_HOSTS, ROLE, startCluster } from '../support/kubernetes.ts'
 import { untilAlert } from '../support/registry-conformance.ts'
 

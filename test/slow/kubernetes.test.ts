@@ -3,9 +3,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { DEPLOYMENTS, type Kubernetes, PODS, SERVICES, SLICES } from '../../lab/harness/kubernetes.ts'
-import { Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { DEPLOYMENTS, type Kubernetes, PODS, SERVICES, SLICES } from '../harness/kubernetes.ts'
+import { Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import {
   formatAddress,
   Scope,

@@ -1,10 +1,10 @@
 /** The provider `nomad`, and the scaling of its groups, with a real Nomad. */
 // @module-tag slow
 import { expect, test } from 'vitest'
-import { makeCertificate } from '../../lab/harness/certificates.ts'
-import { Consul } from '../../lab/harness/consul.ts'
-import { Nomad } from '../../lab/harness/nomad.ts'
-import { WORKERS_APP } from '../../lab/harness/programs.ts'
+import { makeCertificate } from '../harness/certificates.ts'
+import { Consul } from '../harness/consul.ts'
+import { Nomad } from '../harness/nomad.ts'
+import { WORKERS_APP } from '../harness/programs.ts'
 import {
   sentencesIn,
   askMany,
@@ -15,8 +15,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { Scope } from '../../src/base/tools/index.ts'
 import type { From } from '../../src/balancer/pool/schema.ts'
 import type { RegistryAccess } from '../../src/balancer/providers/index.ts'

@@ -1,7 +1,7 @@
 /** The sink `elasticsearch` with a real OpenSearch, without an agent: templates, and each kind of refusal. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { OpenSearch } from '../../lab/harness/opensearch.ts'
-import { Tier } from '../../lab/harness/tier.ts'
+import { OpenSearch } from '../harness/opensearch.ts'
+import { Tier } from '../harness/tier.ts'
 import { silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { elasticsearchSink } from '../../src/host/logs/drivers/sinks/elasticsearch.ts'
 import { indexAt } from '../../src/host/logs/index-template.ts'

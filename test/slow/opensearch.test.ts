@@ -2,11 +2,11 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
-import { makeCertificate } from '../../lab/harness/certificates.ts'
-import { haproxyProgram } from '../../lab/harness/haproxy-process.ts'
-import { OpenSearch } from '../../lab/harness/opensearch.ts'
-import { Tier, type TierAgent } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { makeCertificate } from '../harness/certificates.ts'
+import { findProgram } from '../../src/sandbox/index.ts'
+import { OpenSearch } from '../harness/opensearch.ts'
+import { Tier, type TierAgent } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { LineWriter } from '../support/line-writer.ts'
 
 const INDICES = 'muster-*'
@@ -112,7 +112,7 @@ listen logs
   http-request replace-path ^/logs(.*) \\1
   server opensearch ${new URL(server.url).host}
 `
-  tier.run('proxy', [haproxyProgram(), '-db', '-f', write('proxy.cfg', config)])
+  tier.run('proxy', [findProgram('haproxy'), '-db', '-f', write('proxy.cfg', config)])
   const elasticsearch = {
     ...files,
     url: `https://${tier.ip(9)}:9243/logs`,

@@ -5,8 +5,8 @@ import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { test } from 'vitest'
-import { programPath } from '../../lab/harness/programs.ts'
-import { Tier, untilReady } from '../../lab/harness/tier.ts'
+import { programPath } from '../harness/programs.ts'
+import { Tier, untilReady } from '../harness/tier.ts'
 
 const AT_ONCE = 200
 const BURSTS = 10

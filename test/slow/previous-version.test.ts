@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { AgentStatus, DrainList, HistoryPage } from '../../src/cluster/api/index.ts'
-import { MUSTER } from '../../lab/harness/programs.ts'
-import { loadOn, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { MUSTER } from '../harness/programs.ts'
+import { loadOn, Tier, type TierAgent, untilReady, verdictOn } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 const NEW = MUSTER
 const OLD = join(import.meta.dirname, '../../previous-version.tmp/bin/muster')

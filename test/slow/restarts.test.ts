@@ -6,8 +6,8 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { Load } from '../../lab/load/index.ts'
-import { WEBAPP } from '../../lab/harness/programs.ts'
+import type { Load } from '../../src/load/index.ts'
+import { WEBAPP } from '../harness/programs.ts'
 import {
   loadOn,
   LONG_TIMEOUT_CHECK,
@@ -16,8 +16,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 const START_S = 14
 const KEY = randomBytes(32).toString('base64')

@@ -1,9 +1,9 @@
 /** Situations in which the summary was once false, with two real balancers under load. The pauses belong to the situations. */
 import { expect, test } from 'vitest'
-import type { Machine } from '../../lab/harness/machine-tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
-import { BACKUP } from '../../lab/soak/status/compare.ts'
-import { Site } from '../../lab/soak/status/site.ts'
+import type { Machine } from '../harness/machine-tier.ts'
+import { eventually } from '../harness/wait.ts'
+import { BACKUP } from '../soak/status/compare.ts'
+import { Site } from '../soak/status/site.ts'
 import { type SummaryResponse } from '../../src/cluster/api/index.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 

@@ -2,17 +2,10 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
-import { Etcd } from '../../lab/harness/etcd.ts'
-import {
-  sentencesIn,
-  askMany,
-  loadOn,
-  LONG_TIMEOUT_CHECK,
-  Tier,
-  verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
-import { ZooKeeper } from '../../lab/harness/zookeeper.ts'
+import { Etcd } from '../harness/etcd.ts'
+import { sentencesIn, askMany, loadOn, LONG_TIMEOUT_CHECK, Tier, verdictOn } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
+import { ZooKeeper } from '../harness/zookeeper.ts'
 import { Scope } from '../../src/base/tools/index.ts'
 import { REGISTRARS, STARTERS } from '../../src/balancer/providers/index.ts'
 import type { Registered } from '../../src/balancer/providers/registrar.ts'

@@ -1,7 +1,7 @@
 /** A balancer in front of a real Swarm of two engines, under load. `swarm-api.test.ts` has the single cases. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MANAGER, openSwarmHosts, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
+import { MANAGER, openSwarmHosts, OVERLAY, Swarm, WORKER } from '../harness/swarm.ts'
 import {
   sentencesIn,
   askMany,
@@ -10,8 +10,8 @@ import {
   readyIn,
   Tier,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { type RegistryRig, registryConformance, untilAlert } from '../support/registry-conformance.ts'
 
 /** On an overlay network, a task gets its SIGTERM 2 s later. */

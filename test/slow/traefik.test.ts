@@ -2,17 +2,10 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { condaProgram } from '../../lab/harness/conda.ts'
-import { get } from '../../lab/harness/get.ts'
-import {
-  sentencesIn,
-  askMany,
-  loadOn,
-  Tier,
-  type TierAgent,
-  verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { condaProgram } from '../harness/conda.ts'
+import { get } from '../../src/sandbox/drivers/get.ts'
+import { sentencesIn, askMany, loadOn, Tier, type TierAgent, verdictOn } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import { fragileService } from '../support/fragile-service.ts'
 

@@ -2,8 +2,8 @@
 // @module-tag slow
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { loadOn, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { loadOn, readyIn, Tier, type TierAgent } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 import { CpuLimits } from '../support/cpu-limits.ts'
 import { wantedOn } from '../support/wanted.ts'
 

@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { DeployTier } from '../../lab/harness/deploy-tier.ts'
-import { askMany } from '../../lab/harness/tier.ts'
-import { eventually, until } from '../../lab/harness/wait.ts'
+import { DeployTier } from '../harness/deploy-tier.ts'
+import { askMany } from '../harness/tier.ts'
+import { eventually, until } from '../harness/wait.ts'
 
 export const SECRET = ` a "secret" with $HOME, 'quotes', \\n and\na second line, ü `
 

@@ -1,5 +1,5 @@
 /** A provider without a balancer, for tests of what it reads in a real registry. */
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually } from '../harness/wait.ts'
 import type { Provider } from '../../src/balancer/providers/index.ts'
 
 /** Waits until the provider has exactly these servers. @param wanted such as `10.0.0.1:3000 ready`, `… draining` or `… lost` */

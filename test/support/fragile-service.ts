@@ -1,4 +1,4 @@
-import type { Tier } from '../../lab/harness/tier.ts'
+import type { Tier } from '../harness/tier.ts'
 
 const ANSWER_LATE = `import { ServerResponse } from 'node:http'
 const { end } = ServerResponse.prototype

@@ -1,5 +1,5 @@
 /** Tools for tests: virtual time, and a balancer on a real HAProxy. */
-export { classicTemplate, type ClassicTemplate } from '../../lab/harness/classic-template.ts'
+export { classicTemplate, type ClassicTemplate } from '../harness/classic-template.ts'
 export { endAll, endings, freshPort, get, rig, type Rig, web } from './drivers/haproxy-rig.ts'
 export { spawnSupervise } from './drivers/spawn-supervise.ts'
-export { VirtualClock } from '../../lab/simulator/index.ts'
+export { VirtualClock } from '../simulator/index.ts'

@@ -1,9 +1,9 @@
 /** A cluster of Kubernetes with the rights that the docs give, and pods that run the sample application. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Machines } from '../../lab/harness/machines.ts'
-import { Kubernetes, PODS, SERVICES } from '../../lab/harness/kubernetes.ts'
-import type { Tier } from '../../lab/harness/tier.ts'
+import { Machines } from '../harness/machines.ts'
+import { Kubernetes, PODS, SERVICES } from '../harness/kubernetes.ts'
+import type { Tier } from '../harness/tier.ts'
 
 const DOCS = readFileSync(join(import.meta.dirname, '../../docs/reference/providers.md'), 'utf8')
 /** The Role and its binding, exactly as the docs have them. */

@@ -1,8 +1,8 @@
 /** A service that writes numbered lines, as many as a test allows. It goes on while its agent is dead. */
 import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { linesOf, type Tier } from '../../lab/harness/tier.ts'
-import { until } from '../../lab/harness/wait.ts'
+import { linesOf, type Tier } from '../harness/tier.ts'
+import { until } from '../harness/wait.ts'
 
 const PROGRAM = `
 const fs = require('node:fs')

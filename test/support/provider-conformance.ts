@@ -1,6 +1,6 @@
 /** The tests that every provider must pass, against its real source. */
 import { expect, test } from 'vitest'
-import { until } from '../../lab/harness/wait.ts'
+import { until } from '../harness/wait.ts'
 import {
   formatAddress,
   Scope,

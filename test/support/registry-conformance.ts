@@ -1,6 +1,6 @@
 /** The test that each registry must pass: the real system behind a real balancer, under load. */
 import { expect, test } from 'vitest'
-import type { TierHosts } from '../../lab/harness/namespaces.ts'
+import type { TierHosts } from '../harness/namespaces.ts'
 import {
   sentencesIn,
   askMany,
@@ -10,8 +10,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+} from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 /** A running registry. Its servers are the sample application with the name `web-N`, as `Tier.web` starts it. */
 export interface RegistryRig {

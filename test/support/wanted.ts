@@ -1,4 +1,4 @@
-import type { TierAgent } from '../../lab/harness/tier.ts'
+import type { TierAgent } from '../harness/tier.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import { balancerViewIn } from '../../src/cluster/tags/index.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
-import { eventually, until } from '../../lab/harness/wait.ts'
+import { eventually, until } from '../harness/wait.ts'
 
 export const ROWS_DOMAIN = 'orders.example.org'
 const PAUSE_MS = 100

@@ -6,7 +6,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 
 script=test:system downloads='--no-install-recommends openssh-server wireguard-tools wireguard-go'
-. lab/booted/site.sh
+. test/booted/site.sh
 
 serve_authority
 publish_roots

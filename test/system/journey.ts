@@ -5,12 +5,12 @@
  */
 import assert from 'node:assert/strict'
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { ADDRESS, Host } from '../../lab/booted/host.ts'
-import { commit, folderOf, muster, setUpLaptop } from '../../lab/booted/laptop.ts'
-import { HOOK, Provider, PUBLIC_NETWORK } from '../../lab/booted/provider.ts'
-import { FILES, sh } from '../../lab/booted/shell.ts'
-import { eventually, until } from '../../lab/harness/wait.ts'
-import { findObjections, type Load, type LoadStats, startLoad } from '../../lab/load/index.ts'
+import { ADDRESS, Host } from '../booted/host.ts'
+import { commit, folderOf, muster, setUpLaptop } from '../booted/laptop.ts'
+import { HOOK, Provider, PUBLIC_NETWORK } from '../booted/provider.ts'
+import { FILES, sh } from '../booted/shell.ts'
+import { eventually, until } from '../harness/wait.ts'
+import { findObjections, type Load, type LoadStats, startLoad } from '../../src/load/index.ts'
 import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { ROWS_DOMAIN, RowWriter } from './journey-rows.ts'
 

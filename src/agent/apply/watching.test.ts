@@ -6,7 +6,7 @@ import type { ApplyReport } from '../../cluster/api/index.ts'
 import { type Clock, Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { startWatching } from './watching.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 /** Looks two hundred times a second. */
 const quick: Clock = { ...systemClock, after: (_delayMs, fn) => systemClock.after(5, fn) }

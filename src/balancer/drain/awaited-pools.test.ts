@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { recordTags } from '../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../test/simulator/record-tags.ts'
 import { withoutServices } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { AwaitedPools } from './awaited-pools.ts'

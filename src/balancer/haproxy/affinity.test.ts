@@ -4,7 +4,7 @@ import type { RequestListener } from 'node:http'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, freshPort, web } from '../../../test/support/drivers/haproxy-rig.ts'
 import { siteWith } from '../../../test/support/drivers/site.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { eventually } from '../../../test/harness/wait.ts'
 import type { WantedServer } from '../pool/index.ts'
 
 afterEach(endAll)

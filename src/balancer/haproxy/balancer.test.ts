@@ -14,7 +14,7 @@ import type { WantedServer } from '../pool/index.ts'
 import { startBalancer } from './start.ts'
 import { endAll, endings, freshPort, get, rig, web } from '../../../test/support/index.ts'
 import { frontendsOf, poolsOf } from '../../../test/support/balancer-settings.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

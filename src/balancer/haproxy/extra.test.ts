@@ -3,7 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, get, rig, web } from '../../../test/support/index.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

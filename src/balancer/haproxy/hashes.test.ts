@@ -1,7 +1,7 @@
 /** Two real HAProxys whose slots were filled in different orders choose the same servers. */
 // @module-tag system
 import { afterEach, expect, test } from 'vitest'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 import { endAll } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, siteWith } from '../../../test/support/drivers/site.ts'
 

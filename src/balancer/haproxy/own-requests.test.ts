@@ -3,7 +3,7 @@ import { createServer } from 'node:http2'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort, web } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, siteWith } from '../../../test/support/drivers/site.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 import { sumOf } from '../../base/tools/index.ts'
 
 afterEach(endAll)

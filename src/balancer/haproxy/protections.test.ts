@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import type { RequestListener } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 import { settingsOf } from '../../../test/support/balancer-settings.ts'
 import { endAll } from '../../../test/support/drivers/haproxy-rig.ts'
 import {

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { endAll } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, siteWith } from '../../../test/support/drivers/site.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -18,7 +18,7 @@ import {
   STATUS,
   temporaryDirectory,
 } from '../../../test/support/drivers/site.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

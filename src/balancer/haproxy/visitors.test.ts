@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, SITE_IP, siteWith, STATUS } from '../../../test/support/drivers/site.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -13,7 +13,7 @@ import { type BalancerConfig, chrootOf, queuePath, socketPaths } from './config/
 import { linkSyslog, makeDirectories } from './drivers/files.ts'
 import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
 import { haproxySpec } from './start.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { eventually, until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../lab/simulator/index.ts'
+import { VirtualClock } from '../../../test/simulator/index.ts'
 import { Scope, silentLog } from '../../base/tools/index.ts'
 import type { BackendTotals, Receipt, ServerCounters } from '../haproxy/index.ts'
 import type { LoggedRequests } from './access-log-reader.ts'

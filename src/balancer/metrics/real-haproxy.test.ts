@@ -1,6 +1,6 @@
 // @module-tag haproxy
 import { afterEach, expect, test } from 'vitest'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
 import { curl, serversWith, siteWith, STATUS } from '../../../test/support/drivers/site.ts'
 import { formatAddress, Scope, silentLog, sumOf, systemClock } from '../../base/tools/index.ts'

@@ -9,7 +9,7 @@ import { Scope, sentenceMaker, silentLog, systemClock, systemRandom } from '../.
 import { loadConfig } from '../../config/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { WantedServer } from '../pool/index.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { until } from '../../../test/harness/wait.ts'
 import { ROUTE_ALERTS } from '../routes/sentences.ts'
 import { Providers, STARTERS } from './index.ts'
 import { REGISTRY_ALERTS } from './sentences.ts'

@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import { deferred, silentLog, systemClock } from '../../base/tools/index.ts'
 import { callHook, FailoverHook, type HookRole } from './hook.ts'
 

@@ -4,7 +4,7 @@ import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
+import { MUSTER } from '../../../test/harness/programs.ts'
 
 const PRODUCTION = `name: shop
 hosts: [root@a, root@b]

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
-import { recordWith } from '../../../lab/simulator/record-tags.ts'
+import { recordWith } from '../../../test/simulator/record-tags.ts'
 import { Listeners, Scope, seededRandom, silentLog } from '../../base/tools/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { collectReplies, type PeerRequests } from '../peers/index.ts'

@@ -4,7 +4,7 @@ import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { emptyLocalReplicas, UNSCHEDULABLE_REASONS, type LocalReplicas } from './local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { concurrenciesIn, localReplicasIn, unreadyPoolsIn } from './scale.ts'
-import { type Entries, recordTags } from '../../../lab/simulator/record-tags.ts'
+import { type Entries, recordTags } from '../../../test/simulator/record-tags.ts'
 
 const inCluster = fc.nat(REPLICAS_MAX)
 const onHost = fc.nat(HOST_REPLICAS_MAX)

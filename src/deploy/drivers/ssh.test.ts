@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
-import { programPath } from '../../../lab/harness/programs.ts'
+import { programPath } from '../../../test/harness/programs.ts'
 import { temporaryDirectory } from '../../../test/support/drivers/site.ts'
 import { endAll } from '../../../test/support/index.ts'
 import { Connection, ConnectionError } from './ssh.ts'

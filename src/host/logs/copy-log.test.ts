@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../lab/simulator/index.ts'
+import { VirtualClock } from '../../../test/simulator/index.ts'
 import { seededRandom } from '../../base/tools/index.ts'
 import { type CopyAttempt, copyLog } from './copy-log.ts'
 import { MemoryLog } from './memory-log.ts'

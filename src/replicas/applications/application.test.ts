@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import { deferred } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import { Application, type ApplicationDeps } from './application.ts'

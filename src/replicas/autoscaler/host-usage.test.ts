@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { eventually } from '../../../test/harness/wait.ts'
 import { readBacklog, readTimes } from './drivers/cpu.ts'
 import { loadOf } from './host-usage.ts'
 

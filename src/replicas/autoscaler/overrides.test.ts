@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { type StateNode, StateCluster } from '../../../lab/simulator/state/cluster.ts'
+import { type StateNode, StateCluster } from '../../../test/simulator/state/cluster.ts'
 import { Scope, seededRandom } from '../../base/tools/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { Overrides } from './overrides.ts'
-import { recordTags } from '../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../test/simulator/record-tags.ts'
 
 /** Starts a host of `web` with the number 8. `other` is the only other member. */
 async function startHost() {

@@ -4,7 +4,7 @@ import type { ReplicaUsage } from './responses.ts'
 import type { PoolCounts } from './own-counts.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
-import { recordTags } from '../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../test/simulator/record-tags.ts'
 
 const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
 const NOTHING = { requests: 0, good: 0, lost: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }

@@ -11,7 +11,7 @@ import {
 const START_SECONDS = 10
 const TIMEOUT_SECONDS = 10
 
-/** A pool whose requests flow like water. A replica answers 20 a second. `lab/simulator/scaling` has single requests. */
+/** A pool whose requests flow like water. A replica answers 20 a second. `test/simulator/scaling` has single requests. */
 class Site {
   rate = 80
   /** Multiplies the CPU time of a request, or the time for which it keeps a worker. */

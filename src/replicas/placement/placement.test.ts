@@ -1,4 +1,4 @@
-/** One host's decisions, with peers that the test plays. `lab/simulator/placement` tests whole clusters. */
+/** One host's decisions, with peers that the test plays. `test/simulator/placement` tests whole clusters. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {

@@ -4,7 +4,7 @@ import { Table } from '../../cluster/state/table.ts'
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { AllowedMembers } from './allowed-members.ts'
-import { recordTags } from '../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../test/simulator/record-tags.ts'
 
 const SHOP = { shop: { allow_servers: ['10.0.1.0/24'] }, blog: { allow_servers: ['10.0.2.1'] } }
 

@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'

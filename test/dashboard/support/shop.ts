@@ -1,18 +1,12 @@
 /** A tier under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Load } from '../../../lab/load/index.ts'
-import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
-import { WEBAPP } from '../../../lab/harness/programs.ts'
-import {
-  loadOn,
-  type MusterConfig,
-  Tier,
-  type TierAgent,
-  untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import type { Load } from '../../../src/load/index.ts'
+import { type Browser, openPage, type Page } from '../../harness/browser.ts'
+import { Machines } from '../../harness/machines.ts'
+import { WEBAPP } from '../../harness/programs.ts'
+import { loadOn, type MusterConfig, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest, type Summary } from '../../../src/cluster/api/index.ts'
 
 export const SERVERS = ['web-1', 'web-2', 'web-3'] as const

@@ -14,8 +14,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 test('no request is lost when balancer.config changes, the state directory is lost or the run directory is emptied', async () => {
   await using tier = await Tier.open()

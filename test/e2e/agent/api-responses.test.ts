@@ -6,11 +6,11 @@ import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
 import type * as z from 'zod'
-import { AddressTier } from '../../../lab/harness/address-tier.ts'
-import { get } from '../../../lab/harness/get.ts'
-import { open, send } from '../../../lab/harness/keys.ts'
-import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { open, send } from '../../harness/keys.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import {
   apiRequest,
   type ApiEndpoint,

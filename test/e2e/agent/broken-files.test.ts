@@ -3,12 +3,12 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
-import { members } from '../../../lab/harness/members.ts'
-import { sentencesIn, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { TestProcess } from '../../harness/test-process.ts'
+import { members } from '../../harness/members.ts'
+import { sentencesIn, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 test('a key ring that is torn on the very first start is said and left as it is; without its keys nothing is gossiped', async () => {
   const content = '["EBESExQVFhcYGRobHB'

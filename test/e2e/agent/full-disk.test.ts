@@ -1,9 +1,9 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { Tier } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** Logs 20 kB for each request, and answers 500 if that fails. */
 const APP = `require('http').createServer((q, a) => {

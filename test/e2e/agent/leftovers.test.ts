@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const ALONE = resolve(import.meta.dirname, '../../../scripts/alone.sh')
 

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { MUSTER, programPath, WEBAPP } from '../../../lab/harness/programs.ts'
+import { MUSTER, programPath, WEBAPP } from '../../harness/programs.ts'
 import {
   ask,
   linesOf,
@@ -17,8 +17,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** Prints its pid into `pids`, and does not end when it is asked to. */
 const stubborn = (pids: string) => [

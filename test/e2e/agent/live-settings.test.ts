@@ -3,10 +3,10 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execFile } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { members } from '../../../lab/harness/members.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { sentencesIn, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { members } from '../../harness/members.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { sentencesIn, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 function rewrite({ directory }: TierAgent, change: (config: Record<string, unknown>) => void): void {
   const file = join(directory, 'muster.yaml')

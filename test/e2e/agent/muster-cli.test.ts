@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../harness/programs.ts'
+import { TestProcess } from '../../harness/test-process.ts'
 
 const IP = '127.0.72.1'
 const RPC = `${IP}:7373`

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { ApplyReport, PlanReport } from '../../../src/cluster/api/index.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 interface Outcome {
   readonly code: number

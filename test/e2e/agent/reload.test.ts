@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, type ClusterAgent, serf } from '../../../lab/harness/members.ts'
+import { members, type ClusterAgent, serf } from '../../harness/members.ts'
 import {
   ask,
   loadOn,
@@ -11,8 +11,8 @@ import {
   Tier,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const tagsOf = async (agent: ClusterAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}

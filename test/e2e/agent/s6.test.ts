@@ -5,9 +5,9 @@
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { programPath, WEBAPP } from '../../../lab/harness/programs.ts'
-import { ask, linesOf, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { programPath, WEBAPP } from '../../harness/programs.ts'
+import { ask, linesOf, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 interface Directory {
   readonly name: string

@@ -12,8 +12,8 @@ import {
 import { join, resolve } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
-import type { Load } from '../../../lab/load/index.ts'
-import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
+import type { Load } from '../../../src/load/index.ts'
+import { MUSTER, programPath } from '../../harness/programs.ts'
 import {
   LONG_TIMEOUT_CHECK,
   loadOn,
@@ -23,8 +23,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const MANAGERS = resolve(import.meta.dirname, '../../../examples/service-managers')
 const NAMES = ['web-2', 'web-3']

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import type { HistoryPage, HistoryPools } from '../../../src/cluster/api/index.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
+import { MUSTER } from '../../harness/programs.ts'
 import {
   LONG_TIMEOUT_CHECK,
   poolOf,
@@ -13,8 +13,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const run = promisify(execFile)
 

@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest, type WhyReport, whyLines } from '../../../src/cluster/api/index.ts'
 import { isFault } from '../../../src/base/tools/index.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
-import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
-import { serf } from '../../../lab/harness/members.ts'
+import { Machines } from '../../harness/machines.ts'
+import { MUSTER, programPath } from '../../harness/programs.ts'
+import { serf } from '../../harness/members.ts'
 import {
   ask,
   poolOf,
@@ -18,8 +18,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const LOCAL = { profile: 'local' }
 

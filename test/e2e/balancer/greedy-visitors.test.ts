@@ -7,8 +7,8 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../../support/drivers/site.ts'
-import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
+import { until } from '../../harness/wait.ts'
 
 /** Works on three requests at a time, as gunicorn with three sync workers does. */
 const APPLICATION = `

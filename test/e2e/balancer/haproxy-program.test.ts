@@ -9,8 +9,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { findHaproxy } from '../../../src/balancer/haproxy/index.ts'
 
 /** Replaces a program as dpkg does. */

@@ -10,8 +10,8 @@ import { type Balancer, startBalancer } from '../../../src/balancer/haproxy/inde
 import type { WantedServer } from '../../../src/balancer/pool/index.ts'
 import { spawnSupervise } from '../../support/index.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../../src/base/tools/index.ts'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { programPath } from '../../harness/programs.ts'
+import { eventually } from '../../harness/wait.ts'
 import { settingsOf } from '../../support/balancer-settings.ts'
 
 const run = promisify(execFile)

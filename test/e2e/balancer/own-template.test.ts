@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { programPath } from '../../harness/programs.ts'
+import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** A site on port 8080 with one line of `global` and the options of its servers. */
 function templateOf(tier: Tier, global: string, options: string): string {

@@ -1,10 +1,10 @@
 /** The protections of an application's service, and `muster maintenance`, with real agents and real deploys. */
 import { execFile, spawnSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 function muster({ socket }: TierAgent, ...args: string[]) {

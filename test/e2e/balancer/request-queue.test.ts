@@ -2,8 +2,8 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { loadOn, Tier, untilReady, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { loadOn, Tier, untilReady, verdictOn } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const FROZEN_MS = 8_000

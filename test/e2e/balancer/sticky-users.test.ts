@@ -13,9 +13,9 @@ import { apiRequest, type HistoryPage, type RequestOf } from '../../../src/clust
 import { Scope } from '../../../src/base/tools/index.ts'
 import { rpcSocketOf } from '../../../src/cluster/api/index.ts'
 import { connectRpc, type RpcClient } from '../../../src/gossip/serf/index.ts'
-import { MUSTER, WEBAPP } from '../../../lab/harness/programs.ts'
-import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER, WEBAPP } from '../../harness/programs.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const USERS = 200
 /** Requests of all users together. */

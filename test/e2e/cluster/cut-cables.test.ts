@@ -1,6 +1,6 @@
 /** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
 import { expect, test } from 'vitest'
-import { Machines } from '../../../lab/harness/machines.ts'
+import { Machines } from '../../harness/machines.ts'
 import {
   loadOn,
   LONG_TIMEOUT_CHECK,
@@ -9,8 +9,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Longer than a failure detector takes, and longer than the cut that once emptied a pool. */
 const CUT_MS = 12_000

@@ -12,8 +12,8 @@ import {
   readyIn,
   Tier,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two

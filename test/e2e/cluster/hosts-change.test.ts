@@ -4,9 +4,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../../support/drivers/site.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
-import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { Machines } from '../../harness/machines.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 test.concurrent('a balancer boots with a full disk, and serves also a server that is new', async () => {
   await using tier = await Tier.open()

@@ -1,10 +1,10 @@
 /** The rig itself: what other tests believe of its cables. */
 import { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
-import { Machines } from '../../../lab/harness/machines.ts'
-import { WEBAPP } from '../../../lab/harness/programs.ts'
-import { ask, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { Machines } from '../../harness/machines.ts'
+import { WEBAPP } from '../../harness/programs.ts'
+import { ask, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Whether host 1 has a response of host 2 within half a second; port 7946 is what agents gossip on. */
 async function reaches(hosts: Machines, port: number): Promise<boolean> {

@@ -1,15 +1,9 @@
 /** A host gets another address, as by DHCP. */
 import { expect, test } from 'vitest'
-import { Etcd } from '../../../lab/harness/etcd.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
-import {
-  LONG_TIMEOUT_CHECK,
-  poolOf,
-  Tier,
-  type TierAgent,
-  untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { Etcd } from '../../harness/etcd.ts'
+import { Machines } from '../../harness/machines.ts'
+import { LONG_TIMEOUT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** The settings that `muster init` writes. */
 const cluster = { bind: undefined, interface: 'data', rejoin_after_leave: true, profile: 'local' }

@@ -2,8 +2,8 @@ import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 
 interface Outcome {
   readonly code: number

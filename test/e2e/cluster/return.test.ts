@@ -1,8 +1,8 @@
 /** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
-import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
 

@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll } from 'vitest'
-import { TestEngine } from '../../../lab/harness/docker-engine.ts'
+import { TestEngine } from '../../harness/docker-engine.ts'
 
 /** The engine for all tests with containers. Each one begins without containers. */
 export let docker: TestEngine

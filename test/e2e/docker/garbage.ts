@@ -3,9 +3,9 @@ import { createServer, request } from 'node:http'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { docker } from './engine.ts'
-import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { sentencesIn, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { IMAGE } from '../../harness/docker-engine.ts'
+import { sentencesIn, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 interface Garbage {
   readonly path: RegExp

@@ -6,9 +6,9 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
-import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { sentencesIn, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { IMAGE } from '../../harness/docker-engine.ts'
+import { sentencesIn, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest, whyLines } from '../../../src/cluster/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */

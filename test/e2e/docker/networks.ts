@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { IMAGE } from '../../../lab/harness/docker-engine.ts'
+import { IMAGE } from '../../harness/docker-engine.ts'
 import { DockerClient } from '../../../src/base/docker/index.ts'
 import { makeNetwork } from '../../../src/host/supervisor/drivers/container/networks.ts'
 import { docker } from './engine.ts'

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { IMAGE, TestEngine } from '../../../lab/harness/docker-engine.ts'
+import { IMAGE, TestEngine } from '../../harness/docker-engine.ts'
 import { dockerIn } from '../../../src/deploy/index.ts'
 import { offerFor } from '../../support/offer-for.ts'
 

@@ -4,11 +4,11 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { programPath } from '../../../lab/harness/programs.ts'
-import type { Machine } from '../../../lab/harness/machine-tier.ts'
-import { ScaleTier } from '../../../lab/harness/scale-tier.ts'
-import { loadOn, LONG_TIMEOUT_CHECK, readyIn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { programPath } from '../../harness/programs.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { ScaleTier } from '../../harness/scale-tier.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, readyIn, verdictOn } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** A registry with one empty image. Its label `version` is the content of the file in the first argument. */
 const REGISTRY = `

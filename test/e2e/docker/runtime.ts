@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { docker } from './engine.ts'
-import { IMAGE } from '../../../lab/harness/docker-engine.ts'
+import { IMAGE } from '../../harness/docker-engine.ts'
 import {
   type Clock,
   identify,

@@ -4,11 +4,11 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
-import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import type { Load } from '../../../lab/load/index.ts'
-import { openLoopback, type TierHosts } from '../../../lab/harness/namespaces.ts'
-import { WEBAPP } from '../../../lab/harness/programs.ts'
-import { migrationText, runDeploy } from '../../../lab/harness/releases.ts'
+import { IMAGE } from '../../harness/docker-engine.ts'
+import type { Load } from '../../../src/load/index.ts'
+import { openLoopback, type TierHosts } from '../../harness/namespaces.ts'
+import { WEBAPP } from '../../harness/programs.ts'
+import { migrationText, runDeploy } from '../../harness/releases.ts'
 import {
   loadOn,
   LONG_TIMEOUT_CHECK,
@@ -16,8 +16,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 /** An agent whose service is the sample application in a container, with the Node of this machine. */

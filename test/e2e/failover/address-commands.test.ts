@@ -3,11 +3,11 @@
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { AddressTier } from '../../../lab/harness/address-tier.ts'
-import type { Machine } from '../../../lab/harness/machine-tier.ts'
-import { WEBAPP } from '../../../lab/harness/programs.ts'
-import type { TestProcess } from '../../../lab/harness/test-process.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { WEBAPP } from '../../harness/programs.ts'
+import type { TestProcess } from '../../harness/test-process.ts'
+import { eventually } from '../../harness/wait.ts'
 
 async function openSocket(tier: AddressTier) {
   const socket = new WebSocket(`${tier.site.replace('http', 'ws')}ws`)

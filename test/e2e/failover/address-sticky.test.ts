@@ -2,10 +2,10 @@
 // @module-tag slow
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { AddressTier } from '../../../lab/harness/address-tier.ts'
-import type { Machine } from '../../../lab/harness/machine-tier.ts'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { programPath } from '../../harness/programs.ts'
+import { until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { StickySite, strayed, type User } from '../../support/drivers/sticky-site.ts'
 

@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { AddressTier } from '../../../lab/harness/address-tier.ts'
-import { get } from '../../../lab/harness/get.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
 
 test("a balancer holds the shared address also if its own template lacks Muster's socket", async () => {
   await using tier = await AddressTier.start({

@@ -1,8 +1,8 @@
 /** `notify` on hosts that are no balancers. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { linesOf, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { linesOf, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 test('when the only balancer dies, one of the other hosts sends the alert, and later its end', {
   tags: 'slow',

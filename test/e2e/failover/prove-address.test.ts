@@ -2,10 +2,10 @@
 // @module-tag slow
 import { readdirSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import type { TestProcess } from '../../../lab/harness/test-process.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import type { TestProcess } from '../../harness/test-process.ts'
+import { Tier } from '../../harness/tier.ts'
+import { until } from '../../harness/wait.ts'
 
 /** @param tier has the directory for temporary files, and ends the command with the test */
 function proveAddress(tier: Tier, ...args: string[]): TestProcess {

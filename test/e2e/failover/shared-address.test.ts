@@ -4,11 +4,11 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { AddressTier } from '../../../lab/harness/address-tier.ts'
-import type { Machine } from '../../../lab/harness/machine-tier.ts'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { ask, linesOf } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { programPath } from '../../harness/programs.ts'
+import { ask, linesOf } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** On a busy machine, an active balancer can miss three advertisements of the default 100 ms. The address would then move by itself. */
 const failover = { interval: '1s' }

@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { connect } from 'node:tls'
 import { X509CertificateGenerator } from '@peculiar/x509'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { TestAuthority } from '../../../lab/harness/authority.ts'
-import { keyFor, send } from '../../../lab/harness/keys.ts'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { get } from '../../../lab/harness/get.ts'
+import { TestAuthority } from '../../harness/authority.ts'
+import { keyFor, send } from '../../harness/keys.ts'
+import { programPath } from '../../harness/programs.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
 import {
   sentencesIn,
   loadOn,
@@ -19,8 +19,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { Scope } from '../../../src/base/tools/index.ts'
 import { toRawRequest } from '../../../src/cluster/api/index.ts'
 import { askPeer } from '../../support/ask-peer.ts'

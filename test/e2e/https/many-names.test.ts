@@ -10,10 +10,10 @@ import {
   X509CertificateGenerator,
 } from '@peculiar/x509'
 import { expect, test } from 'vitest'
-import { TestAuthority } from '../../../lab/harness/authority.ts'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { CLUSTER_KEY, sentencesIn, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { TestAuthority } from '../../harness/authority.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { CLUSTER_KEY, sentencesIn, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { accountOf } from '../../../src/balancer/acme/account.ts'
 import { pemOf } from '../../../src/balancer/acme/certificate.ts'
 

@@ -1,7 +1,7 @@
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Namespace } from '../../../lab/harness/namespaces.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
+import { Namespace } from '../../harness/namespaces.ts'
+import { Tier } from '../../harness/tier.ts'
 
 /** The haproxy.cfg files in this directory. On the tier of `openSite`, they are in `/etc/haproxy`. */
 export const CONFIGS = readdirSync(import.meta.dirname)

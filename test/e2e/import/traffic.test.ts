@@ -6,9 +6,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
-import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
-import type { Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER, programPath } from '../../harness/programs.ts'
+import type { Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { CONFIGS, expectationsOf, openSite, outcomeOf, SERVERS_HOST } from './site.ts'
 
 /** The address of the new member. Like all addresses of its host, it has web servers. */

@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../../src/cli/client/log-source.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Writes the id of each request for `/pay`. Then it writes two pages of other lines, which a search must pass. */
 const APP = `require('http').createServer((request, response) => {

@@ -3,10 +3,10 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../../src/cli/client/log-source.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { linesOf, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { Machines } from '../../harness/machines.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { linesOf, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Prints its pid, a number and the time, 20 times a second. */
 const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n), 50)`

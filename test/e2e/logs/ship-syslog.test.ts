@@ -4,11 +4,11 @@ import { cpSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { TestEngine } from '../../../lab/harness/docker-engine.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { Rsyslog } from '../../../lab/harness/rsyslog.ts'
-import { linesOf, Tier } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { TestEngine } from '../../harness/docker-engine.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { Rsyslog } from '../../harness/rsyslog.ts'
+import { linesOf, Tier } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** Prints `line 1`, `line 2` and so on, about 200 a second. */
 const COUNTER = `let n = 0; setInterval(() => console.log('line', ++n), 5)`

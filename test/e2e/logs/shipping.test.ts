@@ -9,8 +9,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { until } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { until } from '../../harness/wait.ts'
 
 interface Shipped {
   readonly message: string

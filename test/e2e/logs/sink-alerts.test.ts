@@ -5,9 +5,9 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { sentencesIn, LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { send } from '../../../lab/harness/keys.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { sentencesIn, LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
+import { send } from '../../harness/keys.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 test('status, doctor and /metrics name a sink that refuses, without its token, and the status stays ok', {

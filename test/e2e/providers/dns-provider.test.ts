@@ -2,9 +2,9 @@
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { NameServer } from '../../../lab/harness/name-server.ts'
-import { askMany, LONG_TIMEOUT_CHECK, poolOf, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { NameServer } from '../../harness/name-server.ts'
+import { askMany, LONG_TIMEOUT_CHECK, poolOf, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { registryConformance, untilServing, untilAlert } from '../../support/registry-conformance.ts'
 
 /** The part of a rig for a system that has one list of hosts. */

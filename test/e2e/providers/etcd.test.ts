@@ -1,5 +1,5 @@
 /** The provider `etcd` behind a real balancer. test/slow/etcd.test.ts has its logins and failures. */
-import { Etcd } from '../../../lab/harness/etcd.ts'
+import { Etcd } from '../../harness/etcd.ts'
 import { registryConformance } from '../../support/registry-conformance.ts'
 
 registryConformance('etcd', async tier => {

@@ -2,7 +2,7 @@
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
 import {
   sentencesIn,
   askMany,
@@ -13,8 +13,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const address = (tier: Tier, host: number) => `${tier.ip(host)}:${tier.ports.web}`
 

@@ -2,10 +2,10 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { loadOn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { loadOn, verdictOn } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Writes the application's file. @returns a function that runs a command in its folder, and expects an exit status */
 function setUp(fleet: DeployTier, hosts: number[]) {

@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** It writes rows without a pause. The name of its database means something to a shell and to restic. */
 const WRITER = `{ echo 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (text);'

@@ -2,9 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { HostEngines } from '../../../lab/harness/host-engines.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { HostEngines } from '../../harness/host-engines.ts'
+import { eventually } from '../../harness/wait.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
 const PGDATA = '/var/lib/postgresql/data'

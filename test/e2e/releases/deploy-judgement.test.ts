@@ -1,9 +1,9 @@
 /** A deploy judges a release by Muster's own requests, and by those of visitors. */
 import { request } from 'node:http'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { askMany, loadOn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { poll } from '../../../src/base/tools/index.ts'
 
 const SLOW = { tags: 'slow' }

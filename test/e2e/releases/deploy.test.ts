@@ -1,9 +1,9 @@
 /** `muster deploy` over real SSH, while hosts come and go. `test/main/deploy.test.ts` has the usual case. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { askMany, loadOn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import {
   deploy,

@@ -1,9 +1,9 @@
 /** `muster status` in an application's folder, and the hook's address, with real agents, HAProxy and SSH. */
 import { writeFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { linesOf } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { linesOf } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 async function open(settings = {}) {
   const fleet = await DeployTier.open([1], settings)

@@ -1,9 +1,9 @@
 /** A service's command `pre_deploy` runs once in a deploy, and only then. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { beginDeploy, migrationText, runDeploy } from '../../../lab/harness/releases.ts'
-import { linesOf, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { beginDeploy, migrationText, runDeploy } from '../../harness/releases.ts'
+import { linesOf, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 const ENDLESS = 'trap "echo rolled back; exit 1" TERM; echo waiting; while :; do sleep 0.1; done'
 

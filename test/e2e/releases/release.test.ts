@@ -3,10 +3,10 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { get } from '../../../lab/harness/get.ts'
-import { askMany, loadOn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 const SLOW = { tags: 'slow' } as const
 /** Like Next.js, it puts a random id into each build. It also notes who has built, and how. */

@@ -1,8 +1,8 @@
 // @module-tag slow
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { linesOf, loadOn } from '../../../lab/harness/tier.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { linesOf, loadOn } from '../../harness/tier.ts'
 import { deploy } from '../../support/deployed-shop.ts'
 
 test('a server with data is renamed under load, beside another server, and no write or request is lost', async () => {

@@ -1,6 +1,6 @@
 /** Deploys of an application whose service has `scale`. */
 import { expect, test } from 'vitest'
-import { beginDeploy, migrationText, runDeploy } from '../../../lab/harness/releases.ts'
+import { beginDeploy, migrationText, runDeploy } from '../../harness/releases.ts'
 import {
   askMany,
   loadOn,
@@ -10,8 +10,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const SLOW = { tags: 'slow' }
 

@@ -1,8 +1,8 @@
 /** `muster deploy` with workers that are slow to crash, and hosts that are slow to work. */
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { askMany, loadOn, verdictOn } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { canLimitCpu, CpuLimits } from '../../support/cpu-limits.ts'
 
 /** The lines that would be false of hosts that are only slow. */

@@ -1,11 +1,11 @@
 /** `muster prove scale`: hosts in network namespaces keep the number of replicas under load. */
 import { readdirSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { processesWith } from '../../../lab/harness/leftovers.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { processesWith } from '../../../src/sandbox/drivers/leftovers.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { TestProcess } from '../../harness/test-process.ts'
+import { Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** @param tier has the directory for temporary files, and ends the command with the test */
 function proveScale(tier: Tier, ...args: string[]): TestProcess {

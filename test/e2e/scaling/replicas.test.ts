@@ -11,8 +11,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { wantedOn } from '../../support/wanted.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */

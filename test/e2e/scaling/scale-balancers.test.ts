@@ -1,9 +1,9 @@
 /** Balancers agree on the number of replicas: they add up their traffic, and a new one takes the number over. */
 // @module-tag slow
 import { expect, test } from 'vitest'
-import { WORKERS_APP } from '../../../lab/harness/programs.ts'
-import { loadOn, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { WORKERS_APP } from '../../harness/programs.ts'
+import { loadOn, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { wantedOn } from '../../support/wanted.ts'
 
 test('a balancer without traffic wants what the traffic of the other needs, and keeps that after a restart', async () => {

@@ -1,8 +1,8 @@
 /** Operators see the number of replicas, and set it by hand. */
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 /** Starts the host `host-N`, whose service `web` has these settings. */

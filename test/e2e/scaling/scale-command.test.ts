@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
+import { MUSTER } from '../../harness/programs.ts'
 import {
   sentencesIn,
   ask,
@@ -15,10 +15,10 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
-import { recordTags } from '../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../simulator/record-tags.ts'
 
 /** Its argument names the caller. The files `hang` and `broken-CALLER` make it fail. */
 const SCRIPT = `cd "$(dirname "$0")"

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { ask, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { ask, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { wantedOn } from '../../support/wanted.ts'
 
 const LONG_TIMEOUTS = { check: LONG_TIMEOUT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }

@@ -2,9 +2,9 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { linesOf, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { linesOf, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const SLOW = { tags: 'slow' } as const

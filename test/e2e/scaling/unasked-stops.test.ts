@@ -3,8 +3,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { linesOf, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { linesOf, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 test('a surplus worker may end its job, until somebody asks for a stop. Then doctor names stop.timeout', async () => {
   await using tier = await Tier.open()

@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { get } from '../../../lab/harness/get.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
+import { get } from '../../../src/sandbox/drivers/get.ts'
+import { Machines } from '../../harness/machines.ts'
 import {
   askMany,
   LONG_TIMEOUT_CHECK,
@@ -12,8 +12,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const SLOW = { tags: 'slow' }

@@ -1,6 +1,6 @@
 /** No deploy gives a secret away. Over real SSH, to hosts whose agents run. */
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
 
 test('a build gets no file into its release that only root may read', async () => {
   await using fleet = await DeployTier.open([1])

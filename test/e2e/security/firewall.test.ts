@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { HostEngines } from '../../../lab/harness/host-engines.ts'
-import { Machines } from '../../../lab/harness/machines.ts'
+import { HostEngines } from '../../harness/host-engines.ts'
+import { Machines } from '../../harness/machines.ts'
 import {
   ask,
   linesOf,
@@ -15,8 +15,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { Scope } from '../../../src/base/tools/index.ts'
 import { alertText } from '../../../src/base/tools/index.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'

@@ -1,15 +1,9 @@
 /** A member with the cluster key lies. `npm run fuzz -- --member all` is the long form. */
 import { expect, test } from 'vitest'
-import { ATTACKS, asUser, HostileMember } from '../../../lab/fuzz/member/hostile-member.ts'
-import { runHostileMember } from '../../../lab/fuzz/member/run.ts'
-import {
-  LONG_TIMEOUT_CHECK,
-  readyIn,
-  CLUSTER_KEY,
-  Tier,
-  untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { ATTACKS, asUser, HostileMember } from '../../fuzz/member/hostile-member.ts'
+import { runHostileMember } from '../../fuzz/member/run.ts'
+import { LONG_TIMEOUT_CHECK, readyIn, CLUSTER_KEY, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { seededRandom } from '../../../src/base/tools/index.ts'
 
 test('the highest numbers neither end queries nor take a host out, and a Serf agent that keeps one is named', async () => {

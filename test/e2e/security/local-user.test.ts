@@ -3,9 +3,9 @@ import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { Tier, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { defaultRunDir } from '../../../src/cli/options/standard-dirs.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')

@@ -2,9 +2,9 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Each secret contains this word. */
 const PLANTED = /PLANTED\w*/g

@@ -3,8 +3,8 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
-import { DeployTier } from '../../../lab/harness/deploy-tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { DeployTier } from '../../harness/deploy-tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 const echoOn = (ports: readonly number[]) => `for (const port of [${ports.join()}]) {
   const socket = dgram.createSocket({ type: 'udp4', reuseAddr: true }).on('error', () => {})

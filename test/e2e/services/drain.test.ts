@@ -5,8 +5,8 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { TestProcess } from '../../harness/test-process.ts'
 import {
   askMany,
   LONG_TIMEOUT_CHECK,
@@ -14,8 +14,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const LOCAL = { profile: 'local' }
 const CHECK = { ...LONG_TIMEOUT_CHECK, interval: '300ms' }

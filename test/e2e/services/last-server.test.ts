@@ -3,9 +3,9 @@
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, test } from 'vitest'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
-import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { TestProcess } from '../../harness/test-process.ts'
+import { Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Like many applications, it ends only when all its connections have. `/end` ends the streams. */
 const APP = `

@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { TINY_APP } from '../../../lab/harness/programs.ts'
-import { LONG_TIMEOUT_CHECK, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { TINY_APP } from '../../harness/programs.ts'
+import { LONG_TIMEOUT_CHECK, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** The record of these services has 40 entries, and a tag carries at most 32. */
 const POOLS = Array.from({ length: 20 }, (_, index) => `shop${index}`)

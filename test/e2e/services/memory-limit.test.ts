@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { loadOn, readyIn, Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { loadOn, readyIn, Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Grows by 3 MB a second, and crashes a little above its limit. */
 const APP = `

@@ -2,9 +2,9 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { MUSTER } from '../../../lab/harness/programs.ts'
-import { loadOn, Tier, untilReady } from '../../../lab/harness/tier.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { MUSTER } from '../../harness/programs.ts'
+import { loadOn, Tier, untilReady } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 /** Only version 1 lets a cgroup with processes have children with limits. */
 const [, OWN_CGROUP] = /^\d+:memory:(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8')) ?? []

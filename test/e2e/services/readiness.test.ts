@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 /** Starts an agent with this application. @returns what `muster restart` prints, also after a failure */
 async function restartWith(

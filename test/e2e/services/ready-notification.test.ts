@@ -2,9 +2,9 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
-import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { MUSTER, programPath } from '../../harness/programs.ts'
+import { Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 test('the agent tells systemd and s6 when it is up, and its service can speak to neither', async () => {
   await using tier = await Tier.open()

@@ -10,8 +10,8 @@ import {
   Tier,
   type TierAgent,
   verdictOn,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const cluster = { encrypt: Buffer.alloc(32, 9).toString('base64') }
 const RESTART = ['restart', 'web', '--all-hosts']

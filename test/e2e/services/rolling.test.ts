@@ -14,8 +14,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const BALANCERS = [1, 2, 3]
 const BACKENDS = [11, 12, 13]

@@ -3,14 +3,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import {
-  linesOf,
-  LONG_TIMEOUT_CHECK,
-  Tier,
-  type TierAgent,
-  untilReady,
-} from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { linesOf, LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 import { curl } from '../../support/drivers/site.ts'
 
 const SLOW_MS = 12_000

@@ -5,11 +5,11 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
-import { Host } from '../../../lab/booted/host.ts'
-import { commit, folderOf, forgetHostKey, muster, musterCommand } from '../../../lab/booted/laptop.ts'
-import { FILES, sh } from '../../../lab/booted/shell.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
-import { eventually, until } from '../../../lab/harness/wait.ts'
+import { Host } from '../../booted/host.ts'
+import { commit, folderOf, forgetHostKey, muster, musterCommand } from '../../booted/laptop.ts'
+import { FILES, sh } from '../../booted/shell.ts'
+import { TestProcess } from '../../harness/test-process.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 export const CONDA = process.env['CONDA_PARTS'] ?? ''
 const OPTIONS = { disk: '5g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
@@ -102,7 +102,7 @@ export class Application {
       web: { command: 'python3 orders.py', domains: `http://${name}.example.org`, ...web },
       db,
     }
-    await sh(`git init -q ${folderOf(name)}; cp lab/soak/site/orders.py ${folderOf(name)}`)
+    await sh(`git init -q ${folderOf(name)}; cp test/soak/site/orders.py ${folderOf(name)}`)
     writeFileSync(this.#file, JSON.stringify({ name, hosts: HOSTS.map(({ ip }) => ip), services }))
     await commit(name, 'first')
   }

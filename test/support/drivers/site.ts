@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import type { WantedServer } from '../../../src/balancer/pool/index.ts'
 import { settingsOf } from '../balancer-settings.ts'
 import { endings, freshPort, rig, web } from './haproxy-rig.ts'
-import { programPath } from '../../../lab/harness/programs.ts'
-import { until } from '../../../lab/harness/wait.ts'
+import { programPath } from '../../harness/programs.ts'
+import { until } from '../../harness/wait.ts'
 
 export const SITE_IP = '127.0.21.1'
 type Given = Parameters<typeof settingsOf>[0]

@@ -5,8 +5,8 @@ import { createServer, type IncomingMessage, request, type Server } from 'node:h
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { LONG_TIMEOUT_CHECK, type TierAgent } from '../../../lab/harness/tier.ts'
-import { eventually } from '../../../lab/harness/wait.ts'
+import { LONG_TIMEOUT_CHECK, type TierAgent } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 const POOLS = {
   cookie: { balance: 'random', sticky: 'cookie' },

@@ -23,7 +23,7 @@ import {
   web,
 } from '../../../../test/support/index.ts'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -12,7 +12,7 @@ import type { BalancerConfig } from '../config/config.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { endAll, get, type Rig, rig, web } from '../../../../test/support/index.ts'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

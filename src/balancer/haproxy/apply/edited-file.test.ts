@@ -5,7 +5,7 @@ import { afterEach, expect, test } from 'vitest'
 import { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { ReloadFailedError } from '../config/errors.ts'
 import { endAll, rig } from '../../../../test/support/index.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -1,7 +1,7 @@
 // @module-tag haproxy
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { endAll, get, rig, web } from '../../../../test/support/index.ts'
 import { formatAddress, systemClock } from '../../../base/tools/index.ts'

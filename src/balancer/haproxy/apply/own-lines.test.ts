@@ -11,7 +11,7 @@ import { parseStructure, serverLines } from '../file/config-structure.ts'
 import type { Receipt } from './receipts.ts'
 import { parseServersState } from '../runtime/commands.ts'
 import { endAll, freshPort, rig, web } from '../../../../test/support/index.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

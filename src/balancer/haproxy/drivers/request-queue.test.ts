@@ -13,7 +13,7 @@ import { RequestQueue, type QueuedPool, type ServingPools } from './request-queu
 import { frontendsOf, poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
 import { servingIn, workerOf } from './queries.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -17,7 +17,7 @@ import { parseStructure } from './config-structure.ts'
 import { readAttachments } from '../drivers/files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { AttachedFiles } from '../apply/attached-files.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 let directory = ''
 beforeEach(async () => {

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { endAll, get, rig, web } from '../../../../test/support/index.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

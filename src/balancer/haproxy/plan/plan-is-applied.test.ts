@@ -11,7 +11,7 @@ import type { Receipt } from '../apply/receipts.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { PlanStaleError } from '../config/errors.ts'
 import { endAll, rig, type Rig, web } from '../../../../test/support/index.ts'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 

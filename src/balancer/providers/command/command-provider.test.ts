@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { eventually } from '../../../../lab/harness/wait.ts'
+import { eventually } from '../../../../test/harness/wait.ts'
 import { poolContext } from '../../../../test/support/provider-conformance.ts'
 import { Scope } from '../../../base/tools/index.ts'
 import { startCommandProvider } from './command-provider.ts'

@@ -9,7 +9,7 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import { DockerProvider } from './docker-provider.ts'
 import { followRoutes } from './follow-routes.ts'
 import { OtherHosts } from './other-hosts.ts'
-import { recordTags } from '../../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
 test('a balancer asks a member for its routes only once it uses labels, and names the member until then', async () => {
   await using scope = new Scope()

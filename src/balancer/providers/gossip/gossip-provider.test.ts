@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { until } from '../../../../lab/harness/wait.ts'
+import { until } from '../../../../test/harness/wait.ts'
 import { providerConformance } from '../../../../test/support/provider-conformance.ts'
 import {
   formatAddress,

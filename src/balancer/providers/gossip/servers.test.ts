@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../../base/tools/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { ServerView } from './servers.ts'
-import { recordTags, recordWith } from '../../../../lab/simulator/record-tags.ts'
+import { recordTags, recordWith } from '../../../../test/simulator/record-tags.ts'
 
 test('a server that its member has withdrawn counts as left as soon as the member has left', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)

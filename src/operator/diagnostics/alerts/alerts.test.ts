@@ -38,7 +38,7 @@ import {
 import { withCauses } from './inhibition.ts'
 import { ALERT_TYPES } from './rules/table.ts'
 import { answerFrom } from './states.ts'
-import { recordTags } from '../../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const

@@ -22,7 +22,7 @@ import type { Demand } from '../../../replicas/autoscaler/index.ts'
 import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
 import { alertsOf } from './alerts.ts'
 import { answerFrom } from './states.ts'
-import { recordTags } from '../../../../lab/simulator/record-tags.ts'
+import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
 const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
 const DEMAND: Demand = {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../../lab/simulator/index.ts'
+import { VirtualClock } from '../../../../test/simulator/index.ts'
 import { Gaps } from './gaps.ts'
 
 test.for([

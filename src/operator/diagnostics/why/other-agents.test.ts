@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../../lab/simulator/index.ts'
+import { VirtualClock } from '../../../../test/simulator/index.ts'
 import { SERVICE } from '../../../../test/support/sample-facts.ts'
 import type { HostFacts } from '../responses.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'

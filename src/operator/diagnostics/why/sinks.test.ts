@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../../../lab/simulator/virtual-clock.ts'
+import { VirtualClock } from '../../../../test/simulator/virtual-clock.ts'
 import type { SinkStatus } from '../../../host/logs/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { toSentence } from '../alerts/to-sentence.ts'

@@ -5,7 +5,7 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { eventually } from '../../../../lab/harness/wait.ts'
+import { eventually } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { run, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { namesIn, Repository } from './repository.ts'

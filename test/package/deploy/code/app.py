@@ -1,4 +1,4 @@
-"""Answers as lab/harness/shop-app.cjs does, but with Django, and each request asks PostgreSQL."""
+"""Answers as test/harness/shop-app.cjs does, but with Django, and each request asks PostgreSQL."""
 import os
 import sys
 import time

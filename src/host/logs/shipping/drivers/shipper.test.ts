@@ -14,7 +14,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { until } from '../../../../../lab/harness/wait.ts'
+import { until } from '../../../../../test/harness/wait.ts'
 import { silentLog, systemClock, systemRandom } from '../../../../base/tools/index.ts'
 import { openEventLog } from '../../../../base/event-log/index.ts'
 import { LogReader } from '../../drivers/log-reader.ts'

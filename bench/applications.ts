@@ -1,0 +1,198 @@
+/** Measures what more applications on two hosts cost. Each has `web`, a worker and two names. The peer is Muster with one application. */
+import { execFileSync } from 'node:child_process'
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs'
+import { request } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { apiRequest } from '../src/cluster/api/index.ts'
+import { JobQueue } from '../src/base/tools/index.ts'
+import { DeployTier } from '../test/harness/deploy-tier.ts'
+import { TINY_APP } from '../test/harness/programs.ts'
+import { eventually } from '../test/harness/wait.ts'
+import type { Bench } from './bench.ts'
+import { cpuMs, statusMib } from './cpu.ts'
+import { head, row } from './table.ts'
+import { median } from '../test/harness/median.ts'
+
+const HOSTS = [1, 2]
+const SIZES = [1, 50]
+const NAMES = Array.from({ length: Math.max(...SIZES) }, (_, index) => `app${index}`)
+const ROUNDS = { deploys: 3, crashes: 9 }
+/** Node shrinks its heap once after about 30 s of rest. */
+const SETTLE_MS = 45_000
+const MEASURE_MS = 30_000
+/** In each of these rounds, all 50 applications are deployed. */
+const GROWTH_ROUNDS = 4
+/** A deploy mostly waits for its worker. */
+const DEPLOYS_AT_ONCE = 5
+
+const CRASH = 'until a crashed replica is out; ms'
+/** The rows that `--check` guards. */
+const GUARDED = [CRASH, "the balancer's agent at rest; % of a core"]
+
+/** Maps the title of a row to its values. */
+type Figures = Map<string, number[]>
+
+export async function applicationsTable(bench: Bench): Promise<void> {
+  await using fleet = await openFleet(bench)
+  let names: string[] = []
+  let first: Figures | undefined
+  for (const size of SIZES) {
+    bench.note(`${size} applications`)
+    await severalAtOnce(NAMES.slice(names.length, size), name => add(fleet, name))
+    names = NAMES.slice(0, size)
+    const figures: Figures = new Map([
+      ['a deploy of one; s', await repeat(ROUNDS.deploys, () => deploy(fleet, 'app0'))],
+      [CRASH, await repeat(ROUNDS.crashes, round => crash(fleet, names[round % size] as string))],
+      ...(await atRest(fleet)),
+      ['from a boot until all serve; s', [await boot(fleet, names)]],
+    ])
+    first ??= figures
+    console.log(head(`${size} applications on two hosts`, 'with one'))
+    for (const [title, values] of figures) console.log(row(title, values, first.get(title) ?? [], 1))
+    for (const title of size === 1 ? [] : GUARDED)
+      bench.ratio(
+        `${title.split(';')[0]}: ${size} applications / one`,
+        median(figures.get(title) ?? []) / median(first.get(title) ?? []),
+      )
+  }
+}
+
+export async function growthTable(bench: Bench): Promise<void> {
+  await using fleet = await openFleet(bench)
+  const sizesMib: number[] = []
+  console.log(head("the balancer's agent; MiB", 'at first'))
+  for (let round = 1; round <= GROWTH_ROUNDS; round++) {
+    await severalAtOnce(NAMES, name => add(fleet, name))
+    await pause(SETTLE_MS)
+    sizesMib.push(statusMib(await agentPid(fleet, 1), 'VmRSS'))
+    console.log(
+      row(`after ${round * NAMES.length} deploys`, sizesMib.slice(-1), sizesMib.slice(0, 1), 1),
+    )
+  }
+}
+
+async function openFleet({ directory }: Bench): Promise<DeployTier> {
+  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the applications' users must pass it
+  const fleet = await DeployTier.open(HOSTS)
+  const hostsFile = join(directory, 'hosts')
+  writeFileSync(
+    hostsFile,
+    NAMES.map(name => `${fleet.tier.ip(1)} ${name}.test www.${name}.test\n`).join(''),
+  )
+  execFileSync('mount', ['--bind', hostsFile, '/etc/hosts']) // only in the benchmark's namespace
+  return fleet
+}
+
+async function add(fleet: DeployTier, name: string): Promise<void> {
+  const domains = [`http://${name}.test`, `http://www.${name}.test`]
+  const web = {
+    command: 'perl tiny-app.pl web',
+    domains,
+    env: { NAME: name },
+    scale: { min: 2, max: 4 },
+  }
+  fleet.configure(name, HOSTS, { web, worker: { command: 'perl tiny-app.pl worker' } })
+  await deploy(fleet, name)
+}
+
+/** @returns seconds */
+async function deploy(fleet: DeployTier, name: string): Promise<number> {
+  fleet.commit(name, String(Date.now()), TINY_APP)
+  const startMs = performance.now()
+  const { status, output } = await fleet.muster(name, ['deploy'])
+  if (status !== 0) throw new Error(output)
+  return (performance.now() - startMs) / 1_000
+}
+
+/** Kills an application's replica on the host that is no balancer. @returns ms until the balancer has taken it out */
+async function crash(fleet: DeployTier, name: string): Promise<number> {
+  const pool = `${name}_web`
+  const isInTraffic = async () => {
+    const { hosts } = await apiRequest(fleet.agent(1).socket, 'GET /internal/in-traffic', { pool })
+    return hosts.some(host => host.name === 'host-2')
+  }
+  await pause(12_000) // a replica that crashes sooner again is replaced elsewhere
+  await eventually(isInTraffic, Boolean)
+  const { services } = await fleet.agent(2).status()
+  const inner = services.find(service => service.pool === pool && service.state === 'ready')?.pid
+  const pid = outerPid(fleet, 2, inner)
+  const startMs = Date.now()
+  process.kill(pid, 'SIGKILL')
+  // The receipt has the time. Asking again and again would take the agent's time, and more with more pools.
+  await pause(1_000)
+  const history = await apiRequest(fleet.agent(1).socket, 'GET /v1/history', {
+    since: startMs,
+    kind: ['receipt'],
+    what: pool,
+  })
+  const [receipt] = 'records' in history ? history.records : []
+  if (receipt === undefined) throw new Error(`the balancer has not taken the replica of ${name} out`)
+  return Date.parse(receipt.at) - startMs
+}
+
+async function atRest(fleet: DeployTier): Promise<Figures> {
+  await pause(SETTLE_MS)
+  const pids = await Promise.all(HOSTS.map(host => agentPid(fleet, host)))
+  const before = pids.map(cpuMs)
+  await pause(MEASURE_MS)
+  return new Map(
+    pids.flatMap((pid, index) => {
+      const agent = index === 0 ? "the balancer's agent" : 'the other agent'
+      return [
+        [`${agent}; MiB`, [statusMib(pid, 'VmRSS')]],
+        [`${agent} at rest; % of a core`, [(100 * (cpuMs(pid) - (before[index] ?? 0))) / MEASURE_MS]],
+      ]
+    }),
+  )
+}
+
+/** Cuts the power of both hosts. @returns the seconds from their boot until each application answers */
+async function boot(fleet: DeployTier, names: readonly string[]): Promise<number> {
+  for (const host of HOSTS) await fleet.machines.cutPower(host)
+  const startMs = performance.now()
+  await Promise.all(HOSTS.map(host => fleet.boot(host)))
+  for (const name of names)
+    await eventually(
+      () => bodyOf(fleet, name),
+      body => body.startsWith(`${name} `),
+    )
+  const seconds = (performance.now() - startMs) / 1_000
+  await pause(20_000) // the second replicas are still starting
+  return seconds
+}
+
+function bodyOf({ tier }: DeployTier, name: string): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const options = { agent: false, headers: { host: `${name}.test` } }
+    request(tier.site, options, response => response.once('data', body => resolve(String(body))))
+      .on('error', reject)
+      .end()
+  })
+}
+
+export async function agentPid(fleet: DeployTier, host: number): Promise<number> {
+  return outerPid(fleet, host, (await fleet.agent(host).status()).pid)
+}
+
+/** Returns the pid that a process of a host has here. */
+function outerPid(fleet: DeployTier, host: number, inner: number | undefined): number {
+  const isIt = (pid: string) =>
+    new RegExp(`^NSpid:.*\\s${inner}$`, 'm').test(readFileSync(`/proc/${pid}/status`, 'utf8'))
+  return Number(fleet.machines.processes(host).outerPids().find(isIt))
+}
+
+export async function severalAtOnce(
+  names: readonly string[],
+  act: (name: string) => Promise<unknown>,
+): Promise<void> {
+  const queue = new JobQueue(DEPLOYS_AT_ONCE)
+  await Promise.all(names.map(name => queue.run(() => act(name))))
+}
+
+async function repeat(times: number, measure: (round: number) => Promise<number>): Promise<number[]> {
+  const values: number[] = []
+  for (let round = 0; round < times; round++) values.push(await measure(round))
+  return values
+}

@@ -1,0 +1,63 @@
+/** Starts Muster's peers in front of some servers. All addresses are `ip:port`. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { condaProgram } from '../test/harness/conda.ts'
+import { programPath } from '../test/harness/programs.ts'
+import type { TestProcess } from '../test/harness/test-process.ts'
+import type { Tier } from '../test/harness/tier.ts'
+
+/** Starts HAProxy with a small hand-written file. @param more further lines of its only section */
+export function startHaproxy(
+  tier: Tier,
+  site: string,
+  servers: readonly string[],
+  more: readonly string[],
+): TestProcess {
+  const lines = [
+    'listen web',
+    `bind ${site}`,
+    'mode http',
+    'balance leastconn',
+    'timeout connect 5s',
+    'timeout client 30s',
+    'timeout server 30s',
+    ...more,
+    ...servers.map((address, index) => `server web${index} ${address} check`),
+  ]
+  return tier.run('haproxy', [
+    programPath('haproxy'),
+    '-f',
+    write(tier, 'haproxy.cfg', `${lines.join('\n  ')}\n`),
+  ])
+}
+
+export function startTraefik(tier: Tier, site: string, addresses: readonly string[]): TestProcess {
+  const servers = addresses.map(address => ({ url: `http://${address}` }))
+  const http = {
+    routers: { web: { rule: 'PathPrefix(`/`)', service: 'web' } },
+    services: { web: { loadBalancer: { servers } } },
+  }
+  return tier.run('traefik', [
+    condaProgram('traefik'),
+    '--global.checkNewVersion=false',
+    `--entryPoints.web.address=${site}`,
+    `--providers.file.filename=${write(tier, 'routes.yaml', JSON.stringify({ http }))}`,
+  ])
+}
+
+export function startCaddy(tier: Tier, site: string, servers: readonly string[]): TestProcess {
+  const text = `{\n admin off\n}\nhttp://${site} {\n bind ${site.split(':')[0]}\n reverse_proxy ${servers.join(' ')}\n}\n`
+  const homes = { XDG_CONFIG_HOME: tier.directory, XDG_DATA_HOME: tier.directory }
+  return tier.run(
+    'caddy',
+    [programPath('caddy'), 'run', '--config', write(tier, 'Caddyfile', text)],
+    homes,
+  )
+}
+
+/** Writes a file into the tier's directory. @returns its path */
+export function write(tier: Tier, name: string, text: string): string {
+  const path = join(tier.directory, name)
+  writeFileSync(path, text)
+  return path
+}

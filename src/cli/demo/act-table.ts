@@ -1,0 +1,94 @@
+import type { LoadStats, ActStats } from '../../load/index.ts'
+import { formatTable } from '../output/table.ts'
+import type { DemoOptions } from './options.ts'
+
+/** The result of one act. */
+export interface ActResult {
+  readonly name: string
+  readonly kill: boolean
+  /** Milliseconds until traffic followed. Undefined if it did not; `problem` says why. */
+  readonly followedMs: number | undefined
+  readonly problem?: string
+}
+
+/**
+ * A table of all acts: how soon traffic followed, and the results of the requests sent during
+ * the act.
+ */
+export function actTable(acts: readonly ActResult[], stats: LoadStats): string {
+  const head = ['ACT', 'FOLLOWED MS', 'REQUESTS', 'LOST', 'DOUBLED', 'UNKNOWN', 'P99 MS', 'MAX MS']
+  const rows = stats.acts.map(window => {
+    const act = acts.find(candidate => candidate.name === window.name)
+    return rowOf(window, act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never'))
+  })
+  return formatTable([head, ...rows, rowOf(stats, '-')])
+}
+
+/**
+ * The same table as a document for programs. `followedMs` is null where traffic did not follow,
+ * and absent where nothing was done.
+ */
+export function actDocument(
+  acts: readonly ActResult[],
+  { acts: actStats, failures, ...stats }: LoadStats,
+  against: readonly string[],
+): object {
+  const results = new Map(
+    acts.map(({ name, followedMs = null, problem }) => [
+      name,
+      { followedMs, ...(problem === undefined ? {} : { problem }) },
+    ]),
+  )
+  const { sent, lost, doubled, unknown, latencies } = stats
+  return {
+    passed: against.length === 0,
+    objections: against,
+    acts: actStats.map(act => ({ ...countsOf(act), ...results.get(act.name) })),
+    total: { sent, lost, doubled, unknown, latencies },
+    failures,
+  }
+}
+
+function countsOf({ name, sent, lost, doubled, unknown, latencies }: ActStats): object {
+  return { name, sent, lost, doubled, unknown, latencies }
+}
+
+function rowOf(window: ActStats, followed: string): string[] {
+  const { name, sent, lost, doubled, unknown, latencies } = window
+  const counts = [sent, lost, doubled, unknown].map(String)
+  return [name, followed, ...counts, latencies.p99Ms.toFixed(0), latencies.maxMs.toFixed(0)]
+}
+
+/**
+ * The reasons why the check has failed. Empty if it has passed. A classic template has no retry
+ * settings, so requests may be lost at kills, but not at other acts.
+ */
+export function objections(
+  acts: readonly ActResult[],
+  stats: LoadStats,
+  options: Pick<DemoOptions, 'template'> & { readonly ranForMs: number; readonly rateMin: number },
+): string[] {
+  const found: string[] = []
+  for (const act of acts) {
+    if (act.followedMs === undefined)
+      found.push(`${act.name}: ${act.problem ?? 'traffic did not follow'}`)
+  }
+  const excused = new Set(
+    options.template === 'classic' ? acts.filter(act => act.kill).map(act => act.name) : [],
+  )
+  const lost = stats.acts
+    .filter(window => !excused.has(window.name))
+    .reduce((sum, window) => sum + window.lost, 0)
+  if (lost > 0) found.push(`${lost} requests were lost`)
+  if (stats.doubled > 0) found.push(`${stats.doubled} POSTs ran more than once`)
+  if (stats.unknown > stats.postsAtKills) {
+    found.push(
+      `${stats.unknown} POSTs are unknown, but only ${stats.postsAtKills} were in flight at the kills`,
+    )
+  }
+  if (stats.posts === 0) found.push('no POST was sent: nothing is proved about doubled')
+  const rate = (stats.sent * 1000) / options.ranForMs
+  if (rate < options.rateMin)
+    found.push(`only ${rate.toFixed(0)} requests a second were sent; ${options.rateMin} are asked for`)
+  return found
+}

@@ -1,0 +1,178 @@
+import { type Clock, messageOf, type ProcessIdentity, sleep } from '../../base/tools/index.ts'
+import type { Load } from '../../load/index.ts'
+import type { ActResult } from './act-table.ts'
+import { type Sandbox, type SandboxServer, withDeadline } from '../../sandbox/index.ts'
+import type { DemoOptions } from './options.ts'
+
+/** An act that takes longer counts as failed. */
+const ACT_MS_MAX = 20_000
+const POLL_MS = 10
+
+interface Act {
+  readonly name: string
+  readonly kill?: boolean
+  /** Performs the act. @returns milliseconds until traffic followed */
+  readonly perform: (signal: AbortSignal) => Promise<number>
+}
+
+/** Performs the seven acts of the check one after another, spread evenly over its time. */
+export async function performActs(
+  deps: { sandbox: Sandbox; load: Load; clock: Clock; say: (sentence: string) => void },
+  options: DemoOptions,
+  signal: AbortSignal,
+): Promise<ActResult[]> {
+  const { clock, load, say } = deps
+  const startedAtMs = clock.nowMs()
+  const acts = actsOf(deps, options)
+  const results: ActResult[] = []
+  const pauseMs = (options.seconds * 1000) / (acts.length + 1)
+  for (const [i, act] of acts.entries()) {
+    await sleep(clock, Math.max(0, startedAtMs + pauseMs * (i + 0.7) - clock.nowMs()), signal)
+    load.beginAct(act.name)
+    const result = await resultOf(act, clock, signal)
+    results.push(result)
+    say(
+      `${act.name}: ${result.problem ?? `traffic followed after ${result.followedMs?.toFixed(0)} ms`}`,
+    )
+  }
+  await sleep(clock, Math.max(0, startedAtMs + options.seconds * 1000 - clock.nowMs()), signal)
+  return results
+}
+
+async function resultOf(act: Act, clock: Clock, signal: AbortSignal): Promise<ActResult> {
+  const { name, kill = false } = act
+  try {
+    return { name, kill, followedMs: await withDeadline(clock, ACT_MS_MAX, signal, act.perform) }
+  } catch (problem) {
+    signal.throwIfAborted()
+    return { name, kill, followedMs: undefined, problem: messageOf(problem) }
+  }
+}
+
+function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: DemoOptions): Act[] {
+  const { sandbox, load, clock } = deps
+  const [first, second, third] = sandbox.servers as [SandboxServer, SandboxServer, SandboxServer]
+  let fourth: SandboxServer | undefined
+  const add = async (signal: AbortSignal) => {
+    const startedAtMs = clock.nowMs()
+    const server = await sandbox.addServer()
+    fourth ??= server
+    await load.untilServed(server.name, signal)
+    return clock.nowMs() - startedAtMs
+  }
+  const stop = (server: SandboxServer) => async (signal: AbortSignal) => {
+    const [followedMs] = await Promise.all([
+      followsStop(load, sandbox, server, signal),
+      ended(server, signal),
+    ])
+    return followedMs
+  }
+  return [
+    { name: 'add web-4', perform: add },
+    { name: 'add web-5', perform: add },
+    { name: `stop ${first.name}`, perform: stop(first) },
+    { name: `stop ${second.name}`, perform: stop(second) },
+    {
+      name: `SIGKILL to the process of ${third.name}`,
+      kill: true,
+      perform: signal => killWeb(deps, third, signal),
+    },
+    {
+      name: 'SIGKILL to agent and process of web-4',
+      kill: true,
+      perform: async signal => {
+        if (fourth === undefined) throw new Error('it was never added')
+        await duringKill(load, () => sandbox.killServer(fourth as SandboxServer))
+        return load.untilNotServed(fourth.name, {}, signal)
+      },
+    },
+    {
+      name: "SIGKILL to the balancer's agent",
+      perform: signal => restartBalancer(deps, options, signal),
+    },
+  ]
+}
+
+/**
+ * Stops a server and measures the time until its last response. It must have stopped answering
+ * when its agent ends.
+ */
+async function followsStop(
+  load: Load,
+  sandbox: Sandbox,
+  server: SandboxServer,
+  signal: AbortSignal,
+): Promise<number> {
+  const stopped = sandbox.stopServer(server)
+  const followedMs = await load.untilNotServed(server.name, {}, signal)
+  await Promise.race([stopped, aborted(signal)])
+  return followedMs
+}
+
+async function ended(server: SandboxServer, signal: AbortSignal): Promise<void> {
+  await Promise.race([server.agent.process.exited, aborted(signal)])
+}
+
+function aborted(signal: AbortSignal): Promise<never> {
+  return new Promise((_, reject) => {
+    const fail = () => reject(new Error('it took too long', { cause: signal.reason }))
+    if (signal.aborted) fail()
+    else signal.addEventListener('abort', fail, { once: true })
+  })
+}
+
+/** Marks the POSTs in flight during a kill as unknown, even if the kill fails. */
+async function duringKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
+  load.killBegins()
+  try {
+    return await kill()
+  } finally {
+    load.killEnds()
+  }
+}
+
+/** Kills a web process and measures the time until the new process serves. */
+async function killWeb(
+  deps: { sandbox: Sandbox; load: Load; clock: Clock },
+  server: SandboxServer,
+  signal: AbortSignal,
+): Promise<number> {
+  const { sandbox, load, clock } = deps
+  const startedAtMs = clock.nowMs()
+  const killed = await duringKill(load, () => sandbox.killWeb(server))
+  let now: ProcessIdentity | undefined
+  do {
+    await sleep(clock, POLL_MS, signal)
+    now = await sandbox.webOf(server)
+  } while (now === undefined || now.pid === killed.pid)
+  await load.untilServed(server.name, signal)
+  return clock.nowMs() - startedAtMs
+}
+
+/**
+ * Kills the balancer's agent and starts another one, which must adopt the same HAProxy process
+ * without a reload.
+ */
+async function restartBalancer(
+  deps: { sandbox: Sandbox; clock: Clock },
+  options: DemoOptions,
+  signal: AbortSignal,
+): Promise<number> {
+  const { sandbox, clock } = deps
+  const before = (await sandbox.balancerAgent.status()).balancer?.haproxy.pid
+  const startedAtMs = clock.nowMs()
+  await sandbox.killBalancerAgent()
+  const agent = sandbox.startBalancer(options.template)
+  for (;;) {
+    await sleep(clock, POLL_MS, signal)
+    const status = await agent.status().catch(() => undefined) // the agent does not answer yet
+    const haproxy = status?.balancer?.haproxy
+    if (status === undefined || haproxy?.pid === undefined) continue
+    if (haproxy.pid !== before)
+      throw new Error(`HAProxy was not adopted: it was ${before} and is ${haproxy.pid}`)
+    if (haproxy.reloads > 0)
+      throw new Error(`HAProxy was adopted, but reloaded ${haproxy.reloads} times`)
+    const knowsServers = status.members.alive > 1 // the agent has received the member list
+    if (knowsServers) return clock.nowMs() - startedAtMs
+  }
+}

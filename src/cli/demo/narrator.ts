@@ -1,0 +1,58 @@
+import { apiRequest, columnsOf, type HistoryRecord } from '../../cluster/api/index.ts'
+import { type SandboxAgent } from '../../sandbox/index.ts'
+
+/** Prints lines with the time since the story began: the demo's own, and those of the agents' histories. */
+export class Narrator {
+  readonly #print: (line: string) => void
+  #beganAtMs = Date.now()
+  /** The index of the last record that was read, by agent. */
+  readonly #lastIndex = new Map<string, number>()
+
+  constructor(print: (line: string) => void) {
+    this.#print = print
+  }
+
+  /** Sets the time to 0:00. Older records are not retold. */
+  begin(): void {
+    this.#beganAtMs = Date.now()
+  }
+
+  say(who: string, sentence: string, atMs = Date.now()): void {
+    const seconds = Math.max(0, Math.floor((atMs - this.#beganAtMs) / 1000))
+    const time = `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, '0')}`
+    this.#print(`${time}  ${who.padEnd(6)}  ${sentence}`)
+  }
+
+  /**
+   * Prints the new records about replicas, as `muster history` has them. All agents record a
+   * change of the number, so only the balancer's record is printed.
+   */
+  async retell(balancer: SandboxAgent, hosts: readonly SandboxAgent[]): Promise<void> {
+    const news = await Promise.all(
+      [balancer, ...hosts].map(async agent =>
+        (await this.#newRecords(agent))
+          .filter(record => agent === balancer || !('after' in record))
+          .map(record => ({
+            who: agent.name,
+            atMs: Date.parse(record.at),
+            sentence: sentenceOf(record),
+          })),
+      ),
+    )
+    for (const { who, atMs, sentence } of news.flat().sort((a, b) => a.atMs - b.atMs))
+      if (atMs >= this.#beganAtMs) this.say(who, sentence, atMs)
+  }
+
+  async #newRecords({ name, socket }: SandboxAgent): Promise<readonly HistoryRecord[]> {
+    const after = this.#lastIndex.get(name)
+    const page = await apiRequest(socket, 'GET /v1/history', { kind: ['scale'], after })
+    const records = 'records' in page ? page.records : []
+    for (const { index } of records) this.#lastIndex.set(name, index)
+    return records
+  }
+}
+
+function sentenceOf(record: HistoryRecord): string {
+  const { what, why } = columnsOf(record)
+  return why === '' ? what : `${what}. ${why}`
+}

@@ -1,0 +1,51 @@
+import { UsageError } from '../../base/tools/index.ts'
+import { toChoice } from '../options/to-choice.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { type Format, formatOf, type OutputOptions } from '../output/output.ts'
+
+const SETTINGS = ['template', 'seconds', 'rate'] as const
+const TEMPLATES = ['slots', 'named', 'classic'] as const
+
+/** The checked options of `muster demo`. */
+export interface DemoOptions {
+  /** Performs all acts, prints a table and sets the exit code. Needs no terminal. */
+  readonly check: boolean
+  /** The user adds, stops and kills servers. With neither this nor `check`, the demo tells its story. */
+  readonly keys: boolean
+  readonly template: (typeof TEMPLATES)[number]
+  /** Length of the check. Each of its seven acts needs about five seconds. */
+  readonly seconds: number
+  readonly ratePerSecond: number
+  /** The format of the check's table. */
+  readonly output: Format
+}
+
+/** The options as they were typed. */
+export interface TypedOptions
+  extends OutputOptions,
+    Partial<Record<(typeof SETTINGS)[number], string>> {
+  readonly check?: boolean
+  readonly keys?: boolean
+}
+
+/** Checks the options, and adds their defaults. @throws UsageError */
+export function demoOptions(typed: TypedOptions): DemoOptions {
+  const check = typed.check === true
+  const keys = typed.keys === true
+  const output = formatOf(typed)
+  if (check && keys) throw new UsageError('give only one of --check and --keys')
+  if (output === 'json' && !check)
+    throw new UsageError('-o json is for --check; without it there is nothing but a screen')
+  const options = {
+    check,
+    keys,
+    output,
+    template: toChoice('--template', typed.template ?? 'slots', TEMPLATES),
+    seconds: toInteger('seconds', typed.seconds ?? '60', 35, 3600),
+    ratePerSecond: toInteger('rate', typed.rate ?? (check ? '600' : '50'), 1, 5000),
+  }
+  const given = SETTINGS.find(name => typed[name] !== undefined)
+  if (given !== undefined && !check && !keys)
+    throw new UsageError(`--${given} is for --check${given === 'seconds' ? '' : ' and --keys'}`)
+  return options
+}

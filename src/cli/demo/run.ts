@@ -1,0 +1,120 @@
+import { constants, setPriority } from 'node:os'
+import { Scope, systemClock, systemRandom } from '../../base/tools/index.ts'
+import { type Load, startLoad } from '../../load/index.ts'
+import { actDocument, actTable, objections } from './act-table.ts'
+import { performActs } from './check.ts'
+import { watchLive } from './live.ts'
+import type { DemoOptions } from './options.ts'
+import { tellStory } from './story.ts'
+import { EXIT } from '../output/exit.ts'
+import { print, printJson } from '../output/output.ts'
+import { type Sandbox, startSandbox } from '../../sandbox/index.ts'
+
+/** The number of servers at the start. */
+const SERVERS = 3
+/** The check promises at least this many requests a second. */
+const RATE_MIN = 500
+
+const clock = systemClock
+
+/** @returns the exit code. Everything that was started has ended by then, also after Ctrl-C */
+export async function runDemo(options: DemoOptions): Promise<number> {
+  const interrupted = new AbortController()
+  const onSignal = () => interrupted.abort(new Error('interrupted'))
+  const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+  for (const name of signals) process.on(name, onSignal)
+  try {
+    return await demonstrate(options, interrupted.signal)
+  } catch (failure) {
+    if (!interrupted.signal.aborted) throw failure
+    return 130
+  } finally {
+    for (const name of signals) process.off(name, onSignal)
+  }
+}
+
+async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<number> {
+  await using scope = new Scope()
+  if (!options.check && !options.keys)
+    return await tellStory({ scope, clock, random: systemRandom }, signal)
+  const { template } = options
+  const sandbox = await startSandbox(
+    { template, servers: SERVERS },
+    { scope, clock, random: systemRandom, say },
+    signal,
+  )
+  const banner = bannerOf(sandbox)
+  say(banner)
+  const load = scope.use(
+    startLoad(
+      {
+        url: sandbox.site,
+        ratePerSecond: options.ratePerSecond,
+        serverHeader: 'x-backend-name',
+        echo: true,
+      },
+      { clock, random: systemRandom },
+      signal,
+    ),
+  )
+  if (options.check) return await check(sandbox, load, options, signal)
+  await watchLive({ sandbox, load, clock, banner }, signal)
+  return EXIT.ok
+}
+
+async function check(
+  sandbox: Sandbox,
+  load: Load,
+  options: DemoOptions,
+  signal: AbortSignal,
+): Promise<number> {
+  raisePriority()
+  const { version = 'unknown' } = (await sandbox.balancerAgent.status()).balancer?.haproxy ?? {}
+  const { seconds, ratePerSecond, template } = options
+  const settings = `template ${template}, HAProxy ${version}`
+  say(`checking for ${seconds} s at ${ratePerSecond} requests a second, ${settings}`)
+  const startedAtMs = clock.nowMs()
+  const acts = await performActs({ sandbox, load, clock, say }, options, signal)
+  const ranForMs = clock.nowMs() - startedAtMs
+  await load.stop()
+  load.reconcile(sandbox.executed())
+  const stats = load.stats()
+  const against = objections(acts, stats, { template: options.template, ranForMs, rateMin: RATE_MIN })
+  if (options.output === 'json') printJson(actDocument(acts, stats, against))
+  else print(actTable(acts, stats))
+  for (const { id, kind, what, countedAs, how, tookMs, server } of stats.failures) {
+    say(
+      `${countedAs}: ${kind} ${id}: ${what} after ${tookMs.toFixed(0)} ms, ${how}${server ? `, ${server}` : ''}`,
+    )
+  }
+  for (const objection of against) say(`failed: ${objection}`)
+  if (against.length > 0) say(`--- balancer\n${sandbox.lastLinesOf('balancer', 30)}`)
+  else
+    say(
+      `passed: ${stats.sent} requests, ${stats.posts} of them POSTs; ${stats.unknown} unknown at the kills`,
+    )
+  return against.length === 0 ? EXIT.ok : EXIT.failed
+}
+
+/**
+ * The clients of the check run in this process. Real clients have machines of their own, so a
+ * busy machine should not slow these down.
+ */
+function raisePriority(): void {
+  try {
+    setPriority(constants.priority.PRIORITY_HIGH)
+  } catch {
+    // Only root may do this.
+  }
+}
+
+function bannerOf(sandbox: Sandbox): string {
+  const servers = sandbox.servers.map(
+    ({ name, ip, port }) => `${name.padEnd(10)} http://${ip}:${port}/`,
+  )
+  return [`site       ${sandbox.site}`, `statistics ${sandbox.statsUrl}`, ...servers].join('\n')
+}
+
+function say(sentence: string): void {
+  process.stderr.write(`${sentence}\n`)
+}

@@ -1,0 +1,70 @@
+/** The agents of the story: a balancer, and three hosts that share the replicas of `web`. */
+import { apiRequest, type ScaleReport } from '../../cluster/api/index.ts'
+import { linkOf } from '../commands/dashboard.ts'
+import { userName } from '../options/user-name.ts'
+import { type Sandbox, type SandboxAgent, WORKERS_APP } from '../../sandbox/index.ts'
+
+export const HOSTS = 3
+/** `down_after` is 10 minutes by default. A replica with 4 workers answers 20 requests a second. */
+export const SCALE = { min: 3, max: 12, concurrency: 4, down_after: '15s' }
+const WORK_MS = 200
+
+export interface Replicas {
+  /** Returns the sentence of the balancer's agent in `muster status`. */
+  readonly report: ScaleReport
+  /** The addresses of the servers that take requests, with the port. */
+  readonly inTraffic: readonly string[]
+}
+
+export class StoryCluster {
+  readonly balancer: SandboxAgent
+  /** The hosts that have not been killed. */
+  hosts: readonly SandboxAgent[]
+  readonly #sandbox: Sandbox
+
+  /** Starts the agents, and does not wait for them. */
+  constructor(sandbox: Sandbox, dashboardPort: number) {
+    this.#sandbox = sandbox
+    const dashboard = { listen: `${sandbox.ip(1)}:${dashboardPort}` }
+    this.balancer = sandbox.startBalancer('slots', { dashboard })
+    this.hosts = Array.from({ length: HOSTS }, (_, index) => {
+      const [name, host] = [`host-${index + 1}`, index + 2]
+      return sandbox.addHost(name, host, {
+        services: { web: serviceOf(sandbox, name, host) },
+      })
+    })
+  }
+
+  /** @throws while the balancer's agent does not answer */
+  async dashboardLink(): Promise<string> {
+    const order = { role: 'operator', user: userName() } as const
+    return linkOf(await apiRequest(this.balancer.socket, 'POST /v1/keys', order))
+  }
+
+  /** @returns undefined until a host has joined */
+  async replicas(): Promise<Replicas | undefined> {
+    const status = await this.balancer.status()
+    const [report] = status.scale ?? []
+    const servers = status.balancer?.pools[0]?.servers ?? []
+    const inTraffic = servers.filter(({ state }) => state === 'ready').map(({ address }) => address)
+    return report && { report, inTraffic }
+  }
+
+  /** Kills the agent and all replicas of a host. Resolves when they are gone. */
+  async kill(host: SandboxAgent): Promise<void> {
+    this.hosts = this.hosts.filter(other => other !== host)
+    await this.#sandbox.killHost(host)
+  }
+}
+
+function serviceOf(sandbox: Sandbox, name: string, host: number): object {
+  const env = {
+    HOST: sandbox.ip(host),
+    SERVER_NAME: name,
+    SERVER_LEDGER: `${sandbox.directory}/${name}.ledger`,
+    WORKERS: String(SCALE.concurrency),
+    WORK_MS: String(WORK_MS),
+  }
+  const command = [process.execPath, WORKERS_APP]
+  return { command, env, pool: 'web', port: 'auto', ready: { http: '/' }, scale: SCALE }
+}

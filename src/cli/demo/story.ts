@@ -1,0 +1,215 @@
+/**
+ * The story of `muster demo`: the traffic rises, a host is killed, the traffic falls. The demo says
+ * only what it does and what it measures. All other lines are the agents' own sentences.
+ */
+import { placesOf } from '../../cluster/api/index.ts'
+import {
+  type Clock,
+  formatCount,
+  messageOf,
+  type Random,
+  type Scope,
+  sleep,
+} from '../../base/tools/index.ts'
+import { EXIT } from '../output/exit.ts'
+import { print, printMessage } from '../output/output.ts'
+import {
+  createSandbox,
+  freePort,
+  type Sandbox,
+  type SandboxAgent,
+  withDeadline,
+} from '../../sandbox/index.ts'
+import { findObjections, type Load, type LoadStats, startLoad } from '../../load/index.ts'
+import { Narrator } from './narrator.ts'
+import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
+
+const CALM_PER_SECOND = 20
+const BUSY_PER_SECOND = 100
+/** The replicas that `BUSY_PER_SECOND` fills. */
+const BUSY_REPLICAS = 5
+/** The traffic rises in so many steps, one each second. */
+const RISE_STEPS = 15
+/** Time to read, and to look at the dashboard. */
+const PAUSE_MS = 12_000
+/** A step that takes longer has failed. */
+const STEP_MS_MAX = 90_000
+const POLL_MS = 200
+const RETELL_MS = 1000
+const DASHBOARD_PORT = 7375
+
+/** @returns the exit code */
+export async function tellStory(
+  deps: { scope: Scope; clock: Clock; random: Random },
+  signal: AbortSignal,
+): Promise<number> {
+  // The link comes first, and it has the port. So nothing is said about ports that are taken.
+  const say = () => {}
+  const sandbox = await createSandbox({ servers: HOSTS }, { ...deps, say })
+  const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
+  const story = new Story(sandbox, new StoryCluster(sandbox, dashboardPort), deps, signal)
+  const objections = await story.tell()
+  for (const objection of objections) printMessage(`failed: ${objection}`)
+  return objections.length === 0 ? EXIT.ok : EXIT.failed
+}
+
+class Story {
+  readonly #sandbox: Sandbox
+  readonly #cluster: StoryCluster
+  readonly #deps: { scope: Scope; clock: Clock; random: Random }
+  readonly #signal: AbortSignal
+  readonly #narrator = new Narrator(print)
+
+  constructor(
+    sandbox: Sandbox,
+    cluster: StoryCluster,
+    deps: { scope: Scope; clock: Clock; random: Random },
+    signal: AbortSignal,
+  ) {
+    this.#sandbox = sandbox
+    this.#cluster = cluster
+    this.#deps = deps
+    this.#signal = signal
+  }
+
+  /** @returns the reasons why the demo has failed. Empty if it has not */
+  async tell(): Promise<string[]> {
+    const objections: string[] = []
+    let load: Load | undefined
+    try {
+      load = await this.#begin()
+      await this.#rise(load)
+      await this.#killHost(load)
+      await this.#fall(load)
+    } catch (failure) {
+      this.#signal.throwIfAborted()
+      objections.push(messageOf(failure))
+      for (const { name } of [this.#cluster.balancer, ...this.#cluster.hosts])
+        printMessage(`Log of ${name}:\n${this.#sandbox.lastLinesOf(name)}`)
+    }
+    if (load === undefined) return objections
+    await load.stop()
+    load.reconcile(this.#sandbox.executed())
+    const stats = load.stats()
+    for (const sentence of resultOf(stats)) this.#say(sentence)
+    return [...objections, ...findObjections(stats)]
+  }
+
+  async #begin(): Promise<Load> {
+    const { site } = this.#sandbox
+    const link = await this.#poll('the balancer did not start', () =>
+      this.#cluster.dashboardLink().catch(() => undefined),
+    )
+    print(`Dashboard  ${link}`)
+    print(`Site       ${site}`)
+    const settings = Object.entries(SCALE).map(([key, value]) => `${key}: ${value}`)
+    print(
+      `A balancer and ${HOSTS} hosts run on this machine. web has scale: { ${settings.join(', ')} }\n`,
+    )
+    await this.#poll('the first replicas did not start', async () => {
+      const replicas = await this.#cluster.replicas()
+      return replicas?.report.hosts.length === HOSTS && isComplete(replicas) ? replicas : undefined
+    })
+    this.#narrator.begin()
+    const config = { url: `${site}work`, ratePerSecond: CALM_PER_SECOND, echo: true }
+    const load = this.#deps.scope.use(startLoad(config, this.#deps, this.#signal))
+    this.#say(`Sending ${CALM_PER_SECOND} requests/s.`)
+    await this.#pause(PAUSE_MS)
+    await this.#sayStatus('the replicas did not settle', () => true)
+    return load
+  }
+
+  async #rise(load: Load): Promise<void> {
+    this.#say(`The traffic rises to ${BUSY_PER_SECOND} requests/s.`)
+    for (let step = 1; step <= RISE_STEPS; step++) {
+      load.rateFactor = 1 + (BUSY_PER_SECOND / CALM_PER_SECOND - 1) * (step / RISE_STEPS)
+      await this.#pause(1000)
+    }
+    await this.#pause(PAUSE_MS)
+    await this.#sayStatus(
+      'too few replicas were added',
+      ({ report }) => report.desired >= BUSY_REPLICAS,
+    )
+  }
+
+  async #killHost(load: Load): Promise<void> {
+    const { clock } = this.#deps
+    const before = await this.#until('the replicas did not settle', () => true)
+    const fullest = before.report.hosts.reduce((a, b) => (b.serving > a.serving ? b : a))
+    const victim = this.#cluster.hosts.find(({ name }) => name === fullest.name) as SandboxAgent
+    this.#say(`Killing ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
+    const killedAtMs = clock.nowMs()
+    load.killBegins()
+    await this.#cluster.kill(victim).finally(() => load.killEnds())
+    const { inTraffic } = await this.#until(
+      `the replicas of ${victim.name} were not replaced`,
+      ({ inTraffic }) => !inTraffic.some(address => address.startsWith(`${victim.ip}:`)),
+    )
+    const seconds = ((clock.nowMs() - killedAtMs) / 1000).toFixed(1)
+    this.#say(`${inTraffic.length} replicas take requests again, ${seconds} s after the kill.`)
+    await this.#pause(PAUSE_MS)
+  }
+
+  async #fall(load: Load): Promise<void> {
+    this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
+    load.rateFactor = 1
+    await this.#sayStatus('the replicas did not go', ({ report }) => report.desired === SCALE.min)
+  }
+
+  #say(sentence: string): void {
+    this.#narrator.say('demo', sentence)
+  }
+
+  /** Does what `#until` does, and then prints the lines of `muster status`. */
+  async #sayStatus(failure: string, isSo: (replicas: Replicas) => boolean): Promise<void> {
+    const { report } = await this.#until(failure, isSo)
+    this.#narrator.say('status', `${report.sentence} ${placesOf(report.hosts)}.`)
+  }
+
+  /** Waits until `isSo` holds and the desired replicas are in traffic. Retells the histories meanwhile. */
+  #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
+    return this.#poll(failure, async () => {
+      const replicas = await this.#cluster.replicas()
+      await this.#retell()
+      return replicas !== undefined && isComplete(replicas) && isSo(replicas) ? replicas : undefined
+    })
+  }
+
+  async #pause(ms: number): Promise<void> {
+    const { clock } = this.#deps
+    const endMs = clock.nowMs() + ms
+    while (clock.nowMs() < endMs) {
+      await sleep(clock, Math.min(RETELL_MS, endMs - clock.nowMs()), this.#signal)
+      await this.#retell()
+    }
+  }
+
+  #retell(): Promise<void> {
+    return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts)
+  }
+
+  /** Repeats `ask` until it has a response. @throws an error that begins with `failure` */
+  async #poll<T>(failure: string, ask: () => Promise<T | undefined>): Promise<T> {
+    const { clock } = this.#deps
+    return await withDeadline(clock, STEP_MS_MAX, this.#signal, async signal => {
+      for (;;) {
+        const response = await ask()
+        if (response !== undefined) return response
+        await sleep(clock, POLL_MS, signal)
+      }
+    }).catch((cause: unknown) => {
+      throw new Error(`${failure}: ${messageOf(cause)}`, { cause })
+    })
+  }
+}
+
+function isComplete({ report, inTraffic }: Replicas): boolean {
+  return inTraffic.length === report.desired && report.serving === report.desired
+}
+
+function resultOf({ sent, lost, doubled, unknown }: LoadStats): string[] {
+  const counts = `${sent} requests: ${lost} lost, ${doubled} ran twice.`
+  if (unknown === 0) return [counts]
+  const posts = formatCount(unknown, 'POST')
+  return [`${posts} got an error at the kill, because a POST that may have run is not retried.`, counts]
+}

@@ -1,0 +1,294 @@
+import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../base/tools/index.ts'
+import { get, programOf, type SandboxServer, workersOf } from '../../sandbox/index.ts'
+import { keepReloads, type World } from './world.ts'
+
+/** An act: something that happens to the sandbox under load. */
+export interface Act {
+  readonly name: string
+  /** The agent whose log is shown when the act fails. */
+  readonly log: string
+  readonly target: SandboxServer | 'balancer' | undefined
+  /** Performs the act. Resolves when it has taken effect. */
+  readonly perform: (signal: AbortSignal) => Promise<unknown>
+}
+
+/** Prepares an act. Undefined if no server can take it now. */
+type Draw = (world: World) => Act | undefined
+
+/** At any time, at least this many servers have no act. */
+const SPARED = 2
+export const SERVERS_MAX = 6
+const POLL_MS = 20
+/**
+ * Minimum time between two failures of a server. After three within a minute, the balancer would
+ * hold it out.
+ */
+const FAILURES_MS_MIN = 65_000
+const FREEZE_MS_MIN = 1500
+const FREEZE_MS_SPREAD = 2500
+const WEIGHT_MAX = 10
+
+export const ACTS = {
+  join: world => {
+    if (world.sandbox.servers.length >= SERVERS_MAX) return undefined
+    const perform = async (signal: AbortSignal) => {
+      const server = await world.sandbox.addServer()
+      world.busy.add(server) // no other act may end it before it is served
+      await untilServed(world, server, signal).finally(() => world.busy.delete(server))
+    }
+    return { name: 'join a server', log: 'balancer', target: undefined, perform }
+  },
+  leave: world => onServer(world, 'leave', (server, signal) => stop(world, server, signal)),
+  drain: world =>
+    onServer(world, 'muster drain and --undo', async (server, signal) => {
+      await until(world, signal, () => world.sandbox.drain(server))
+      await until(world, signal, () => world.sandbox.undrain(server))
+      await untilServed(world, server, signal)
+    }),
+  replace: world =>
+    onServer(world, 'stop and replace', async (server, signal) => {
+      await stop(world, server, signal)
+      world.sandbox.returnServer(server)
+      await untilServed(world, server, signal)
+    }),
+  'crash process': world =>
+    onFallible(world, 'kill -9 the process of', async (server, signal) => {
+      const killed = await duringKill(world, server, () => world.sandbox.killWeb(server))
+      await until(world, signal, async () => isAnother(await world.sandbox.webOf(server), killed))
+      await untilServed(world, server, signal)
+    }),
+  'crash host': world =>
+    onFallible(world, 'kill -9 agent and process of', async (server, signal) => {
+      await duringKill(world, server, () => world.sandbox.killServer(server))
+      await world.load.untilNotServed(server.name, {}, signal)
+    }),
+  freeze: world =>
+    onFallible(world, 'freeze', async (server, signal) => {
+      await duringKill(world, server, async () => {
+        const thaw = await world.sandbox.freeze(server)
+        try {
+          await sleep(world.clock, FREEZE_MS_MIN + world.random.float() * FREEZE_MS_SPREAD, signal)
+        } finally {
+          thaw()
+        }
+      })
+      await untilServed(world, server, signal)
+    }),
+  weight: world => {
+    const server = world.sandbox.servers.find(({ plain }) => plain !== undefined)
+    if (server === undefined || world.busy.has(server)) return undefined
+    const weight = 1 + world.random.below(WEIGHT_MAX)
+    const perform = async (signal: AbortSignal) => {
+      world.sandbox.changeWeight(server, weight)
+      await until(world, signal, async () => (await world.sandbox.weightOf(server)) === weight)
+    }
+    return { name: `weight of ${server.name} ${weight}`, log: 'balancer', target: server, perform }
+  },
+  template: world =>
+    onBalancer(world, 'change the template', async signal => {
+      const generation = ++world.counts.generation
+      world.counts.templateChanges++
+      world.sandbox.writeTemplate(generation)
+      signalProcess(world.sandbox.balancerAgent.process.identity, 'SIGHUP')
+      await until(world, signal, async () => (await generationOf(world)) === String(generation))
+    }),
+  configuration: world =>
+    onBalancer(world, 'change the configuration', async signal => {
+      const ms = 5000 + ++world.counts.generation
+      world.counts.templateChanges++
+      const before = workersOf(world.haproxy)
+      world.sandbox.changeQueueTimeout(ms)
+      await until(world, signal, () => {
+        const isNew = workersOf(world.haproxy).some(pid => !before.includes(pid))
+        return Promise.resolve(isNew && world.sandbox.haproxyFile().includes(`timeout queue ${ms}ms`))
+      })
+    }),
+  'broken template': world =>
+    onBalancer(world, 'break the template', async signal => {
+      const refusals = () =>
+        world.sandbox.lastLinesOf('balancer', 10_000).split('failed to reload').length
+      const before = refusals()
+      world.sandbox.writeTemplate(world.counts.generation, '{{#if broken')
+      signalProcess(world.sandbox.balancerAgent.process.identity, 'SIGHUP')
+      await until(world, signal, () => Promise.resolve(refusals() > before))
+      world.sandbox.writeTemplate(world.counts.generation)
+    }),
+  'haproxy reload': world =>
+    onBalancer(world, 'reload HAProxy', signal => reloadHaproxy(world, signal)),
+  'haproxy upgrade': world =>
+    onBalancer(world, 'upgrade HAProxy', async signal => {
+      world.sandbox.installHaproxy(programOf(world.haproxy).replace(/ \(deleted\)$/, ''))
+      await reloadHaproxy(world, signal)
+      await until(world, signal, () => Promise.resolve(!programOf(world.haproxy).endsWith('(deleted)')))
+    }),
+  'balancer agent killed': world =>
+    onBalancer(world, "kill -9 the balancer's agent", async signal => {
+      await keepReloads(world)
+      await world.sandbox.killBalancerAgent()
+      await nextBalancerAgent(world, signal)
+    }),
+  'balancer agent handed over': world =>
+    onBalancer(world, "hand over the balancer's agent", async signal => {
+      await keepReloads(world)
+      await world.sandbox.handOver(world.sandbox.balancerAgent)
+      await nextBalancerAgent(world, signal)
+    }),
+  'agent killed': world =>
+    onServer(world, 'kill -9 the agent of', (server, signal) =>
+      nextAgent(world, server, signal, () => world.sandbox.killAgent(server)),
+    ),
+  'agent handed over': world =>
+    onServer(world, 'hand over the agent of', (server, signal) =>
+      nextAgent(world, server, signal, () => world.sandbox.handOver(server.agent)),
+    ),
+} satisfies Record<string, Draw>
+
+export type ActKind = keyof typeof ACTS
+
+/** An act on an idle server, if enough others are left. */
+function onServer(
+  world: World,
+  action: string,
+  perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
+  suits: (server: SandboxServer) => boolean = () => true,
+): Act | undefined {
+  const idle = world.sandbox.servers.filter(
+    server => !world.busy.has(server) && server.plain === undefined,
+  )
+  const suitable = idle.filter(suits)
+  if (idle.length <= SPARED || suitable.length === 0) return undefined
+  const server = suitable[world.random.below(suitable.length)] as SandboxServer
+  return {
+    name: `${action} ${server.name}`,
+    log: server.name,
+    target: server,
+    perform: signal => perform(server, signal),
+  }
+}
+
+/**
+ * An act that makes an idle server fail. Servers that failed a moment ago are left out, because
+ * the balancer would treat them as flapping.
+ */
+function onFallible(
+  world: World,
+  action: string,
+  perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
+): Act | undefined {
+  const sinceMs = world.clock.nowMs() - FAILURES_MS_MIN
+  const hasFailed = (server: SandboxServer) =>
+    (world.fellAtMs.get(server.name) ?? Number.NEGATIVE_INFINITY) > sinceMs
+  const act = onServer(world, action, perform, server => !hasFailed(server))
+  if (act !== undefined) world.fellAtMs.set(act.log, world.clock.nowMs())
+  return act
+}
+
+function onBalancer(
+  world: World,
+  name: string,
+  perform: (signal: AbortSignal) => Promise<unknown>,
+): Act | undefined {
+  return world.busy.has('balancer') ? undefined : { name, log: 'balancer', target: 'balancer', perform }
+}
+
+async function stop(world: World, server: SandboxServer, signal: AbortSignal): Promise<void> {
+  const stopped = world.sandbox.stopServer(server)
+  await world.load.untilNotServed(server.name, {}, signal)
+  await abortable(stopped, signal)
+}
+
+async function untilServed(world: World, server: SandboxServer, signal: AbortSignal): Promise<void> {
+  await world.load.untilServed(server.name, signal)
+}
+
+/** Marks requests in flight during a kill or freeze as unknown, even if the kill fails. */
+async function duringKill<T>(
+  { load }: World,
+  server: SandboxServer,
+  kill: () => Promise<T>,
+): Promise<T> {
+  load.killBegins(server.name)
+  try {
+    return await kill()
+  } finally {
+    load.killEnds(server.name)
+  }
+}
+
+/** Starts the balancer's next agent, which must adopt the same HAProxy process. */
+async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<void> {
+  const agent = world.sandbox.startBalancer()
+  await until(world, signal, async () => {
+    const { balancer, members } = await agent.status()
+    if (balancer?.haproxy.pid === undefined) return false
+    if (balancer.haproxy.pid !== world.haproxy.pid)
+      throw new NotThisWay(
+        `HAProxy was not adopted: it was ${world.haproxy.pid} and is ${balancer.haproxy.pid}`,
+      )
+    return members.alive > 1 // the agent has received the member list
+  })
+}
+
+/** Replaces a server's agent. Its web server must stay the same process. */
+async function nextAgent(
+  world: World,
+  server: SandboxServer,
+  signal: AbortSignal,
+  end: () => Promise<void>,
+): Promise<void> {
+  const before = await world.sandbox.webOf(server)
+  await end()
+  world.sandbox.restartAgent(server)
+  await until(world, signal, async () => {
+    const { services } = await server.agent.status()
+    const web = services.find(({ name }) => name === 'web')
+    if (web?.state !== 'ready') return false
+    if (web.pid !== before?.pid)
+      throw new NotThisWay(`its process was ${before?.pid} and is ${web.pid}`)
+    return true
+  })
+}
+
+async function reloadHaproxy(world: World, signal: AbortSignal): Promise<void> {
+  const before = workersOf(world.haproxy)
+  signalProcess(world.haproxy, 'SIGUSR2')
+  await until(world, signal, () =>
+    Promise.resolve(workersOf(world.haproxy).some(pid => !before.includes(pid))),
+  )
+}
+
+async function generationOf({ sandbox }: World): Promise<unknown> {
+  return (await get(sandbox.site)).headers['x-generation']
+}
+
+/** A permanent failure: waiting longer does not help. */
+class NotThisWay extends Error {}
+
+/** Waits until `isSo` returns true. An error counts as false, unless it is permanent. */
+async function until(world: World, signal: AbortSignal, isSo: () => Promise<boolean>): Promise<void> {
+  let last = ''
+  for (;;) {
+    try {
+      if (await isSo()) return
+    } catch (failure) {
+      if (failure instanceof NotThisWay) throw failure
+      last = messageOf(failure)
+    }
+    await sleep(world.clock, POLL_MS, signal).catch((cause: unknown) => {
+      throw new Error(`${messageOf(cause)}${last && `; last: ${last}`}`, { cause })
+    })
+  }
+}
+
+function isAnother(now: ProcessIdentity | undefined, before: ProcessIdentity): boolean {
+  return now !== undefined && now.pid !== before.pid
+}
+
+async function abortable(work: Promise<void>, signal: AbortSignal): Promise<void> {
+  signal.throwIfAborted()
+  await new Promise<void>((resolve, reject) => {
+    const fail = () => reject(new Error(`its agent has not ended: ${messageOf(signal.reason)}`))
+    signal.addEventListener('abort', fail, { once: true })
+    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', fail))
+  })
+}

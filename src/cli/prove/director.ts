@@ -1,0 +1,189 @@
+import { messageOf, shuffle, sleep } from '../../base/tools/index.ts'
+import { withDeadline } from '../../sandbox/index.ts'
+import { type Act, ACTS, type ActKind, SERVERS_MAX } from './acts.ts'
+import type { ScenarioName } from './options.ts'
+import type { ActResult } from './report.ts'
+import type { World } from './world.ts'
+
+/** `change` changes the template if it is a file, and the configuration otherwise. */
+type ScriptKind = ActKind | 'change'
+
+/** The script of a scenario. */
+export interface Script {
+  /** The acts, repeated in a new order each time. */
+  readonly kinds: readonly ScriptKind[]
+  /** Seconds from the start of one act to the next. */
+  readonly everySeconds: number
+  /** The number of acts that may run at the same time. */
+  readonly atATime: number
+  /** The template, unless the command line names another. */
+  readonly template: 'slots' | 'file'
+}
+
+const AGENT_ACTS = [
+  'balancer agent killed',
+  'agent killed',
+  'balancer agent handed over',
+  'agent handed over',
+] as const
+
+export const SCRIPTS: Readonly<Record<ScenarioName, Script>> = {
+  churn: {
+    kinds: [
+      ...([
+        'join',
+        'leave',
+        'crash process',
+        'crash host',
+        'freeze',
+        'drain',
+        'weight',
+        'change',
+        'join',
+      ] as const),
+      ...(['replace', 'haproxy reload', 'agent killed', 'balancer agent killed'] as const),
+    ],
+    everySeconds: 3,
+    atATime: 4,
+    template: 'file',
+  },
+  reload: {
+    kinds: ['change', 'change', 'broken template', 'haproxy reload'],
+    everySeconds: 3,
+    atATime: 1,
+    template: 'file',
+  },
+  crash: {
+    kinds: ['crash process', 'join', 'crash host', 'freeze', 'join'],
+    everySeconds: 5,
+    atATime: 2,
+    template: 'slots',
+  },
+  agent: { kinds: AGENT_ACTS, everySeconds: 4, atATime: 2, template: 'slots' },
+  haproxy: {
+    kinds: ['haproxy reload', 'haproxy upgrade', 'balancer agent killed'],
+    everySeconds: 4,
+    atATime: 1,
+    template: 'slots',
+  },
+  drain: { kinds: ['replace', 'drain'], everySeconds: 6, atATime: 2, template: 'slots' },
+}
+
+const CHANGE = { slots: 'configuration', file: 'template' } as const
+
+/** An act that takes longer counts as failed. A drain may take 30 s. */
+const ACT_MS_MAX = 45_000
+const WAIT_MS = 50
+/** After this time without a possible act, a server joins or leaves instead. */
+const STUCK_MS = 3000
+/** The share of the time that is left for the last acts to take effect. */
+const SETTLE_SHARE = 0.15
+
+/**
+ * Performs the acts of the script at even intervals for `durationMs`, and waits until each has
+ * taken effect. An act starts later if no server is free.
+ */
+export async function direct(
+  world: World,
+  script: Script,
+  { durationMs, template }: { readonly durationMs: number; readonly template: Script['template'] },
+  say: (sentence: string) => void,
+  signal: AbortSignal,
+): Promise<ActResult[]> {
+  const { clock } = world
+  const startedAtMs = clock.nowMs()
+  const all = script.kinds.map(kind => (kind === 'change' ? CHANGE[template] : kind))
+  const kinds = drawn(all, Math.ceil(durationMs / 1000 / script.everySeconds), world)
+  const stepMs = (durationMs * (1 - SETTLE_SHARE)) / kinds.length
+  const running = new Set<Promise<void>>()
+  const results: ActResult[] = []
+  try {
+    for (let i = 0; kinds.length > 0; i++) {
+      await sleep(clock, Math.max(0, startedAtMs + stepMs * (i + 0.5) - clock.nowMs()), signal)
+      const act = await nextAct(
+        world,
+        kinds,
+        () => script.atATime - running.size,
+        script.atATime,
+        signal,
+      )
+      const name = `${i + 1} ${act.name}`
+      world.load.beginAct(name)
+      if (act.target !== undefined) world.busy.add(act.target)
+      const done = resultOf(world, act, name, say, signal).then(result => {
+        if (act.target !== undefined) world.busy.delete(act.target)
+        running.delete(done)
+        results.push(result)
+      })
+      running.add(done)
+    }
+    await Promise.all(running)
+    await sleep(clock, Math.max(0, startedAtMs + durationMs - clock.nowMs()), signal)
+  } catch (failure) {
+    await Promise.all(running) // the acts get the same signal
+    if (!signal.aborted) throw failure
+  }
+  return results
+}
+
+/**
+ * Takes the first possible act out of `kinds`, and waits while there is none. If waiting does
+ * not help, because there are too few or too many servers, another act takes its place.
+ */
+async function nextAct(
+  world: World,
+  kinds: ActKind[],
+  free: () => number,
+  atATime: number,
+  signal: AbortSignal,
+): Promise<Act> {
+  for (let idleMs = 0; ; idleMs = free() === atATime ? idleMs + WAIT_MS : 0) {
+    if (free() > 0) {
+      for (const [i, kind] of kinds.entries()) {
+        const act = ACTS[kind](world)
+        if (act === undefined) continue
+        kinds.splice(i, 1)
+        return act
+      }
+    }
+    const instead =
+      idleMs < STUCK_MS
+        ? undefined
+        : ACTS[world.sandbox.servers.length < SERVERS_MAX ? 'join' : 'leave'](world)
+    if (instead !== undefined) {
+      kinds.shift()
+      return instead
+    }
+    await sleep(world.clock, WAIT_MS, signal)
+  }
+}
+
+async function resultOf(
+  world: World,
+  act: Act,
+  name: string,
+  say: (sentence: string) => void,
+  signal: AbortSignal,
+): Promise<ActResult> {
+  const { clock, sandbox } = world
+  const startedAtMs = clock.nowMs()
+  try {
+    await withDeadline(clock, ACT_MS_MAX, signal, act.perform)
+    const followedMs = clock.nowMs() - startedAtMs
+    say(`${name}: done after ${followedMs.toFixed(0)} ms`)
+    return { name, followedMs }
+  } catch (failure) {
+    const problem = messageOf(failure)
+    if (!signal.aborted)
+      say(`${name}: ${problem}\nLog of ${act.log}:\n${sandbox.lastLinesOf(act.log, 30)}`)
+    return { name, followedMs: undefined, problem }
+  }
+}
+
+/** Draws `count` kinds in a random order in which all are equally frequent. */
+function drawn(kinds: readonly ActKind[], count: number, { random }: World): ActKind[] {
+  const bags = Math.ceil(count / kinds.length)
+  return Array.from({ length: bags }, () => shuffle([...kinds], random))
+    .flat()
+    .slice(0, count)
+}

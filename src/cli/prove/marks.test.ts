@@ -1,0 +1,28 @@
+import { existsSync } from 'node:fs'
+import { connect } from 'node:net'
+import { expect, test } from 'vitest'
+import { RequestLog } from '../../load/index.ts'
+import { listenForMarks, tellProver } from './marks.ts'
+
+test('what a command tells is done, and what makes no sense is answered with a reason', async () => {
+  const ledger = new RequestLog('r')
+  const marks = await listenForMarks(ledger)
+  await tellProver(marks.path, ['mark', 'the', 'second act'])
+  await tellProver(marks.path, ['kill-begins', 'web-1'])
+  expect(ledger.kills).toBe(1)
+  await expect(tellProver(marks.path, ['kill-ends', 'web-2'])).rejects.toThrow('had not begun')
+  await tellProver(marks.path, ['kill-ends', 'web-1'])
+  await expect(tellProver(marks.path, ['stop'])).rejects.toThrow('"stop" is none of')
+  expect(ledger.stats(0).acts.map(({ name }) => name)).toEqual(['start', 'the second act'])
+  await marks[Symbol.asyncDispose]()
+  expect(existsSync(marks.path)).toBe(false)
+  await expect(tellProver(marks.path, ['mark', 'x'])).rejects.toThrow()
+})
+
+test('a line without an end is not kept', async () => {
+  await using marks = await listenForMarks(new RequestLog('r'))
+  const socket = connect(marks.path)
+  socket.on('error', () => {}) // the other side closes the connection before the line ends
+  socket.write('x'.repeat(100_000))
+  await new Promise(resolve => socket.once('close', resolve))
+})

@@ -1,0 +1,85 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { connect, createServer, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { messageOf } from '../../base/tools/index.ts'
+import type { Load } from '../../load/index.ts'
+
+/** Limit for a line from COMMAND. */
+const LINE_BYTES_MAX = 512
+const RESPONSE_MS_MAX = 5000
+/** Unix socket paths have a limit of 108 bytes. */
+const DIRECTORY_BYTES_MAX = 60
+
+type MarkedLoad = Pick<Load, 'beginAct' | 'killBegins' | 'killEnds'>
+
+/** Opens the socket on which COMMAND announces acts and kills. */
+export async function listenForMarks(
+  load: MarkedLoad,
+): Promise<AsyncDisposable & { readonly path: string }> {
+  const directory = mkdtempSync(
+    join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-prove-'),
+  )
+  const path = join(directory, 'socket')
+  const open = new Set<Socket>()
+  const server = createServer(socket => {
+    open.add(socket.on('close', () => void open.delete(socket)))
+    answerLines(socket, line => applyLine(line, load))
+  })
+  await new Promise<void>((resolve, reject) => server.once('error', reject).listen(path, resolve))
+  return {
+    path,
+    async [Symbol.asyncDispose]() {
+      for (const socket of open) socket.destroy()
+      await new Promise(resolve => server.close(resolve))
+      rmSync(directory, { recursive: true, force: true })
+    },
+  }
+}
+
+function answerLines(socket: Socket, responseTo: (line: string) => string): void {
+  let text = ''
+  socket.setEncoding('utf8')
+  socket.on('error', () => socket.destroy())
+  socket.on('data', (chunk: string) => {
+    const lines = (text + chunk).split('\n')
+    text = lines.pop() ?? ''
+    for (const line of lines) socket.write(`${responseTo(line)}\n`)
+    if (text.length > LINE_BYTES_MAX) socket.destroy()
+  })
+}
+
+/** @returns `ok`, or why the line is refused */
+function applyLine(line: string, load: MarkedLoad): string {
+  const [word = '', ...rest] = line.trim().split(/\s+/)
+  const name = rest.join(' ')
+  const server = name === '' ? undefined : name
+  try {
+    if (word === 'mark' && name !== '') load.beginAct(name)
+    else if (word === 'kill-begins') load.killBegins(server)
+    else if (word === 'kill-ends') load.killEnds(server)
+    else return `"${word}" is none of mark NAME, kill-begins [SERVER], kill-ends [SERVER]`
+    return 'ok'
+  } catch (failure) {
+    return messageOf(failure)
+  }
+}
+
+/** Sends a line to `muster prove`. @throws if the line is refused, or there is no response */
+export function tellProver(path: string, words: readonly string[]): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const socket = connect(path, () => socket.write(`${words.join(' ').replaceAll('\n', ' ')}\n`))
+    let response = ''
+    socket.setTimeout(RESPONSE_MS_MAX, () => socket.destroy(new Error('muster prove does not answer')))
+    socket.setEncoding('utf8')
+    socket.on('error', reject)
+    socket.on('close', () => reject(new Error('muster prove has ended')))
+    socket.on('data', (chunk: string) => {
+      response += chunk
+      if (!response.includes('\n')) return
+      socket.destroy()
+      if (response.trim() === 'ok') resolve()
+      else reject(new Error(response.trim()))
+    })
+  })
+}

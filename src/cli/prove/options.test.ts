@@ -1,0 +1,78 @@
+import { Command } from 'commander'
+import { expect, test } from 'vitest'
+import { splitAtDashes } from '../options/command-spec.ts'
+import { runMuster } from '../program.ts'
+import { command } from './command.ts'
+import { type ProveCommand, readProve } from './options.ts'
+
+/** Parses the words after `muster prove`, and runs nothing. */
+function parseProve(words: readonly string[]): ProveCommand {
+  const muster = new Command()
+    .exitOverride()
+    .enablePositionalOptions()
+    .configureOutput({ writeErr() {} })
+  const prove = muster.command('prove [arguments...]')
+  for (const option of command.options) prove.addOption(option)
+  muster.parse(['prove', ...words], { from: 'user' })
+  const { args, program } = splitAtDashes(prove)
+  return readProve(prove.opts(), args, program)
+}
+
+test('a command is what stands behind --, whatever it looks like', () => {
+  const read = parseProve([
+    '--url',
+    'http://site/',
+    '--rate',
+    '7',
+    '--',
+    'deploy',
+    '--rate',
+    '9',
+    '--',
+    'x',
+  ])
+  expect(read).toMatchObject({
+    kind: 'run',
+    rate: 7,
+    command: ['deploy', '--rate', '9', '--', 'x'],
+    tailMs: 2000,
+  })
+})
+
+test('scenarios have defaults of their own', () => {
+  expect(parseProve(['churn', '--seed', '7'])).toMatchObject({
+    kind: 'scenario',
+    rate: 100,
+    durationMs: 60_000,
+    seed: 7,
+    kinds: ['close', 'keep-alive', 'post', 'browser', 'websocket'],
+  })
+})
+
+test('marks and kills are passed on as words', () => {
+  expect(parseProve(['mark', 'second', 'act'])).toEqual({
+    kind: 'tell',
+    words: ['mark', 'second', 'act'],
+  })
+  expect(parseProve(['kill-begins'])).toEqual({ kind: 'tell', words: ['kill-begins'] })
+})
+
+test('wrong options are refused with an error that names them', async () => {
+  const site = ['--url', 'http://site/']
+  for (const [args, words] of [
+    [['--rate', '5', '--', 'x'], /--url: is missing/],
+    [['--url', 'ftp://site/'], /not http/],
+    [[...site, '--'], /the command after -- is missing/],
+    [[...site, 'deploy.sh'], /"deploy.sh" is none of churn/],
+    [[...site, '--rate', '0'], /whole number from 1/],
+    [[...site, '--kinds', 'get'], /"get" is none of close/],
+    [[...site, '--duration', '5'], /not a duration/],
+    [[...site, '--duration', '5s', '--', 'x'], /without COMMAND/],
+    [[...site, '--seed', '5'], /only for scenarios/],
+    [['churn', ...site], /--url is only for your own site/],
+    [['churn', '--', 'x'], /takes no COMMAND/],
+    [['churn', 'more'], /after --/],
+  ] as const)
+    expect(() => parseProve(args)).toThrow(words)
+  await expect(runMuster(['prove', ...site, '-o', 'yaml'])).rejects.toThrow('yaml')
+})

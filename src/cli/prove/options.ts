@@ -1,0 +1,199 @@
+import { parseDuration, UsageError } from '../../base/tools/index.ts'
+import { type Kind, KINDS } from '../../load/index.ts'
+import { type Format, formatOf, type OutputOptions } from '../output/output.ts'
+import { toChoice } from '../options/to-choice.ts'
+import { toInteger } from '../options/to-integer.ts'
+
+export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
+export type ScenarioName = (typeof SCENARIOS)[number]
+
+/** Options of all forms. */
+export interface LoadOptions {
+  /** Requests per second of each kind. */
+  readonly rate: number
+  readonly kinds: readonly Kind[]
+  readonly timeoutMs: number
+  readonly socketLifeMs: number
+  readonly output: Format
+}
+
+/** Options of `muster prove --url URL`, which sends requests to a site of the user. */
+export interface RunOptions extends LoadOptions {
+  readonly url: string
+  readonly socketPath: string
+  readonly serverHeader: string
+  readonly echo: boolean
+  readonly insecure: boolean
+  /** Files and URLs. */
+  readonly ledgers: readonly string[]
+  /** How long to send requests after COMMAND. */
+  readonly tailMs: number
+  /** Undefined: only send requests for `durationMs`. */
+  readonly command: readonly string[] | undefined
+  readonly durationMs: number
+}
+
+/** Options of `muster prove SCENARIO`, which starts a sandbox of its own. */
+export interface ScenarioOptions extends LoadOptions {
+  readonly scenario: ScenarioName
+  readonly durationMs: number
+  /** HAProxy's template: a built-in one, or a file. Undefined: the template of the scenario. */
+  readonly template: 'slots' | 'file' | undefined
+  /** Undefined: a random seed. */
+  readonly seed: number | undefined
+}
+
+/** The checked command line of `muster prove`, in one of its forms. */
+export type ProveCommand =
+  /** A message from COMMAND to the `muster prove` that runs it. */
+  | { readonly kind: 'tell'; readonly words: readonly string[] }
+  | ({ readonly kind: 'run' } & RunOptions)
+  | ({ readonly kind: 'scenario' } & ScenarioOptions)
+
+/** The words that COMMAND can send, which are also arguments of `muster prove`. */
+export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
+export const SOCKET_VARIABLE = 'PROVE_SOCKET'
+export const RATE_MAX = 5000
+const SEED_MAX = 2 ** 32 - 1
+
+type TextOption =
+  | 'url'
+  | 'rate'
+  | 'kinds'
+  | 'duration'
+  | 'timeout'
+  | 'wsPath'
+  | 'wsLife'
+  | 'serverHeader'
+  | 'tail'
+  | 'seed'
+  | 'template'
+
+/** The options as they were typed. */
+export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, string>> {
+  readonly ledger?: readonly string[]
+  readonly echo?: boolean
+  readonly insecure?: boolean
+}
+
+/**
+ * Checks the command line, and adds the defaults of its form.
+ * @param command the words after `--`; undefined without `--`
+ * @throws UsageError
+ */
+export function readProve(
+  typed: TypedOptions,
+  args: readonly string[],
+  command: readonly string[] | undefined,
+): ProveCommand {
+  const [first, ...more] = args
+  if (WORDS.some(word => word === first)) return tellOf([...args, ...(command ?? [])])
+  if (more.length > 0)
+    throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE}`)
+  return first === undefined ? runOf(typed, command) : scenarioOf(first, typed, command)
+}
+
+const SEE = '; see muster prove --help'
+
+function tellOf(words: readonly string[]): ProveCommand {
+  if (words[0] === 'mark' && words[1] === undefined)
+    throw new UsageError(`mark: the act needs a name${SEE}`)
+  return { kind: 'tell', words }
+}
+
+function runOf(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
+  const { url, duration } = typed
+  if (url === undefined || !/^https?:$/.test(protocolOf(url)))
+    throw new UsageError(
+      `--url: ${url === undefined ? 'is missing' : `"${url}" is not http:// or https://`}${SEE}`,
+    )
+  refuse({ seed: typed.seed, template: typed.template }, 'is only for scenarios')
+  if (command !== undefined && command.length === 0)
+    throw new UsageError(`the command after -- is missing${SEE}`)
+  if (command !== undefined && duration !== undefined)
+    throw new UsageError('--duration is only for use without COMMAND')
+  const kinds = kindsOf(typed.kinds ?? 'close,keep-alive')
+  return {
+    kind: 'run',
+    url,
+    command,
+    ...shared(typed, 50, kinds),
+    durationMs: durationOf('duration', duration ?? '60s', 1000),
+    tailMs: durationOf('tail', typed.tail ?? '2s', 0),
+    socketPath: typed.wsPath ?? '/ws',
+    serverHeader: (typed.serverHeader ?? 'x-backend-name').toLowerCase(),
+    echo: typed.echo === true,
+    insecure: typed.insecure === true,
+    ledgers: typed.ledger ?? [],
+  }
+}
+
+function scenarioOf(
+  name: string,
+  typed: TypedOptions,
+  command: readonly string[] | undefined,
+): ProveCommand {
+  const scenario = SCENARIOS.find(known => known === name)
+  if (scenario === undefined) throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}${SEE}`)
+  refuseOwnSite(name, typed, command)
+  return {
+    kind: 'scenario',
+    scenario,
+    ...shared(typed, 100, kindsOf(typed.kinds ?? KINDS.join(','))),
+    durationMs: durationOf('duration', typed.duration ?? '60s', 10_000),
+    template: templateOf(typed.template, scenario),
+    seed: toInteger('seed', typed.seed, 0, SEED_MAX),
+  }
+}
+
+function refuseOwnSite(
+  name: string,
+  typed: TypedOptions,
+  command: readonly string[] | undefined,
+): void {
+  if (command !== undefined) throw new UsageError(`the scenario ${name} takes no COMMAND${SEE}`)
+  const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
+  refuse(
+    { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
+    `is only for your own site, not for ${name}`,
+  )
+}
+
+/** @param given values by flag. All must be undefined */
+function refuse(given: Readonly<Record<string, unknown>>, why: string): void {
+  const flag = Object.keys(given).find(name => given[name] !== undefined)
+  if (flag !== undefined) throw new UsageError(`--${flag} ${why}${SEE}`)
+}
+
+function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' | 'file' | undefined {
+  if (text === undefined) return undefined
+  const template = toChoice('--template', text, ['slots', 'file'])
+  if (template === 'slots' && scenario === 'reload')
+    throw new UsageError('--template: reload works only with file')
+  return template
+}
+
+function shared(typed: TypedOptions, rate: number, kinds: readonly Kind[]): LoadOptions {
+  return {
+    rate: toInteger('rate', typed.rate, 1, RATE_MAX) ?? rate,
+    kinds,
+    timeoutMs: durationOf('timeout', typed.timeout ?? '15s', 100),
+    socketLifeMs: durationOf('ws-life', typed.wsLife ?? '10s', 100),
+    output: formatOf(typed),
+  }
+}
+
+function protocolOf(url: string): string {
+  return URL.canParse(url) ? new URL(url).protocol : ''
+}
+
+function kindsOf(text: string): Kind[] {
+  const words = text.split(',').map(word => toChoice('--kinds', word, KINDS))
+  return KINDS.filter(kind => words.includes(kind))
+}
+
+function durationOf(flag: string, text: string, minMs: number): number {
+  const ms = parseDuration(text)
+  if (ms !== undefined && ms >= minMs) return ms
+  throw new UsageError(`--${flag}: "${text}" is not a duration such as 10s, at least ${minMs} ms`)
+}

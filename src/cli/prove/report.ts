@@ -1,0 +1,195 @@
+import { type Clock, printable, systemClock } from '../../base/tools/index.ts'
+import {
+  type ActStats,
+  KINDS,
+  type KindStats,
+  type Load,
+  type LoadStats,
+  type ProcessLag,
+} from '../../load/index.ts'
+import { print, printJson, printMessage, type Format } from '../output/output.ts'
+import { formatTable } from '../output/table.ts'
+
+/** The result of one act of a scenario. */
+export interface ActResult {
+  readonly name: string
+  /**
+   * Milliseconds until the act had taken effect. Undefined if it did not; `problem` says why.
+   */
+  readonly followedMs: number | undefined
+  readonly problem?: string | undefined
+  /** The lowest number of servers in traffic, if it was watched. */
+  readonly lowest?: number
+}
+
+/** The results of a run. */
+export interface Findings {
+  readonly stats: LoadStats
+  readonly ownLag: ProcessLag
+  /** The reasons why the run has failed, as sentences. Empty if it has passed. */
+  readonly objections: readonly string[]
+  readonly notes: readonly string[]
+  readonly acts?: readonly ActResult[]
+  /** The run was ended early, and these are the results so far. */
+  readonly interrupted: boolean
+  /** Further fields for `-o json`. */
+  readonly more?: object
+}
+
+const HEAD = [
+  'ACT',
+  'KIND',
+  'SENT',
+  'GOOD',
+  'LOST',
+  'DOUBLED',
+  'UNKNOWN',
+  'P50 MS',
+  'P99 MS',
+  'SLOWEST MS',
+]
+/**
+ * With more acts, each act has one row for all kinds of requests. The total always has a row for
+ * each kind.
+ */
+const ACTS_BY_KIND_MAX = 12
+const LISTED_MAX = 200
+const FRAME_MS = 500
+const LINE_EVERY_MS = 5000
+
+/**
+ * Shows the counts on standard error: on a terminal in one line that changes, elsewhere in a new
+ * line now and then.
+ */
+export function showProgress(load: Load, clock: Clock): Disposable {
+  const onTerminal = process.stderr.isTTY === true
+  const everyMs = onTerminal ? FRAME_MS : LINE_EVERY_MS
+  const startedAtMs = clock.nowMs()
+  const show = () => {
+    const line = progressLine(load.stats(), (clock.nowMs() - startedAtMs) / 1000)
+    process.stderr.write(onTerminal ? `\r\u001b[K${line}` : `${line}\n`)
+    timer = clock.after(everyMs, show)
+  }
+  let timer = clock.after(everyMs, show)
+  return {
+    [Symbol.dispose]() {
+      timer.cancel()
+      if (onTerminal) process.stderr.write('\r\u001b[K')
+    },
+  }
+}
+
+function progressLine(
+  { perSecond, sent, lost, doubled, unknown, inFlight, acts }: LoadStats,
+  seconds: number,
+): string {
+  const counts = `${sent} sent, ${inFlight} in flight, ${lost} lost, ${doubled} doubled, ${unknown} unknown`
+  return `${seconds.toFixed(0)} s  ${perSecond}/s  ${counts}  ${printable(acts.at(-1)?.name ?? '')}`
+}
+
+/** Prints the table on standard output, and the failures and the verdict on standard error. */
+export function present(findings: Findings, format: Format): void {
+  const { stats, objections, notes } = findings
+  if (format === 'json') printJson(documentOf(findings))
+  else print(resultTable(stats, findings.acts))
+  for (const { id, kind, act, what, countedAs, how, tookMs, sentAtMs, server } of stats.failures.slice(
+    0,
+    LISTED_MAX,
+  )) {
+    const where = [how, server].filter(Boolean).join(', ')
+    printMessage(
+      printable(
+        `${countedAs}: ${timeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
+      ),
+    )
+  }
+  if (stats.failures.length > LISTED_MAX)
+    printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
+  for (const note of notes) printMessage(`note: ${printable(note)}`)
+  // Unsent requests are one objection. If it is the only one, the site has done nothing wrong.
+  const verdict = stats.unsent > 0 && objections.length === 1 ? 'not proved' : 'failed'
+  for (const objection of objections) printMessage(`${verdict}: ${printable(objection)}`)
+  if (objections.length > 0) return
+  const unknown =
+    stats.unknown === 0
+      ? ''
+      : `, ${stats.unknown} unknown of ${stats.atKills} in flight at kills and freezes`
+  const lost = stats.held === 0 ? '0 lost' : `${stats.held} lost on the hung replica, 0 lost elsewhere`
+  printMessage(
+    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, ${lost}, 0 doubled${unknown}`,
+  )
+}
+
+/** The time of day in UTC, as in the logs. */
+export function timeOfDay(atMs: number): string {
+  const wallMs = systemClock.wallMs() - (systemClock.nowMs() - atMs)
+  return new Date(wallMs).toISOString().slice(11, 23)
+}
+
+/** A table of all acts in order, then the total of each kind of request, and of all. */
+export function resultTable(stats: LoadStats, acts?: readonly ActResult[]): string {
+  const windows = stats.acts.filter(
+    window => window.sent > 0 || acts?.some(act => act.name === window.name),
+  )
+  const byKind = windows.length <= ACTS_BY_KIND_MAX && acts === undefined
+  const rows = [
+    ...windows.flatMap(window => (byKind ? kindRows(window) : [rowOf(window.name, 'all', window)])),
+    ...kindRows(stats),
+    rowOf('total', 'all', stats),
+  ]
+  if (acts === undefined) return formatTable([HEAD, ...rows])
+  const hasLowest = acts.some(act => act.lowest !== undefined)
+  const cellsOf = (name: string) => {
+    const act = acts.find(candidate => candidate.name === name)
+    const followed = act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
+    return hasLowest ? [followed, String(act?.lowest ?? '-')] : [followed]
+  }
+  return formatTable([
+    ['ACT', 'FOLLOWED MS', ...(hasLowest ? ['LOWEST'] : []), ...HEAD.slice(1)],
+    ...rows.map(([name = '', ...rest]) => [name, ...cellsOf(name), ...rest]),
+  ])
+}
+
+function kindRows(window: ActStats): string[][] {
+  const used = KINDS.filter(kind => window.kinds[kind] !== undefined)
+  return used.map(kind => rowOf(window.name, kind, window.kinds[kind] as KindStats))
+}
+
+function rowOf(name: string, kind: string, stats: KindStats): string[] {
+  const { sent, good, lost, doubled, unknown, latencies } = stats
+  const times = [latencies.p50Ms, latencies.p99Ms, latencies.maxMs].map(ms =>
+    ms.toFixed(ms < 10 ? 1 : 0),
+  )
+  return [name, kind, ...[sent, good, lost, doubled, unknown].map(String), ...times]
+}
+
+function documentOf({ stats, ownLag, objections, notes, acts, interrupted, more }: Findings): object {
+  const {
+    acts: actStats,
+    failures,
+    byServer,
+    slow,
+    slowOwn,
+    inFlight: _inFlight,
+    perSecond: _perSecond,
+    ...total
+  } = stats
+  const followed = new Map(
+    acts?.map(({ name, followedMs, ...others }) => [
+      name,
+      { followedMs: followedMs ?? null, ...others },
+    ]),
+  )
+  return {
+    passed: objections.length === 0 && !interrupted,
+    interrupted,
+    objections,
+    notes,
+    acts: actStats.map(act => ({ ...act, ...followed.get(act.name) })),
+    total,
+    byServer,
+    failures,
+    self: { ...ownLag, slow, slowOwn },
+    ...more,
+  }
+}

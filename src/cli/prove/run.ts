@@ -1,0 +1,203 @@
+import { spawn } from 'node:child_process'
+import {
+  identify,
+  Scope,
+  signalGroup,
+  signalProcess,
+  sleep,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
+import {
+  isPost,
+  collectExecuted,
+  type Load,
+  findObjections,
+  lagWarning,
+  startLoad,
+} from '../../load/index.ts'
+import { EXIT } from '../output/exit.ts'
+import { listenForMarks } from './marks.ts'
+import { type RunOptions, SOCKET_VARIABLE } from './options.ts'
+import { type Findings, present, showProgress } from './report.ts'
+
+/** How long requests are sent before COMMAND starts, for comparison. */
+const LEAD_MS = 1000
+/** Without a good response in this time, the run fails. */
+const FIRST_RESPONSE_MS_MAX = 5000
+const INTERRUPTED = 130
+/** Longer commands are shortened in the table. */
+const ACT_LENGTH_MAX = 40
+/** How long an interrupted command may take to end. */
+const END_MS_MAX = 5000
+const clock = systemClock
+
+interface CommandEnd {
+  readonly exitCode: number | null
+  readonly signal: NodeJS.Signals | null
+}
+
+/**
+ * Sends requests to a site while COMMAND runs, and prints the results. @returns the exit code
+ */
+export async function runProof(options: RunOptions, signal: AbortSignal): Promise<number> {
+  await using scope = new Scope()
+  const load = scope.use(startLoad(loadConfigOf(options), { clock, random: systemRandom }))
+  const marks = scope.use(await listenForMarks(load))
+  const progress = scope.use(showProgress(load, clock))
+  await untilAnswered(load, options, signal)
+  const ended = await perform(load, marks.path, options, signal)
+  const openKills = load.kills
+  await stopped(load)
+  progress[Symbol.dispose]()
+  const findings = await findingsOf(load, options, ended, openKills)
+  present({ ...findings, interrupted: signal.aborted }, options.output)
+  if (signal.aborted) return INTERRUPTED
+  return findings.objections.length === 0 ? EXIT.ok : EXIT.failed
+}
+
+function loadConfigOf(options: RunOptions) {
+  const { url, kinds, rate, timeoutMs, serverHeader, echo, insecure, socketPath, socketLifeMs } =
+    options
+  const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
+  return {
+    url,
+    rates,
+    act: 'before',
+    timeoutMs,
+    serverHeader,
+    echo,
+    insecure,
+    socketPath,
+    socketLifeMs,
+  }
+}
+
+async function untilAnswered(
+  load: Load,
+  { url, command }: RunOptions,
+  signal: AbortSignal,
+): Promise<void> {
+  const untilMs = clock.nowMs() + FIRST_RESPONSE_MS_MAX
+  while (load.stats().good === 0 && !signal.aborted) {
+    if (clock.nowMs() > untilMs) {
+      const why = load.stats().failures[0]?.what ?? 'no response at all'
+      throw new Error(silenceText(url, why, command))
+    }
+    await sleep(clock, 20)
+  }
+}
+
+/** The error for a site that gives no good response. */
+export function silenceText(url: string, why: string, command: RunOptions['command']): string {
+  return `${url} gives no good response (${why}); ${command === undefined ? 'nothing is proved' : 'COMMAND was not started'}`
+}
+
+/** Runs COMMAND, or waits for the duration. Resolves also when interrupted. */
+async function perform(
+  load: Load,
+  socket: string,
+  options: RunOptions,
+  signal: AbortSignal,
+): Promise<CommandEnd | undefined> {
+  const pause = (ms: number) => sleep(clock, ms, signal).catch(() => {}) // aborted
+  const { command } = options
+  if (command === undefined) {
+    load.beginAct('load')
+    await pause(options.durationMs)
+    return undefined
+  }
+  await pause(LEAD_MS)
+  if (signal.aborted) return undefined
+  const act = command.join(' ')
+  load.beginAct(act.length <= ACT_LENGTH_MAX ? act : `${act.slice(0, ACT_LENGTH_MAX - 2)} …`)
+  const ended = await runCommand(command, { socket, outputToStderr: options.output === 'json' }, signal)
+  load.beginAct('after')
+  await pause(options.tailMs)
+  return ended
+}
+
+/**
+ * Runs COMMAND to its end. After an abort, sends SIGTERM and later SIGKILL to it and all its
+ * child processes. If COMMAND uses the terminal, only COMMAND gets these signals, because the
+ * terminal signals the children itself.
+ * @throws if COMMAND cannot be started
+ */
+function runCommand(
+  command: readonly string[],
+  options: { readonly socket: string; readonly outputToStderr: boolean },
+  signal: AbortSignal,
+): Promise<CommandEnd> {
+  const [program = '', ...argv] = command
+  const isOwnGroup = process.stdin.isTTY !== true
+  const child = spawn(program, argv, {
+    stdio: ['inherit', options.outputToStderr ? 2 : 1, 2],
+    env: { ...process.env, [SOCKET_VARIABLE]: options.socket },
+    detached: isOwnGroup,
+  })
+  const identity = child.pid === undefined ? undefined : identify(child.pid)
+  const end = (name: NodeJS.Signals) => {
+    if (identity !== undefined) (isOwnGroup ? signalGroup : signalProcess)(identity, name)
+  }
+  const onAbort = () => {
+    end('SIGTERM')
+    killer = clock.after(END_MS_MAX, () => end('SIGKILL'))
+  }
+  let killer: { cancel(): void } | undefined
+  signal.addEventListener('abort', onAbort, { once: true })
+  if (signal.aborted) onAbort()
+  return new Promise<CommandEnd>((resolve, reject) => {
+    child.once('error', cause =>
+      reject(new Error(`${program} cannot be started: ${cause.message}`, { cause })),
+    )
+    child.once('exit', (exitCode, name) => resolve({ exitCode, signal: name }))
+  }).finally(() => {
+    signal.removeEventListener('abort', onAbort)
+    killer?.cancel()
+    if (signal.aborted) end('SIGKILL') // processes that COMMAND has left behind
+  })
+}
+
+/** Waits for the requests in flight. Another signal aborts them. */
+async function stopped(load: Load): Promise<void> {
+  const hurry = new AbortController()
+  const onSignal = () => hurry.abort()
+  for (const name of ['SIGINT', 'SIGTERM'] as const) process.once(name, onSignal)
+  try {
+    await Promise.race([
+      load.stop(),
+      new Promise(resolve => hurry.signal.addEventListener('abort', resolve)),
+    ])
+    if (hurry.signal.aborted) await load[Symbol.asyncDispose]()
+  } finally {
+    for (const name of ['SIGINT', 'SIGTERM'] as const) process.off(name, onSignal)
+  }
+}
+
+async function findingsOf(
+  load: Load,
+  { ledgers, insecure, kinds, url, rate }: RunOptions,
+  ended: CommandEnd | undefined,
+  openKills: number,
+): Promise<Omit<Findings, 'interrupted'>> {
+  const found = await collectExecuted(ledgers, { insecure })
+  const reconciliation = ledgers.length === 0 ? {} : load.reconcile(found.ids, found.isComplete)
+  const stats = load.stats()
+  const objections = [...findObjections(stats), ...found.objections]
+  if (openKills > 0)
+    objections.push(
+      'kill-ends is missing after kill-begins, so later failures could be counted as unknown',
+    )
+  if (ended !== undefined && ended.exitCode !== 0)
+    objections.push(
+      `COMMAND failed: ${ended.signal === null ? `exit code ${ended.exitCode}` : ended.signal}`,
+    )
+  const notes = [...found.notes]
+  if (kinds.some(isPost) && ledgers.length === 0)
+    notes.push('without --ledger, POSTs that ran twice are not found')
+  const ownLag = load.processLag()
+  const self = lagWarning(stats, ownLag)
+  if (self !== undefined) notes.push(self)
+  const command = ended === undefined ? {} : { command: ended }
+  return { stats, ownLag, objections, notes, more: { url, rate, ...command, ...reconciliation } }
+}

@@ -1,0 +1,135 @@
+import { readFile, stat } from 'node:fs/promises'
+import * as http from 'node:http'
+import * as https from 'node:https'
+import { messageOf } from '../../base/tools/index.ts'
+import { headerOf } from './recorder.ts'
+
+/** The ids in the ledgers of the servers. */
+interface CollectedIds {
+  /** Each id appears as often as its request was executed. */
+  readonly ids: readonly string[]
+  /**
+   * False if a ledger could not be read or is full. Then a request that is in no ledger may
+   * still have run.
+   */
+  readonly isComplete: boolean
+  /** Reasons why the result proves nothing, as sentences. */
+  readonly objections: readonly string[]
+  readonly notes: readonly string[]
+}
+
+interface LedgerContent {
+  /** The ids of executed requests, one in each line. */
+  readonly lines: string
+  /**
+   * Identifies the ledger, since it can have several paths and URLs. Undefined if the server
+   * does not send it.
+   */
+  readonly identity: string | undefined
+}
+
+interface Ledger extends LedgerContent {
+  /** The file or the URL. */
+  readonly source: string
+}
+
+/** Maximum size of a ledger. `muster/ledger` stops at 64 MiB. */
+const LEDGER_BYTES_MAX = 80 * 1024 * 1024
+const RESPONSE_MS_MAX = 10_000
+/** The line that `muster/ledger` writes when the ledger is full. */
+const FULL = '# full'
+/** The header in which `muster/ledger` identifies the ledger. */
+const IDENTITY_HEADER = 'x-muster-ledger'
+
+/**
+ * Reads the ids that servers have executed. A ledger that is given twice, for example by its
+ * file and by its URL, counts once. If a ledger cannot be read, the ids of the others are still
+ * returned.
+ * @param sources files, or URLs of a server's `/.muster/ledger`
+ */
+export async function collectExecuted(
+  sources: readonly string[],
+  { insecure = false }: { insecure?: boolean } = {},
+): Promise<CollectedIds> {
+  const ledgers: Ledger[] = []
+  const objections: string[] = []
+  const notes: string[] = []
+  for (const source of sources) {
+    let ledger: Ledger
+    try {
+      const isUrl = /^https?:\/\//.test(source)
+      ledger = {
+        source,
+        ...(isUrl ? await fetchLedger(source, insecure) : await readLedgerFile(source)),
+      }
+    } catch (failure) {
+      const advice = "If its server has stopped, give the ledger's file instead"
+      objections.push(`the ledger ${source} cannot be read: ${messageOf(failure)}. ${advice}`)
+      continue
+    }
+    if (ledger.lines.split('\n').includes(FULL))
+      objections.push(`the ledger ${source} is full; later requests are not in it`)
+    const index = ledgers.findIndex(known => isSameLedger(known, ledger))
+    const known = ledgers[index]
+    if (known === undefined) {
+      const copy = ledgers.find(({ lines }) => lines === ledger.lines && lines !== '')
+      if (copy !== undefined)
+        notes.push(`${sameLinesText(copy, ledger)}; if they are one ledger, name it only once`)
+      ledgers.push(ledger)
+      continue
+    }
+    if (known.identity === undefined || ledger.identity === undefined)
+      objections.push(`${sameLinesText(known, ledger)} and counted as one; name it only once`)
+    else notes.push(`${known.source} and ${source} are the same ledger, so it counts once`)
+    if (ledger.lines.length > known.lines.length) ledgers[index] = ledger // the server was still writing to it
+  }
+  const ids = ledgers
+    .flatMap(({ lines }) => lines.split('\n'))
+    .filter(line => line !== '' && line !== FULL)
+  return { ids, isComplete: objections.length === 0, objections, notes }
+}
+
+function sameLinesText(ledger: Ledger, other: Ledger): string {
+  return `the ledgers ${ledger.source} and ${other.source} have the same lines in the same order`
+}
+
+/** Compares the identities of two ledgers or, if one has none, their lines. */
+function isSameLedger(ledger: Ledger, other: Ledger): boolean {
+  if (ledger.identity === undefined || other.identity === undefined)
+    return ledger.lines === other.lines && ledger.lines !== ''
+  const hasGrown = ledger.lines.startsWith(other.lines) || other.lines.startsWith(ledger.lines)
+  return ledger.identity === other.identity && hasGrown
+}
+
+async function readLedgerFile(path: string): Promise<LedgerContent> {
+  const { size, dev, ino, birthtimeNs } = await stat(path, { bigint: true })
+  if (size > LEDGER_BYTES_MAX) throw new Error('it is too large')
+  return { lines: await readFile(path, 'utf8'), identity: `file ${dev}-${ino}-${birthtimeNs}` }
+}
+
+function fetchLedger(url: string, insecure: boolean): Promise<LedgerContent> {
+  const options = { agent: false as const, timeout: RESPONSE_MS_MAX }
+  return new Promise((resolve, reject) => {
+    const request = url.startsWith('https:')
+      ? https.request(url, { ...options, rejectUnauthorized: !insecure })
+      : http.request(url, options)
+    request.on('response', response => {
+      const chunks: Buffer[] = []
+      let bytes = 0
+      response.on('data', (chunk: Buffer) => {
+        bytes += chunk.length
+        if (bytes > LEDGER_BYTES_MAX) request.destroy(new Error('it is too large'))
+        else chunks.push(chunk)
+      })
+      response.on('error', reject)
+      response.on('end', () => {
+        const identity = headerOf(response, IDENTITY_HEADER)
+        if (response.statusCode === 200) resolve({ lines: Buffer.concat(chunks).toString(), identity })
+        else reject(new Error(`status ${response.statusCode}`))
+      })
+    })
+    request.on('timeout', () => request.destroy(new Error('no response in time')))
+    request.on('error', reject)
+    request.end()
+  })
+}

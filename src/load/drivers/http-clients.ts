@@ -1,0 +1,158 @@
+import * as http from 'node:http'
+import * as https from 'node:https'
+import type { Clock } from '../../base/tools/index.ts'
+import { isPost, type Kind } from '../kinds.ts'
+import type { Outcome } from '../request-log.ts'
+import type { LoadSettings } from './load-config.ts'
+import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
+
+/**
+ * Kept connections are closed after this idle time. It is shorter than a proxy's timeout, so
+ * that the proxy does not close a connection on which a request is on its way.
+ */
+const IDLE_MS_MAX = 3000
+const RESPONSE_BYTES_MAX = 1024 * 1024
+
+/**
+ * Sends the requests of all kinds except `websocket`. Failures are recorded, never
+ * thrown.
+ */
+export class HttpClients {
+  readonly #settings: LoadSettings
+  #url: URL
+  #sent = 0
+  readonly #isTls: boolean
+  readonly #clock: Clock
+  readonly #recorder: RequestRecorder
+  readonly #keepAliveAgent: http.Agent
+  readonly #inFlight = new Set<http.ClientRequest>()
+  #posts = 0
+  #onIdle: (() => void) | undefined
+
+  constructor(settings: LoadSettings, deps: { clock: Clock; recorder: RequestRecorder }) {
+    this.#settings = settings
+    this.#url = new URL(settings.url)
+    this.#isTls = this.#url.protocol === 'https:'
+    this.#clock = deps.clock
+    this.#recorder = deps.recorder
+    const options = { keepAlive: true, scheduling: 'lifo', timeout: IDLE_MS_MAX } as const
+    this.#keepAliveAgent = this.#isTls ? new https.Agent(options) : new http.Agent(options)
+  }
+
+  send(kind: Exclude<Kind, 'websocket'>): void {
+    const isKept = kind === 'post' ? this.#posts++ % 2 === 0 : kind !== 'close'
+    const sequence = this.#recorder.start(kind)
+    if (this.#inFlight.size < this.#settings.inFlightMax) return this.#perform(kind, sequence, isKept)
+    this.#recorder.finish(sequence, {
+      kind: 'bad',
+      error: 'too many in flight',
+      mayHaveRun: false,
+      isUnsent: true,
+    })
+  }
+
+  moveTo(url: string): void {
+    this.#url = new URL(url)
+  }
+
+  /** Resolves when no request is in flight. */
+  async stop(): Promise<void> {
+    await new Promise<void>(resolve => {
+      this.#onIdle = resolve
+      if (this.#inFlight.size === 0) resolve()
+    })
+    this.#keepAliveAgent.destroy()
+  }
+
+  abort(): void {
+    for (const request of this.#inFlight) request.destroy(new Error('stopped'))
+    this.#keepAliveAgent.destroy()
+  }
+
+  #perform(kind: Kind, sequence: number, isKept: boolean): void {
+    const id = this.#recorder.idOf(sequence)
+    const request = this.#newRequest(isPost(kind) ? 'POST' : 'GET', id, isKept)
+    const connection = () => {
+      if (!isKept) return 'own connection'
+      return request.reusedSocket ? 'kept connection' : 'new connection, kept'
+    }
+    const timeout = this.#clock.after(this.#settings.timeoutMs, () =>
+      request.destroy(new Error('no response in time')),
+    )
+    let isRetried = false
+    const finish = (outcome: Outcome) => {
+      timeout.cancel()
+      if (!isRetried) this.#recorder.finish(sequence, outcome, connection())
+    }
+    const fail = (failure: Error) => finish(connectionError(failure, request))
+    this.#inFlight.add(request)
+    let hasResponse = false
+    request.on('response', response => {
+      hasResponse = true
+      this.#read(response, id, finish, fail)
+    })
+    request.on('error', (failure: Error & { code?: string }) => {
+      isRetried =
+        kind === 'browser' && request.reusedSocket && !hasResponse && failure.code === 'ECONNRESET'
+      if (isRetried) this.#perform(kind, sequence, false)
+      fail(failure)
+    })
+    request.on('close', () => {
+      finish({ kind: 'bad', error: 'closed without a response', mayHaveRun: true })
+      this.#inFlight.delete(request)
+      if (this.#inFlight.size === 0) this.#onIdle?.()
+    })
+    request.end()
+  }
+
+  #newRequest(method: 'GET' | 'POST', id: string, isKept: boolean): http.ClientRequest {
+    const { hostname, port, pathname, search } = this.#url
+    const { request } = this.#isTls ? https : http
+    const { visitors } = this.#settings
+    const visitor = visitors > 0 && { 'x-forwarded-for': `203.0.113.${this.#sent++ % visitors}` }
+    return request({
+      host: hostname.replace(/^\[(.*)\]$/, '$1'),
+      ...(port === '' ? {} : { port }),
+      method,
+      path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
+      agent: isKept ? this.#keepAliveAgent : false,
+      headers: { 'x-ledger-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}), ...visitor },
+      ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
+    })
+  }
+
+  #read(
+    response: http.IncomingMessage,
+    id: string,
+    finish: (outcome: Outcome) => void,
+    fail: (failure: Error) => void,
+  ): void {
+    let body = ''
+    response.setEncoding('utf8')
+    response.on('data', (text: string) => {
+      body += text
+      if (body.length > RESPONSE_BYTES_MAX) response.destroy(new Error('the response is too long'))
+    })
+    response.on('error', fail)
+    response.on('end', () => finish(this.#outcomeOf(response, body, id)))
+  }
+
+  #outcomeOf(response: http.IncomingMessage, body: string, id: string): Outcome {
+    const server = headerOf(response, this.#settings.serverHeader)
+    const { statusCode = 0 } = response
+    if (statusCode < 200 || statusCode > 399) return errorOutcome(statusCode, server)
+    if (this.#settings.echo && !body.includes(id))
+      return { kind: 'bad', error: 'response to another request', mayHaveRun: false, server }
+    return { kind: 'good', server }
+  }
+}
+
+/** If the connection was never open, the request cannot have run. */
+function connectionError(
+  failure: Error & { code?: string; syscall?: string },
+  request: http.ClientRequest,
+): Outcome {
+  const wasConnected = failure.syscall !== 'connect' && request.socket !== null
+  const error = failure.code ?? failure.message
+  return { kind: 'bad', error, mayHaveRun: wasConnected, isUnsent: isOwnLimit(failure) }
+}

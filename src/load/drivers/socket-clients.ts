@@ -1,0 +1,117 @@
+import { type Clock, type Random, sleep } from '../../base/tools/index.ts'
+import type { LoadSettings } from './load-config.ts'
+import type { RequestRecorder } from './recorder.ts'
+import { SocketClient, type SocketDeps } from './socket-client.ts'
+
+/** The messages per second over one WebSocket. */
+const MESSAGES_PER_SOCKET = 10
+const SOCKETS_MAX = 500
+/**
+ * Pause after a connection could not be opened. Only a message tries earlier. Without it, there
+ * would be a new try at every tick.
+ */
+const RETRY_MS = 200
+const STOP_POLL_MS = 20
+
+/** Sends the messages of the kind `websocket`, over a fixed number of connections in turn. */
+export class SocketClients {
+  readonly #settings: LoadSettings
+  #url: string
+  /** How many connections are open at the same time. */
+  readonly #connections: number
+  readonly #clock: Clock
+  readonly #random: Random
+  readonly #deps: SocketDeps
+  readonly #clients = new Set<SocketClient>()
+  /** The names of the servers that are being killed now. */
+  readonly #killing: string[] = []
+  #sent = 0
+  #retryAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(
+    messagesPerSecond: number,
+    settings: LoadSettings,
+    deps: { clock: Clock; random: Random; recorder: RequestRecorder },
+  ) {
+    this.#settings = settings
+    this.#url = this.#socketUrlOf(settings.url)
+    this.#connections = Math.min(SOCKETS_MAX, Math.ceil(messagesPerSecond / MESSAGES_PER_SOCKET))
+    this.#clock = deps.clock
+    this.#random = deps.random
+    this.#deps = {
+      recorder: deps.recorder,
+      nowMs: () => deps.clock.nowMs(),
+      isBeingKilled: server => this.#killing.includes(server),
+      onClosed: client => this.#remove(client),
+    }
+  }
+
+  /**
+   * Sends one message over the next connection. If there is none, the message opens one. So only
+   * the site can make it fail.
+   */
+  send(): void {
+    const open = [...this.#clients].filter(client => client.isOpen)
+    const usable = open.length > 0 ? open : this.#usable()
+    const client = usable[this.#sent++ % usable.length] ?? this.#open()
+    client.send()
+  }
+
+  /** Closes connections whose time is over, and opens new ones. */
+  tick(): void {
+    const nowMs = this.#clock.nowMs()
+    for (const client of this.#clients) client.tick(nowMs)
+    if (nowMs < this.#retryAtMs) return
+    for (let count = this.#usable().length; count < this.#connections; count++) this.#open()
+  }
+
+  moveTo(url: string): void {
+    this.#url = this.#socketUrlOf(url)
+  }
+
+  killBegins(server: string): void {
+    this.#killing.push(server)
+    for (const client of this.#clients) client.killBegins(server)
+  }
+
+  killEnds(server: string): void {
+    const index = this.#killing.indexOf(server)
+    if (index >= 0) this.#killing.splice(index, 1)
+    for (const client of this.#clients) client.killEnds(server)
+  }
+
+  /** Closes each connection after its last echo. Resolves when all are closed. */
+  async stop(): Promise<void> {
+    while (this.#clients.size > 0) {
+      for (const client of this.#clients) {
+        client.end()
+        client.tick(this.#clock.nowMs())
+      }
+      await sleep(this.#clock, STOP_POLL_MS)
+    }
+  }
+
+  abort(): void {
+    for (const client of this.#clients) client.abort()
+  }
+
+  #socketUrlOf(site: string): string {
+    return new URL(this.#settings.socketPath, site).href.replace(/^http/, 'ws')
+  }
+
+  #usable(): SocketClient[] {
+    return [...this.#clients].filter(client => client.acceptsMessages)
+  }
+
+  #open(): SocketClient {
+    const lifeMs = this.#settings.socketLifeMs * (0.5 + 0.5 * this.#random.float())
+    const client = new SocketClient(this.#url, lifeMs, this.#settings, this.#deps)
+    this.#clients.add(client)
+    return client
+  }
+
+  #remove(client: SocketClient): void {
+    this.#clients.delete(client)
+    if (!client.wasOpened) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS
+  }
+}

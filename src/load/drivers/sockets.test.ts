@@ -1,0 +1,132 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, test, vi } from 'vitest'
+import { type WebSocket, WebSocketServer } from 'ws'
+import { seededRandom, systemClock } from '../../base/tools/index.ts'
+import { startLoad } from './load.ts'
+
+type Echo = (socket: WebSocket, text: string, nth: number) => void
+
+/**
+ * Starts a server whose WebSockets are handled by `echo`, and a load of 400 messages a second.
+ */
+async function listen(echo: Echo, more: { socketLifeMs?: number; timeoutMs?: number } = {}) {
+  const server = createServer((_request, response) => response.writeHead(404).end())
+  const sockets = new WebSocketServer({ server, path: '/ws' })
+  let nth = 0
+  let opened = 0
+  sockets.on('headers', headers => headers.push('x-server: web-1'))
+  sockets.on('connection', socket => {
+    opened++
+    socket.on('message', data => echo(socket, String(data as Buffer), nth++))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
+  const config = { url, rates: { websocket: 400 }, serverHeader: 'x-server', ...more }
+  const load = startLoad(config, { clock: systemClock, random: seededRandom(3) })
+  return {
+    load,
+    opened: () => opened,
+    async [Symbol.asyncDispose]() {
+      await load[Symbol.asyncDispose]()
+      for (const socket of sockets.clients) socket.terminate()
+      server.closeAllConnections()
+      await new Promise(done => server.close(done))
+    },
+  }
+}
+
+/** A short timeout, so that the test does not wait long for missing echoes. */
+const QUICK = { timeoutMs: 400 }
+const LONG_TIMEOUT = { timeout: 120_000, interval: 5 }
+
+test('no message is lost when connections reach their planned end and are replaced', async () => {
+  await using site = await listen((socket, text) => socket.send(text), { socketLifeMs: 100 })
+  await vi.waitUntil(() => site.opened() > 100, LONG_TIMEOUT)
+  const stats = await site.load.stop()
+  expect(stats).toMatchObject({ lost: 0, doubled: 0, unknown: 0, inFlight: 0, good: stats.sent })
+  expect(stats.byServer['web-1']).toBe(stats.sent)
+})
+
+test('a connection that breaks counts as lost, also if no message was waiting', async () => {
+  await using site = await listen((socket, text, nth) => {
+    if (nth % 50 === 49) socket.terminate()
+    else socket.send(text, () => void (nth % 50 === 10 && socket.close(1001)))
+  })
+  await vi.waitUntil(() => site.load.stats().lost > 5, LONG_TIMEOUT)
+  const stats = await site.load.stop()
+  expect(stats.good + stats.lost).toBe(stats.sent)
+  expect(stats.failures[0]?.what).toMatch(/^cut after \d+\.\d s/)
+})
+
+test('a message with two echoes counts as doubled', async () => {
+  await using site = await listen((socket, text, nth) => {
+    for (let i = nth % 20 === 7 ? 0 : 1; i < 2; i++) socket.send(text)
+  })
+  await vi.waitUntil(() => site.load.stats().doubled > 3, LONG_TIMEOUT)
+  expect((await site.load.stop()).lost).toBe(0)
+})
+
+test('a message without an echo is lost after its timeout, or when a later echo arrives', async () => {
+  await using site = await listen(
+    (socket, text, nth) => void (nth % 20 !== 7 && socket.send(text)),
+    QUICK,
+  )
+  await vi.waitUntil(() => site.load.stats().lost > 3, LONG_TIMEOUT)
+  const stats = await site.load.stop()
+  const messages = stats.failures.filter(({ how }) => how === 'WebSocket') // without connections that were slow to open
+  const seen = new Set(messages.map(({ what }) => what))
+  expect(
+    [...seen].filter(what => !['a later echo came first', 'no echo in time'].includes(what)),
+  ).toEqual([])
+})
+
+test('a message whose echo arrives out of order is lost', async () => {
+  await using site = await listen((socket, text, nth) => {
+    if (nth % 37 < 36) socket.send(text)
+    else socket.once('message', () => setImmediate(() => socket.send(text)))
+  })
+  await vi.waitUntil(() => site.load.stats().lost > 2, LONG_TIMEOUT)
+  const stats = site.load.stats()
+  expect(stats.failures[0]).toMatchObject({ what: 'a later echo came first', kind: 'websocket' })
+})
+
+test('messages on a broken connection are unknown only if its own server was being killed', async () => {
+  const open = new Set<WebSocket>()
+  await using site = await listen((socket, text) => {
+    open.add(socket)
+    socket.send(text)
+  })
+  await vi.waitUntil(() => open.size >= 40, LONG_TIMEOUT)
+  site.load.killBegins('web-2')
+  for (const socket of open) socket.terminate()
+  open.clear()
+  await vi.waitUntil(() => site.load.stats().lost >= 40, LONG_TIMEOUT)
+  site.load.killEnds('web-2')
+  await vi.waitUntil(() => open.size >= 40, LONG_TIMEOUT)
+  const before = site.load.stats()
+  site.load.killBegins('web-1')
+  for (const socket of open) socket.terminate()
+  site.load.killEnds('web-1')
+  await vi.waitUntil(() => site.load.stats().unknown >= 40, LONG_TIMEOUT)
+  const stats = await site.load.stop()
+  expect(stats.lost).toBe(before.lost)
+  expect(before.unknown).toBe(0)
+  expect(stats.unknown).toBeLessThanOrEqual(stats.atKills)
+})
+
+test('a server without WebSockets loses every message, and its response is the reason', async () => {
+  const server = createServer((_request, response) => response.writeHead(404).end())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
+  await using load = startLoad(
+    { url, rates: { websocket: 20 } },
+    { clock: systemClock, random: seededRandom(3) },
+  )
+  await vi.waitUntil(() => load.stats().lost > 10, LONG_TIMEOUT)
+  const stats = await load.stop()
+  expect(stats).toMatchObject({ lost: stats.sent, unsent: 0 })
+  expect(new Set(stats.failures.map(({ what }) => what))).toEqual(new Set(['status 404']))
+  server.close()
+})

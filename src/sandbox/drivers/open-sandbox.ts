@@ -1,0 +1,96 @@
+import { mkdtempSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type Clock, messageOf, type Random, type Scope, sleep } from '../../base/tools/index.ts'
+import { withDeadline } from '../deadline.ts'
+import { MUSTER } from '../programs.ts'
+import { get } from './get.ts'
+import { startGuard } from './leftovers.ts'
+import { freePorts } from './ports.ts'
+import { Sandbox, type SandboxTemplate } from './sandbox.ts'
+
+export interface SandboxOptions {
+  readonly template: SandboxTemplate
+  /** The number of servers at the start. */
+  readonly servers: number
+  /** Adds a server that only its tags announce. */
+  readonly plainServer?: boolean
+  /** Web servers end on SIGTERM at once, even during a request, as simple programs do. */
+  readonly diesAtOnce?: boolean
+  /** Runs a copy of this HAProxy program, which can be replaced. */
+  readonly ownHaproxy?: string
+}
+
+interface SandboxDeps {
+  readonly scope: Scope
+  readonly clock: Clock
+  readonly random: Random
+  readonly say: (sentence: string) => void
+}
+
+const START_MS_MAX = 120_000
+/** Unix socket paths have a limit of 108 bytes, and the agents add to this path. */
+const DIRECTORY_BYTES_MAX = 40
+
+/**
+ * Starts a balancer and its servers on this machine, and waits until each server has answered a
+ * request. They end with `scope`, and also if this process is killed.
+ * @throws if they do not answer in time, after it has printed the logs
+ */
+export async function startSandbox(
+  options: SandboxOptions,
+  deps: SandboxDeps,
+  signal: AbortSignal,
+): Promise<Sandbox> {
+  const { clock, say } = deps
+  const sandbox = await createSandbox(options, deps)
+  if (options.ownHaproxy !== undefined) sandbox.installHaproxy(options.ownHaproxy)
+  const balancer = sandbox.startBalancer(options.template)
+  for (let i = 0; i < options.servers; i++) await sandbox.addServer()
+  if (options.plainServer === true) await sandbox.addPlainServer()
+  const agents = [balancer, ...sandbox.servers.map(server => server.agent)]
+  try {
+    await withDeadline(clock, START_MS_MAX, signal, ended => allServe(sandbox, clock, ended))
+  } catch (cause) {
+    signal.throwIfAborted()
+    for (const { name } of agents) say(`Log of ${name}:\n${sandbox.lastLinesOf(name)}`)
+    throw new Error(
+      `the sandbox did not come up within ${START_MS_MAX / 1000} s: ${messageOf(cause)}`,
+      {
+        cause,
+      },
+    )
+  }
+  return sandbox
+}
+
+/** Finds free ports for a sandbox, and starts no agent. All that it starts later ends as with `startSandbox`. */
+export async function createSandbox(
+  options: Pick<SandboxOptions, 'servers' | 'diesAtOnce'>,
+  { scope, clock, random, say }: SandboxDeps,
+): Promise<Sandbox> {
+  const ips = Array.from({ length: options.servers + 4 }, (_, i) => `127.0.0.${i + 1}`)
+  const ports = await freePorts(ips, say)
+  const directory = mkdtempSync(
+    join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-demo-'),
+  )
+  const run = Buffer.from(random.bytes(8)).toString('hex')
+  const { diesAtOnce = false } = options
+  const sandbox = new Sandbox({ directory, run, ports, diesAtOnce }, clock)
+  scope.defer(startGuard(MUSTER, run, directory))
+  return scope.use(sandbox)
+}
+
+/** Asks the site until every server has answered. Then waits for the API of the balancer's agent. */
+async function allServe(sandbox: Sandbox, clock: Clock, signal: AbortSignal): Promise<void> {
+  const missing = new Set(sandbox.servers.map(server => server.name))
+  while (missing.size > 0) {
+    const name = await get(sandbox.site, signal).then(
+      response => response.headers['x-backend-name'],
+      () => undefined, // the site does not answer yet
+    )
+    if (typeof name !== 'string' || !missing.delete(name)) await sleep(clock, 30, signal)
+  }
+  // HAProxy can serve before its agent has started. The caller's deadline ends this wait.
+  while (!(await sandbox.balancerAgent.status().catch(() => undefined))) await sleep(clock, 30, signal)
+}

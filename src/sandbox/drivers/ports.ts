@@ -1,0 +1,59 @@
+import { createServer } from 'node:net'
+
+/** Every host of a sandbox uses the same ports, each on its own loopback address. */
+export interface Ports {
+  readonly site: number
+  readonly stats: number
+  readonly gossip: number
+  readonly web: number
+  readonly rpc: number
+}
+
+export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, rpc: 7373 }
+
+const TRIES_MAX = 200
+
+/**
+ * Finds free ports, starting with the usual ones. Gossip, web and RPC ports are free on all
+ * `ips`, so that all hosts use the same ones.
+ * @param say called with a sentence for each usual port that is taken
+ */
+export async function freePorts(
+  ips: readonly string[],
+  say: (sentence: string) => void,
+): Promise<Ports> {
+  const first = ips.slice(0, 1)
+  const site = await freePort('site', PORTS.site, first, [], say)
+  const stats = await freePort('statistics', PORTS.stats, first, [site], say)
+  const web = await freePort('servers', PORTS.web, ips, [site, stats], say)
+  const gossip = await freePort('gossip', PORTS.gossip, ips, [site, stats, web], say)
+  const rpc = await freePort('RPC', PORTS.rpc, ips, [site, stats, web, gossip], say)
+  return { site, stats, web, gossip, rpc }
+}
+
+/** Finds a port from `wanted` on that is free on all `ips`, and is none of `used`. */
+export async function freePort(
+  purpose: string,
+  wanted: number,
+  ips: readonly string[],
+  used: readonly number[],
+  say: (sentence: string) => void,
+): Promise<number> {
+  for (let port = wanted; port < wanted + TRIES_MAX; port++) {
+    if (used.includes(port)) continue
+    const free = await Promise.all(ips.map(ip => canListen(ip, port)))
+    if (!free.every(Boolean)) continue
+    if (port !== wanted) say(`port ${wanted} for ${purpose} is taken; using ${port}`)
+    return port
+  }
+  throw new Error(`no free port for ${purpose} from ${wanted} to ${wanted + TRIES_MAX - 1}`)
+}
+
+/** Whether this process can listen on the port now. */
+export function canListen(ip: string, port: number): Promise<boolean> {
+  return new Promise(resolve => {
+    const server = createServer()
+    server.once('error', () => resolve(false))
+    server.listen(port, ip, () => server.close(() => resolve(true)))
+  })
+}

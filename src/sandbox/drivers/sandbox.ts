@@ -1,0 +1,497 @@
+import { randomBytes } from 'node:crypto'
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs'
+import { getPriority, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type AgentStatus, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
+import { type Clock, identify, type ProcessIdentity, signalProcess } from '../../base/tools/index.ts'
+import { get } from './get.ts'
+import { carefulTemplate, handWrittenTemplate } from '../templates.ts'
+import { MARK, processesWith, sweep } from './leftovers.ts'
+import { MUSTER, WEBAPP } from '../programs.ts'
+import { ChildProgram } from './child-program.ts'
+import { canListen, type Ports } from './ports.ts'
+import { untilGone } from './processes.ts'
+
+export interface SandboxConfig {
+  readonly directory: string
+  /** Marks all processes of this demo. */
+  readonly run: string
+  readonly ports: Ports
+  /** Web servers end on SIGTERM at once, even during a request. */
+  readonly diesAtOnce: boolean
+}
+
+/**
+ * HAProxy's template: a built-in one, a `classic` one as people write it by hand, or a file that
+ * `writeTemplate` changes.
+ */
+export type SandboxTemplate = 'slots' | 'named' | 'classic' | 'file'
+
+/** An agent that runs from the `muster.yaml` in its directory. */
+export interface SandboxAgent {
+  readonly name: string
+  readonly ip: string
+  readonly directory: string
+  /** The unix socket of the agent's API. */
+  readonly socket: string
+  readonly process: ChildProgram
+  /** @throws while the agent can't be reached */
+  status(): Promise<AgentStatus>
+}
+
+/** The sections of an agent's `muster.yaml` that differ between the agents of a sandbox. */
+export interface AgentSections {
+  readonly node?: object
+  readonly balancer?: object
+  readonly services?: object
+  readonly dashboard?: object
+}
+
+export interface SandboxServer {
+  readonly name: string
+  readonly host: number
+  readonly ip: string
+  readonly port: number
+  agent: SandboxAgent
+  /** The web server, if no agent supervises it. */
+  readonly plain: ChildProgram | undefined
+}
+
+/** A variable that an agent of `addHost` passes on to all its processes. */
+const HOST_MARK = 'DEMO_HOST_OF_MUSTER'
+/** Short, because the path of a unix socket is limited to 108 bytes. */
+const API_SOCKET = 'a.sock'
+const HOST_LAST = 250
+/**
+ * A crashed server keeps its slot for a while. With this many slots, an hour of crashes needs no
+ * reload.
+ */
+const SLOTS = 160
+
+/**
+ * A cluster on this machine, with a load balancer on 127.0.0.1 and servers on the following addresses. It needs no
+ * namespaces, so any user can run it. An environment variable marks all of its processes, so that they can be found
+ * and killed even after they have lost their parent.
+ */
+export class Sandbox implements AsyncDisposable {
+  readonly directory: string
+  readonly ports: Ports
+  readonly servers: SandboxServer[] = []
+  readonly #config: SandboxConfig
+  readonly #clock: Clock
+  readonly #clusterKey = randomBytes(32).toString('base64')
+  readonly #children: ChildProgram[] = []
+  #balancer: SandboxAgent | undefined
+  #nextHost = 2
+  #template: SandboxTemplate = 'slots'
+  #queueMs = 5000
+
+  constructor(config: SandboxConfig, clock: Clock) {
+    this.directory = config.directory
+    this.ports = config.ports
+    this.#config = config
+    this.#clock = clock
+  }
+
+  /** The loopback address of a host. The load balancer is host 1. */
+  ip(host: number): string {
+    return `127.0.0.${host}`
+  }
+
+  get site(): string {
+    return `http://${this.ip(1)}:${this.ports.site}/`
+  }
+
+  get statsUrl(): string {
+    return `http://${this.ip(1)}:${this.ports.stats}/`
+  }
+
+  get balancerAgent(): SandboxAgent {
+    if (this.#balancer === undefined) throw new Error('the balancer has not been started')
+    return this.#balancer
+  }
+
+  /** Starts the balancer's agent, or starts it again after it was killed. */
+  startBalancer(template: SandboxTemplate = this.#template, more: AgentSections = {}): SandboxAgent {
+    this.#template = template
+    const [site, stats] = [`${this.ip(1)}:${this.ports.site}`, `${this.ip(1)}:${this.ports.stats}`]
+    if (template === 'classic')
+      writeFileSync(this.#templatePath, handWrittenTemplate({ site, stats, webPort: this.ports.web }))
+    else if (template === 'file' && !existsSync(this.#templatePath)) this.writeTemplate(0)
+    const haproxy = join(this.directory, 'haproxy')
+    this.#balancer = this.#startAgent('balancer', 1, {
+      ...more,
+      node: { tags: { role: 'balancer' } },
+      balancer: {
+        template: ['slots', 'named'].includes(template) ? template : this.#templatePath,
+        ...(existsSync(haproxy) ? { haproxy } : {}),
+        stats,
+        frontends: { http: { bind: site, pool: 'web' } },
+        pools: this.#pools(),
+      },
+    })
+    return this.#balancer
+  }
+
+  /**
+   * Changes a setting of the pool that needs a reload: writes the agent's file and sends SIGHUP.
+   */
+  changeQueueTimeout(ms: number): void {
+    this.#queueMs = ms
+    this.#rewrite(this.balancerAgent, config => {
+      config.balancer = { ...config.balancer, pools: this.#pools() }
+    })
+  }
+
+  /** The file that HAProxy runs from. */
+  haproxyFile(): string {
+    return readFileSync(join(this.directory, 'balancer/s/haproxy.cfg'), 'utf8')
+  }
+
+  /** Starts one more server with its agent. A taken address is skipped. */
+  async addServer(): Promise<SandboxServer> {
+    const { host, name } = await this.#nextServer()
+    const command = [process.execPath, WEBAPP]
+    const env = this.#webEnv(name, host)
+    const web = { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' } }
+    const agent = this.#startAgent(name, host, { services: { web } })
+    return this.#added({ name, host, agent, plain: undefined })
+  }
+
+  /**
+   * Starts one more server whose agent supervises nothing. Only its tags announce it, as with a
+   * plain Serf agent.
+   */
+  async addPlainServer(): Promise<SandboxServer> {
+    const { host, name } = await this.#nextServer()
+    const plain = this.#run(`${name}-web`, [process.execPath, WEBAPP], this.#webEnv(name, host))
+    const node = { tags: this.#plainTags(1) }
+    const agent = this.#startAgent(name, host, { node })
+    return this.#added({ name, host, agent, plain })
+  }
+
+  /** Changes the tag `weight` of a plain server: writes its agent's file and sends SIGHUP. */
+  changeWeight(server: SandboxServer, weight: number): void {
+    this.#rewrite(server.agent, config => {
+      config.node = { ...config.node, tags: this.#plainTags(weight) }
+    })
+  }
+
+  /** The weight that HAProxy gives a server. */
+  async weightOf(server: SandboxServer): Promise<number | undefined> {
+    const { body } = await get(`${this.statsUrl};csv`)
+    const [head = [], ...rows] = body.split('\n').map(line => line.split(','))
+    const [name, weight] = ['svname', 'weight'].map(column => head.indexOf(column))
+    const inPool = (await this.balancerAgent.status()).balancer?.pools[0]?.servers.find(
+      ({ name }) => name === server.name,
+    )
+    const row = rows.find(cells => cells[name as number] === (inPool?.slot ?? server.name))
+    return row === undefined ? undefined : Number(row[weight as number])
+  }
+
+  /**
+   * Changes the template file. When HAProxy uses it, responses have `generation` in a header.
+   */
+  writeTemplate(generation: number, flaw = ''): void {
+    replaceFile(this.#templatePath, carefulTemplate(generation) + flaw)
+  }
+
+  /**
+   * Installs HAProxy's program where `startBalancer` finds it, or replaces it there, as an
+   * upgrade does.
+   */
+  installHaproxy(from: string): void {
+    const path = join(this.directory, 'haproxy')
+    copyFileSync(from, `${path}.new`)
+    renameSync(`${path}.new`, path)
+  }
+
+  /** HAProxy's master, as the balancer's agent knows it. */
+  async haproxy(): Promise<ProcessIdentity> {
+    const pid = (await this.balancerAgent.status()).balancer?.haproxy.pid
+    const identity = pid === undefined ? undefined : identify(pid)
+    if (identity === undefined) throw new Error('HAProxy does not run')
+    return identity
+  }
+
+  /**
+   * Drains a server, as `muster drain` does. Can be called again for the same drain.
+   * @returns whether the server is empty
+   */
+  async drain(server: SandboxServer): Promise<boolean> {
+    const order = { server: server.name, user: 'prove', reason: 'muster prove' }
+    return (await apiRequest(this.balancerAgent.socket, 'POST /v1/drain', order)).done
+  }
+
+  /** Undoes the drain. Can be called again. @returns whether the server is no longer drained */
+  async undrain(server: SandboxServer): Promise<boolean> {
+    const { socket } = this.balancerAgent
+    const target = { server: server.name }
+    const order = { ...target, user: 'prove' }
+    await apiRequest(socket, 'DELETE /v1/drain', order).catch((failure: unknown) => {
+      if (!(failure instanceof NotFoundError)) throw failure // undone before, or the balancer is silent
+    })
+    const { drains, silent } = await apiRequest(socket, 'GET /v1/drains', target)
+    return drains.length === 0 && silent.length === 0
+  }
+
+  /**
+   * Copies the logs and HAProxy's file to a directory that outlives the sandbox. @returns the
+   * directory
+   */
+  keepLogs(): string {
+    const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
+    const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
+    for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
+    writeFileSync(join(kept, 'haproxy.cfg'), this.haproxyFile())
+    return kept
+  }
+
+  /** Starts a server's agent again. Its web server still runs. */
+  restartAgent(server: SandboxServer): void {
+    server.agent = this.#runAgent(server.name, server.host)
+  }
+
+  /** Starts a stopped server again. */
+  returnServer(server: SandboxServer): void {
+    this.restartAgent(server)
+    this.servers.push(server)
+  }
+
+  /**
+   * Ends an agent by a handover. Its HAProxy and its services keep running. Resolves when the
+   * agent has ended.
+   */
+  async handOver(agent: SandboxAgent): Promise<void> {
+    await apiRequest(agent.socket, 'POST /v1/handover')
+    await agent.process.exited
+  }
+
+  /** Kills a server's agent with SIGKILL. Its web server keeps running. */
+  async killAgent(server: SandboxServer): Promise<void> {
+    signalProcess(server.agent.process.identity, 'SIGKILL')
+    await untilGone(this.#clock, [server.agent.process.identity])
+  }
+
+  /** Freezes a server and its agent with SIGSTOP. @returns a function that lets them continue */
+  async freeze(server: SandboxServer): Promise<() => void> {
+    const web = await this.webOf(server)
+    const all = [web, server.agent.process.identity].filter(identity => identity !== undefined)
+    for (const identity of all) signalProcess(identity, 'SIGSTOP')
+    return () => {
+      for (const identity of all) signalProcess(identity, 'SIGCONT')
+    }
+  }
+
+  /**
+   * Stops a server with SIGTERM: its agent drains, leaves and ends. Resolves when the agent has
+   * ended.
+   */
+  async stopServer(server: SandboxServer): Promise<void> {
+    this.#forget(server)
+    signalProcess(server.agent.process.identity, 'SIGTERM')
+    await server.agent.process.exited
+  }
+
+  /**
+   * Kills the web process with SIGKILL. Its agent starts another one. @returns the killed
+   * process, when it is gone
+   */
+  async killWeb(server: SandboxServer): Promise<ProcessIdentity> {
+    const web = await this.webOf(server)
+    if (web === undefined) throw new Error(`${server.name} has no web process`)
+    signalProcess(web, 'SIGKILL')
+    await untilGone(this.#clock, [web])
+    return web
+  }
+
+  /**
+   * Kills a server's agent and web process together, as if the host had vanished. Resolves when
+   * both are gone.
+   */
+  async killServer(server: SandboxServer): Promise<void> {
+    const web = await this.webOf(server)
+    this.#forget(server)
+    const all = [server.agent.process.identity, web].filter(identity => identity !== undefined)
+    for (const identity of all) signalProcess(identity, 'SIGKILL')
+    await untilGone(this.#clock, all)
+  }
+
+  /** Starts an agent with any configuration, which `killHost` can kill with all its processes. */
+  addHost(name: string, host: number, config: AgentSections): SandboxAgent {
+    return this.#startAgent(name, host, config, { [HOST_MARK]: `${this.#config.run}/${name}` })
+  }
+
+  /** Kills an agent of `addHost` and all its processes with SIGKILL. Resolves when they are gone. */
+  async killHost({ name, process: { identity } }: SandboxAgent): Promise<void> {
+    signalProcess(identity, 'SIGSTOP') // or it would tell the balancer that its replicas have died
+    const all = processesWith(HOST_MARK, `${this.#config.run}/${name}`)
+    for (const member of all) signalProcess(member, 'SIGKILL')
+    await untilGone(this.#clock, all)
+  }
+
+  /** Kills the balancer's agent with SIGKILL. HAProxy keeps running. */
+  async killBalancerAgent(): Promise<void> {
+    signalProcess(this.balancerAgent.process.identity, 'SIGKILL')
+    await untilGone(this.#clock, [this.balancerAgent.process.identity])
+  }
+
+  /** The web process of a server. Undefined while there is none. */
+  async webOf(server: SandboxServer): Promise<ProcessIdentity | undefined> {
+    if (server.plain !== undefined) return server.plain.identity
+    const status = await server.agent.status()
+    const pid = status.services.find(service => service.name === 'web')?.pid
+    return pid === undefined ? undefined : identify(pid)
+  }
+
+  /** The last lines of an agent's log. */
+  lastLinesOf(name: string, lines = 15): string {
+    const text = readFileSync(this.#logOf(name), 'utf8').trimEnd()
+    return text.split('\n').slice(-lines).join('\n')
+  }
+
+  /** The IDs of the POSTs that the sample applications have executed, once for each execution. */
+  executed(): string[] {
+    return readdirSync(this.directory)
+      .filter(name => name.endsWith('.ledger'))
+      .flatMap(name => readFileSync(join(this.directory, name), 'utf8').split('\n').filter(Boolean))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    // A child that has only just been forked doesn't have the mark yet, so the sweep alone could miss it.
+    await Promise.all(this.#children.map(child => child.end('SIGKILL')))
+    await sweep(this.#config.run, this.directory, this.#clock)
+  }
+
+  #startAgent(
+    name: string,
+    host: number,
+    sections: AgentSections,
+    env: Record<string, string> = {},
+  ): SandboxAgent {
+    const directory = join(this.directory, name)
+    const gossip = (host: number) => `${this.ip(host)}:${this.ports.gossip}`
+    const config = {
+      ...sections,
+      node: { name, ...sections.node },
+      cluster: {
+        bind: gossip(host),
+        encrypt: this.#clusterKey,
+        rpc: false,
+        join: host === 1 ? [] : [gossip(1)],
+      },
+      state_dir: join(directory, 's'),
+      run_dir: join(directory, 'r'),
+      api: { socket: join(directory, API_SOCKET) },
+    }
+    mkdirSync(directory, { recursive: true })
+    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(config, undefined, 2)) // JSON is YAML
+    return this.#runAgent(name, host, env)
+  }
+
+  #runAgent(name: string, host: number, env: Record<string, string> = {}): SandboxAgent {
+    const directory = join(this.directory, name)
+    const socket = join(directory, API_SOCKET)
+    const command = [process.execPath, MUSTER, 'agent', '--config-file', join(directory, 'muster.yaml')]
+    const status = () => apiRequest(socket, 'GET /v1/status')
+    return {
+      name,
+      ip: this.ip(host),
+      directory,
+      socket,
+      process: this.#run(name, command, env),
+      status,
+    }
+  }
+
+  /** `setsid` keeps Ctrl-C away from the program, and `nice` undoes the priority that the load generator takes. */
+  #run(name: string, command: readonly string[], env: Record<string, string>): ChildProgram {
+    const detached = ['nice', '-n', `${0 - getPriority()}`, 'setsid', ...command]
+    const child = new ChildProgram(detached, { ...env, [MARK]: this.#config.run }, this.#logOf(name))
+    this.#children.push(child)
+    return child
+  }
+
+  #webEnv(name: string, host: number): Record<string, string> {
+    return {
+      HOST: this.ip(host),
+      PORT: String(this.ports.web),
+      SERVER_IP: this.ip(host),
+      SERVER_NAME: name,
+      SERVER_TAG: 'demo',
+      SERVER_LEDGER: join(this.directory, `${name}.ledger`),
+      ...(this.#config.diesAtOnce ? { SERVER_DIES_AT_ONCE: '1' } : {}),
+    }
+  }
+
+  #pools(): object {
+    return { web: { slots: SLOTS, check: { http: '/' }, timeouts: { queue: `${this.#queueMs}ms` } } }
+  }
+
+  /** The tags of a member in the plain form. */
+  #plainTags(weight: number): Record<string, string> {
+    return { role: 'backend', port: String(this.ports.web), weight: String(weight) }
+  }
+
+  get #templatePath(): string {
+    return join(this.directory, 'site.hbs')
+  }
+
+  #logOf(name: string): string {
+    return join(this.directory, `${name}.log`)
+  }
+
+  #added(server: Omit<SandboxServer, 'ip' | 'port'>): SandboxServer {
+    const added = { ...server, ip: this.ip(server.host), port: this.ports.web }
+    this.servers.push(added)
+    return added
+  }
+
+  #forget(server: SandboxServer): void {
+    const index = this.servers.indexOf(server)
+    if (index >= 0) this.servers.splice(index, 1)
+  }
+
+  /** Finds the next host whose ports are free. */
+  async #nextServer(): Promise<Pick<SandboxServer, 'name' | 'host'>> {
+    const { web, gossip } = this.ports
+    while (this.#nextHost < HOST_LAST) {
+      const host = this.#nextHost++
+      const free = await Promise.all([web, gossip].map(port => canListen(this.ip(host), port)))
+      if (free.every(Boolean)) return { name: `web-${host - 1}`, host }
+    }
+    throw new Error('this machine has no free loopback address left')
+  }
+
+  /** Changes an agent's configuration file, and tells the agent. */
+  #rewrite(
+    { directory, process: { identity } }: SandboxAgent,
+    change: (config: WrittenConfig) => void,
+  ): void {
+    const file = join(directory, 'muster.yaml')
+    const config = JSON.parse(readFileSync(file, 'utf8')) as WrittenConfig
+    change(config)
+    replaceFile(file, JSON.stringify(config, undefined, 2))
+    signalProcess(identity, 'SIGHUP')
+  }
+}
+
+interface WrittenConfig {
+  node: object
+  balancer?: object
+}
+
+/** Replaces a file in one step, so that no reader sees half of it. */
+function replaceFile(path: string, text: string): void {
+  writeFileSync(`${path}.new`, text)
+  renameSync(`${path}.new`, path)
+}

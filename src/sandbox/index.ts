@@ -1,0 +1,15 @@
+/**
+ * sandbox: runs a real cluster on this machine for `muster demo` and the scenarios of `muster prove`. It consists of
+ * agents, HAProxy and a sample application on loopback addresses, and needs no root. Its processes and files are removed
+ * when it is disposed, and also if this process is killed.
+ */
+export { withDeadline } from './deadline.ts'
+export { ChildProgram, findProgram } from './drivers/child-program.ts'
+export { get } from './drivers/get.ts'
+export { programOf, workersOf } from './drivers/haproxy-process.ts'
+export { GUARD_FLAG, runGuard } from './drivers/leftovers.ts'
+export { createSandbox, startSandbox } from './drivers/open-sandbox.ts'
+export { freePort, PORTS, type Ports } from './drivers/ports.ts'
+export { untilGone } from './drivers/processes.ts'
+export type { Sandbox, SandboxAgent, SandboxServer, SandboxTemplate } from './drivers/sandbox.ts'
+export { MUSTER, WEBAPP, WORKERS_APP } from './programs.ts'

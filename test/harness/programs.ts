@@ -1,0 +1,35 @@
+/** The paths of the programs that tests run. */
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { PermanentError } from './wait.ts'
+
+export { MUSTER, WEBAPP, WORKERS_APP } from '../../src/sandbox/index.ts'
+
+const ROOT = resolve(import.meta.dirname, '../..')
+
+/** An application with worker slots and WebSockets, which hangs after a signal. */
+export const SCALE_APP = join(ROOT, 'dist/scale-app.js')
+/** An application with long downloads and uploads. */
+export const TRANSFER_APP = join(ROOT, 'dist/transfer-app.js')
+/** An application without sessions, which starts faster. */
+export const PLAIN_WEBAPP = join(ROOT, 'test/harness/plain-webapp.mjs')
+
+/** The application that tests deploy. */
+export const SHOP_APP = join(ROOT, 'test/harness/shop-app.cjs')
+/** An application that costs almost nothing, for tests with many. */
+export const TINY_APP = join(ROOT, 'test/harness/tiny-app.pl')
+
+/** The downloads of scripts/runtimes.mjs. */
+export const RUNTIMES = join(ROOT, 'node_modules/.cache/runtimes')
+
+/** The path of a program of a Debian package. @throws with the package to install */
+export function programPath(name: string): string {
+  const found = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
+    .map(dir => join(dir, name))
+    .find(existsSync)
+  if (found === undefined)
+    throw new PermanentError(
+      `${name} is missing: apt-get install ${name} (scripts/packages.txt has the list)`,
+    )
+  return found
+}

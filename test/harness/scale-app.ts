@@ -1,0 +1,73 @@
+/**
+ * The application of `muster prove scale`. It has worker slots, and it can hang. It dies at once on SIGTERM.
+ *
+ * Each request needs a worker, also a health check, and holds it for `?work=MS`. After SIGUSR2, the process answers
+ * nothing for good, as in a deadlock. It still reads its requests, to write their ids into the ledger.
+ *
+ * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts.
+ */
+import { openSync, writeSync } from 'node:fs'
+import { createServer, type IncomingMessage } from 'node:http'
+import { WebSocketServer } from 'ws'
+import { HELD, HUNG_TITLE, WORKERS } from './scale-app-terms.ts'
+
+const { HOST, PORT, SERVER_NAME = '', SERVER_LEDGER = '' } = process.env
+const ledger = openSync(SERVER_LEDGER, 'a')
+/** The requests without a response, and those of the open WebSockets. */
+const open = new Set<IncomingMessage>()
+const waiting: (() => void)[] = []
+let idleWorkers = WORKERS
+let isHung = false
+
+// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
+  if (isHung) return recordHeld(request)
+  open.add(request)
+  withWorker(Number(parameterOf(request, 'work')), () => {
+    const id = parameterOf(request, 'id')
+    if (request.method === 'POST') writeSync(ledger, `${id}\n`)
+    response.setHeader('x-backend-name', SERVER_NAME).end(id)
+    open.delete(request)
+  })
+})
+
+const echo = new WebSocketServer({ noServer: true })
+echo.on('headers', headers => headers.push(`x-backend-name: ${SERVER_NAME}`))
+server.on('upgrade', (request, socket, head) => {
+  socket.on('error', () => socket.destroy())
+  if (isHung) return recordHeld(request)
+  echo.handleUpgrade(request, socket, head, opened => {
+    open.add(request)
+    opened.on('message', (data, binary) => isHung || opened.send(data, { binary }))
+    opened.on('error', () => opened.terminate())
+    opened.on('close', () => open.delete(request))
+  })
+})
+
+server.listen(Number(PORT), HOST)
+process.on('SIGUSR2', () => {
+  isHung = true
+  for (const request of open) recordHeld(request)
+  process.title = HUNG_TITLE
+  process.on('SIGTERM', () => {}) // only SIGKILL ends a process that hangs
+})
+
+function withWorker(workMs: number, answer: () => void): void {
+  if (idleWorkers === 0) return void waiting.push(() => withWorker(workMs, answer))
+  idleWorkers--
+  setTimeout(() => {
+    if (isHung) return
+    answer()
+    idleWorkers++
+    waiting.shift()?.()
+  }, workMs)
+}
+
+function recordHeld(request: IncomingMessage): void {
+  const id = parameterOf(request, 'id')
+  if (id !== '') writeSync(ledger, `${HELD}${id}\n`)
+}
+
+function parameterOf({ url = '' }: IncomingMessage, name: string): string {
+  return new URLSearchParams(url.split('?')[1]).get(name) ?? ''
+}

@@ -1,0 +1,477 @@
+/**
+ * The test harness: real programs on the hosts of one machine. These are Muster and Serf agents,
+ * HAProxy, and web servers. The hosts are loopback addresses (`namespaces.ts`), or network
+ * namespaces with cables between them (`machines.ts`).
+ */
+import { execFile } from 'node:child_process'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { type AgentStatus, apiRequest, type ServerReport } from '../../src/cluster/api/index.ts'
+import { alertText, Scope, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { type Load, type LoadConfig, type LoadStats, startLoad } from '../../src/load/index.ts'
+import { PORTS, type Ports } from '../../src/sandbox/index.ts'
+import { classicTemplate } from './classic-template.ts'
+import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
+import { get } from '../../src/sandbox/drivers/get.ts'
+import { MUSTER, PLAIN_WEBAPP, programPath, WEBAPP } from './programs.ts'
+import { TestProcess } from './test-process.ts'
+import { type AgentKind, members, type ClusterAgent } from './members.ts'
+import { eventually } from './wait.ts'
+
+export { PORTS }
+
+const run = promisify(execFile)
+/**
+ * A shell script that writes its pid in the namespace to a file, and then replaces itself with
+ * the command.
+ */
+const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
+
+/**
+ * A health check that a server passes even on a busy machine. For tests in which no server
+ * hangs.
+ */
+export const LONG_TIMEOUT_CHECK = { http: '/', timeout: '10s' }
+
+/** The cluster key of the agents of `Tier.open`. */
+export const CLUSTER_KEY = Buffer.alloc(32, 46).toString('base64')
+
+/** An agent whose configuration is a file, as `muster agent --config-file` reads it. */
+export interface TierAgent extends ClusterAgent {
+  readonly tier: Tier
+  readonly directory: string
+  /** The unix socket of the agent's API. */
+  readonly socket: string
+  /** @throws while the agent cannot be reached. A `PermanentError` if it has failed */
+  status(): Promise<AgentStatus>
+}
+
+/** Owns the processes, hosts and files of a test, demo or benchmark. All of them end with the tier. */
+export class Tier implements AsyncDisposable {
+  readonly directory: string
+  readonly ports: Ports
+  /** The newest agent of each name that `launch` has started. */
+  readonly agents = new Map<string, ClusterAgent>()
+  /** Flags that `launch` gives to each agent. */
+  flags: readonly string[] = []
+  /** The cluster key of the next agents, unless they name their own. Undefined: they have none. */
+  defaultKey: string | undefined
+  /** The Node that runs the next agents. */
+  node = process.execPath
+  /** The `bin/muster` that starts the next agents. */
+  program = MUSTER
+  /** The application of the next servers. */
+  webapp = WEBAPP
+  /** Ends with the tier, after its hosts. */
+  readonly scope = new Scope()
+  readonly #hosts: TierHosts
+  readonly #processes: TestProcess[] = []
+  /** The newest process of each name that `run` has started. */
+  readonly #named = new Map<string, { readonly process: TestProcess; readonly host: number }>()
+
+  /** @param hosts end with the tier */
+  constructor(hosts: TierHosts, ports = PORTS, directory = mkdtempSync(join(tmpdir(), 'tier-'))) {
+    this.#hosts = hosts
+    this.ports = ports
+    this.directory = directory
+  }
+
+  /**
+   * Opens a tier for a test. Its agents have a cluster key. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
+   * @param hosts end with the tier. Default: loopback addresses
+   */
+  static async open(hosts?: TierHosts): Promise<Tier> {
+    const tier = new Tier(hosts ?? (await openLoopback()))
+    tier.webapp = PLAIN_WEBAPP
+    tier.defaultKey = CLUSTER_KEY
+    return tier
+  }
+
+  /**
+   * Opens a tier for agents without services, whose processes the test signals directly.
+   * @param flags for each agent
+   */
+  static ofAgents(...flags: string[]): Tier {
+    const tier = new Tier(bareLoopback())
+    tier.flags = flags
+    return tier
+  }
+
+  ip(host: number): string {
+    return this.#hosts.ip(host)
+  }
+
+  gossip(host: number): string {
+    return `${this.ip(host)}:${this.ports.gossip}`
+  }
+
+  get site(): string {
+    return `http://${this.#hosts.siteIp}:${this.ports.site}/`
+  }
+
+  /**
+   * Starts any program on a host.
+   * @param log a file to append its output to
+   */
+  spawn(
+    command: readonly string[],
+    env: Readonly<Record<string, string>> = {},
+    host = 1,
+    log?: string,
+  ): TestProcess {
+    const entered = [...this.#hosts.enter(host), ...command]
+    const started = new TestProcess(entered, { ...this.#hosts.env, ...env }, log)
+    this.#processes.push(started)
+    return started
+  }
+
+  /** Does what `spawn` does, and gives the process a name by which `signal` finds it. */
+  run(
+    name: string,
+    command: readonly string[],
+    env: Record<string, string> = {},
+    host = 1,
+    log?: string,
+  ): TestProcess {
+    rmSync(this.#pidFile(name), { force: true })
+    const started = this.spawn(['sh', '-c', WITH_PID, this.#pidFile(name), ...command], env, host, log)
+    this.#named.set(name, { process: started, host })
+    return started
+  }
+
+  /** @throws PermanentError if the newest process of this name has failed */
+  assertNotFailed(name: string): void {
+    this.#named.get(name)?.process.assertNotFailed(name)
+  }
+
+  /** Runs a command to its end. @returns its output. @throws when it fails */
+  async exec(...command: string[]): Promise<string> {
+    const started = this.run(`command-${this.#processes.length}`, command)
+    const exitCode = await started.exited
+    if (exitCode !== 0)
+      throw new Error(`${command.join(' ')}: exit code ${exitCode}\n${started.output}`)
+    return started.output.trim()
+  }
+
+  /**
+   * Runs a command of `muster` for an agent, as its operator would. @returns its output. @throws
+   * when it fails
+   */
+  ask(agent: TierAgent, ...args: string[]): Promise<string> {
+    return this.exec(process.execPath, MUSTER, ...args, '--socket', agent.socket)
+  }
+
+  /** Sends a signal to a process that `run` has started, or to a pid of the host's namespace. */
+  async signal(
+    target: string | number,
+    signal: string,
+    host = this.#named.get(String(target))?.host ?? 1,
+  ): Promise<void> {
+    const pid =
+      typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
+    const [command, ...argv] = [...this.#hosts.enter(host), 'kill', '-s', signal, String(pid)]
+    await run(command as string, argv)
+  }
+
+  /** Starts the sample web application on a host, without an agent. */
+  web(name: string, host: number): TestProcess {
+    return this.run(`${name}-web`, [process.execPath, this.webapp], this.webEnv(name, host), host)
+  }
+
+  /**
+   * Starts an agent that has only flags and no file, and does not wait for it.
+   * @param given for Serf, `withRetryJoin` replaces `-join=…`
+   */
+  launch(
+    kind: AgentKind,
+    name: string,
+    host: number,
+    given: readonly string[] = [],
+    env: Record<string, string> = {},
+  ): ClusterAgent {
+    const [address, rpc] = [this.gossip(host), `${this.ip(host)}:${this.ports.rpc}`]
+    const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
+    const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
+    const flags = [...this.flags, ...(kind === 'serf' ? withRetryJoin(given) : given)]
+    const hasKey = flags.some(flag => /^--?(encrypt|keyring-file)\b/.test(flag))
+    if (this.defaultKey !== undefined && !hasKey) own.push(`-encrypt=${this.defaultKey}`)
+    const files = join(this.directory, `${name}.${host}`)
+    const places = { MUSTER_STATE_DIR: `${files}/s`, MUSTER_RUN_DIR: `${files}/r` }
+    const started = this.run(name, [...program, ...own, ...flags], { ...places, ...env }, host)
+    const agent = { kind, name, rpc, address, process: started }
+    this.agents.set(name, agent)
+    return agent
+  }
+
+  /** Launches an agent on a loopback address, and waits until it answers by RPC. */
+  async start(
+    kind: AgentKind,
+    name: string,
+    host: number,
+    given: readonly string[] = [],
+  ): Promise<ClusterAgent> {
+    const agent = this.launch(kind, name, host, given)
+    await eventually(
+      () => members(agent).finally(() => this.assertNotFailed(name)),
+      rows => rows.length > 0,
+    )
+    return agent
+  }
+
+  /** Launches a real `serf agent` on any kind of host, and waits until it says that it runs. */
+  async serf(
+    name: string,
+    host: number,
+    flags: readonly string[],
+    env: Record<string, string> = {},
+  ): Promise<ClusterAgent> {
+    const agent = this.launch('serf', name, host, flags, env)
+    await agent.process.untilOutput('Serf agent running!')
+    return agent
+  }
+
+  /**
+   * Flags that make a Serf agent join host 1. In the quick profile host 1 has one second to
+   * answer. With `-join`, a late response would end the agent.
+   */
+  joinQuickly(): string[] {
+    return ['-profile=local', `-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
+  }
+
+  /** Starts `muster agent` on a host. Its directories stay from one start to the next. */
+  muster(
+    name: string,
+    host: number,
+    config: MusterConfig,
+    env: Record<string, string> = {},
+  ): TierAgent {
+    const directory = join(this.directory, name)
+    mkdirSync(directory, { recursive: true })
+    const hasKey = 'keyring' in (config.cluster ?? {})
+    const whole = {
+      ...config,
+      node: { name, ...config.node },
+      cluster: {
+        bind: this.gossip(host),
+        encrypt: hasKey ? undefined : this.defaultKey,
+        ...config.cluster,
+      },
+      state_dir: config.state_dir ?? join(directory, 's'),
+      run_dir: join(directory, 'r'),
+      api: { socket: join(directory, 'a.sock'), ...config.api },
+    }
+    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(whole, undefined, 2)) // JSON is YAML
+    return this.startAgain(name, host, env)
+  }
+
+  /** Starts `muster agent` again with the configuration file that it has. */
+  startAgain(name: string, host: number, env: Record<string, string> = {}): TierAgent {
+    const directory = join(this.directory, name)
+    const socket = join(directory, 'a.sock')
+    const command = [this.node, this.program, 'agent', '--config-file', join(directory, 'muster.yaml')]
+    return {
+      kind: 'muster',
+      tier: this,
+      name,
+      rpc: `${this.ip(host)}:${this.ports.rpc}`,
+      address: this.gossip(host),
+      directory,
+      socket,
+      process: this.run(name, command, env, host),
+      status: () =>
+        apiRequest(socket, 'GET /v1/status').catch((failure: unknown) => {
+          this.assertNotFailed(name)
+          throw failure
+        }),
+    }
+  }
+
+  /** Starts the balancer `lb` on host 1, with pool `web`. @param check of the pool */
+  balancer(
+    cluster: object = {},
+    more: MusterConfig = {},
+    check: object = { http: '/' },
+    settings: object = {},
+  ): TierAgent {
+    const [site, stats] = [
+      `${this.#hosts.siteIp}:${this.ports.site}`,
+      `${this.ip(1)}:${this.ports.stats}`,
+    ]
+    return this.muster('lb', 1, {
+      node: { tags: { role: 'balancer' } },
+      cluster,
+      balancer: {
+        stats,
+        frontends: { http: { bind: site, pool: 'web' } },
+        pools: { web: { check } },
+        ...settings,
+      },
+      ...more,
+    })
+  }
+
+  /** Starts a server: an agent that joins host 1 and runs the sample application. */
+  backend(name: string, host: number, more: MusterConfig & { restart?: object } = {}): TierAgent {
+    const { restart = {}, ...config } = more
+    const cluster = { join: [this.gossip(1)], ...config.cluster }
+    return this.muster(name, host, { ...config, cluster, services: this.services(name, host, restart) })
+  }
+
+  /** The section `services` for the sample application in pool `web`. */
+  services(name: string, host: number, restart: object = {}): object {
+    const command = [process.execPath, this.webapp]
+    const env = this.webEnv(name, host)
+    return { web: { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' }, restart } }
+  }
+
+  /**
+   * The ids of all POSTs that the sample applications have executed, once for each execution.
+   */
+  executed(): string[] {
+    return readdirSync(this.directory)
+      .filter(name => name.endsWith('.ledger'))
+      .flatMap(name => linesOf(join(this.directory, name)))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.#processes.map(started => started.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
+    await this.#hosts[Symbol.asyncDispose]()
+    await this.scope[Symbol.asyncDispose]()
+    rmSync(this.directory, { recursive: true, force: true })
+  }
+
+  #pidFile(name: string): string {
+    return join(this.directory, `${encodeURIComponent(name)}.pid`)
+  }
+
+  protected webEnv(name: string, host: number): Record<string, string> {
+    const ip = this.ip(host)
+    const ledger = join(this.directory, `${name}.ledger`)
+    const names = { SERVER_IP: ip, SERVER_NAME: name, SERVER_TAG: 'test', SERVER_LEDGER: ledger }
+    return { PORT: String(this.ports.web), HOST: ip, ...names }
+  }
+}
+
+/**
+ * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first response is
+ * late. In the quick profile the limit is one second, and a busy machine needs longer.
+ */
+function withRetryJoin(flags: readonly string[]): string[] {
+  return flags.flatMap(flag =>
+    flag.startsWith('-join=') ? [flag.replace('-join=', '-retry-join='), '-retry-interval=1s'] : [flag],
+  )
+}
+
+/** The sections of a muster.yaml. */
+export interface MusterConfig {
+  readonly node?: object
+  readonly cluster?: object
+  readonly balancer?: object
+  readonly services?: object
+  readonly services_dir?: string
+  readonly state_dir?: string
+  readonly firewall?: object
+  readonly docker?: object
+  readonly log?: object
+  readonly providers?: object
+  readonly acme?: object
+  readonly api?: object
+  readonly dashboard?: object
+  readonly notify?: string
+  readonly event_handlers?: readonly string[]
+  readonly stop_timeout?: string
+}
+
+/** The servers of pool `web` in the balancer's status. */
+export async function poolOf(balancer: TierAgent): Promise<readonly ServerReport[]> {
+  const { balancer: report } = await balancer.status()
+  return report?.pools.find(pool => pool.name === 'web')?.servers ?? []
+}
+
+/** The names of the servers in pool `web` that take requests, sorted. */
+export async function readyIn(balancer: TierAgent): Promise<string[]> {
+  const servers = await poolOf(balancer)
+  return servers
+    .filter(server => server.state === 'ready' || server.state === 'up')
+    .map(server => server.name)
+    .sort()
+}
+
+/** Waits until exactly these servers take requests. @param names sorted */
+export async function untilReady(balancer: TierAgent, names: readonly string[]): Promise<void> {
+  const wait = eventually(
+    () => readyIn(balancer),
+    ready => {
+      for (const name of names) if (!ready.includes(name)) balancer.tier.assertNotFailed(name)
+      return ready.join() === names.join()
+    },
+  )
+  await wait.catch(async (failure: Error) => {
+    const pool = JSON.stringify(await poolOf(balancer).catch(() => 'unknown'))
+    throw new Error(`${failure.message}\nthe pool: ${pool}\n${balancer.process.output.slice(-8_000)}`)
+  })
+}
+
+/** Sends GETs and POSTs to the site, 50 a second unless `config` says otherwise. */
+export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): Load {
+  const usual = { url: tier.site, serverHeader: 'x-backend-name', echo: true }
+  const rate = config.rates === undefined ? { ratePerSecond: 50 } : {}
+  return startLoad({ ...usual, ...rate, ...config }, { clock: systemClock, random: systemRandom })
+}
+
+/**
+ * Ends the load and compares it with the ledgers of the servers. It prints the first failures,
+ * so that a failed run says what users saw.
+ */
+export async function verdictOn(tier: Tier, load: Load): Promise<LoadStats> {
+  await load.stop()
+  load.reconcile(tier.executed())
+  const verdict = load.stats()
+  const failures = verdict.failures.filter(({ countedAs }) => countedAs === 'lost')
+  if (failures.length > 0) console.error('lost:', failures.slice(0, 5), '…', failures.at(-1))
+  return verdict
+}
+
+/**
+ * Sends one GET on a new connection. @returns the name of the server that answered, or the
+ * status if it was not 200
+ */
+export async function ask(url: string): Promise<string> {
+  const { status, headers } = await get(url)
+  const name = headers['x-backend-name']
+  return status === 200 && typeof name === 'string' ? name : `status ${status}`
+}
+
+/** The names of all servers that answer several requests in a row, sorted. */
+export async function askMany(url: string, times = 12): Promise<string[]> {
+  const names = new Set<string>()
+  for (let i = 0; i < times; i++) names.add(await ask(url))
+  return [...names].sort()
+}
+
+/** The lines of a file. Empty while the file does not exist. */
+export function linesOf(path: string): string[] {
+  if (!existsSync(path)) return []
+  return readFileSync(path, 'utf8').split('\n').filter(Boolean)
+}
+
+/** A classic template for port 8080 of host 1. @param more one more line of the backend */
+export function siteTemplate(tier: Tier, more = ''): string {
+  const servers = '{{#each addresses}}  server {{host}} {{ip}}:3000 check\n{{/each}}\n'
+  return classicTemplate({ bind: `${tier.ip(1)}:8080`, backends: `backend web\n  ${more}\n${servers}` })
+}
+
+/** Returns the sentences of the alerts in a status, also of the pending ones. */
+export function sentencesIn({ alerts = [] }: AgentStatus): string[] {
+  return alerts.map(alertText)
+}

@@ -1,0 +1,216 @@
+/**
+ * The site of the status check: the balancers lb-1 and lb-2, each with its own address and its own load.
+ * Pool `web` has three servers and the backup server `fallback`. The small pool `blog` runs on web-1.
+ */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { apiRequest, type SummaryResponse } from '../../../src/cluster/api/index.ts'
+import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
+import { AddressTier } from '../../harness/address-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { linesOf } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
+import { type Load, startLoad } from '../../../src/load/index.ts'
+import { BACKUP, type Message, type Request, type Span } from './compare.ts'
+
+export type AppFault = '' | 'errors' | 'hangs' | 'is-sick'
+
+const APP = join(import.meta.dirname, 'app.mjs')
+const SERVER_HOSTS = [11, 12, 13]
+const BACKUP_HOST = 14
+/** The port of each pool's frontend and servers, and its requests a second on each balancer. */
+const POOLS = {
+  web: { frontend: 8080, port: 3000, rate: 15 },
+  blog: { frontend: 8081, port: 3001, rate: 1 },
+}
+const CLIENT_TIMEOUT_MS = 4_000
+const ASK_MS_MAX = 2_000
+const RECOVERY_MS_MAX = 120_000
+
+export class Site implements AsyncDisposable {
+  readonly tier: AddressTier
+  /** The ledger of the loads. */
+  readonly requests: Request[] = []
+  /** The times in which the agent of a balancer did not run. */
+  readonly gaps: (Span & { readonly balancer: string })[] = []
+  readonly blackouts: (Span & { readonly balancer: string })[] = []
+  readonly #loads: { readonly pool: string; readonly load: Load }[] = []
+
+  private constructor(tier: AddressTier) {
+    this.tier = tier
+  }
+
+  static async open(): Promise<Site> {
+    const site = new Site(await AddressTier.lay({ servers: 4, families: [], settings: settingsOf }))
+    await site.#start().catch(async (failure: unknown) => {
+      await site[Symbol.asyncDispose]()
+      throw failure
+    })
+    return site
+  }
+
+  /** @param app the name of a server, `blog`, or `BACKUP` */
+  setFault(app: string, fault: AppFault): void {
+    writeFileSync(this.#faultFile(app), fault)
+  }
+
+  /** Sends a signal to the applications of a host. */
+  async signalApps({ host }: Machine, signal: string): Promise<void> {
+    const processes = this.tier.machines.processes(host)
+    const pids = processes.list().flatMap(({ argv, pid }) => (argv[1] === APP ? pid : []))
+    await processes.exec('sh', '-c', `kill -s ${signal} ${pids.join(' ')}; true`)
+  }
+
+  /** Kills or freezes the agent of a balancer. @returns a function that brings it back */
+  async stopAgent(balancer: Machine, signal: 'KILL' | 'STOP'): Promise<() => Promise<void>> {
+    await this.tier.kill(balancer, 'agent', signal)
+    const gap = { balancer: balancer.name, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
+    this.gaps.push(gap)
+    return async () => {
+      if (signal === 'STOP') await this.tier.thaw(balancer)
+      else this.startAgent(balancer)
+      gap.untilMs = Date.now()
+      await eventually(
+        () => this.summaryOn(balancer),
+        ({ summary }) => summary !== undefined,
+        100,
+        RECOVERY_MS_MAX,
+      )
+      Object.assign(gap, { responsesMs: Date.now() })
+    }
+  }
+
+  startAgent(machine: Machine): void {
+    machine.agent = this.tier.startAgain(machine.name, machine.host)
+  }
+
+  /** Returns what `muster status` says now. It has no summary if the agent does not answer. */
+  async summaryOn({ agent }: Machine): Promise<SummaryResponse> {
+    const response = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
+    return await response.catch(() => ({ alerts: [] }))
+  }
+
+  /** Returns what `muster history --at` says. */
+  async historyOn({ agent }: Machine, at: number): Promise<SummaryResponse> {
+    const response = await apiRequest(agent.socket, 'GET /v1/history', { at })
+    return 'servers' in response
+      ? { summary: response.summary, alerts: response.alerts ?? [] }
+      : { alerts: [] }
+  }
+
+  /** Lists the messages of `notify`. Both balancers send to one pager, over the network. */
+  messages(): Message[] {
+    return linesOf(join(this.tier.directory, 'told')).map(line => JSON.parse(line) as Message)
+  }
+
+  /** Notes that a balancer cannot count from now on. @returns a function that notes the end */
+  beginBlackout({ name }: Machine): () => void {
+    const blackout = { balancer: name, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
+    this.blackouts.push(blackout)
+    return () => void (blackout.untilMs = Date.now())
+  }
+
+  /** Waits until both balancers have all servers in traffic. */
+  async untilWhole(): Promise<void> {
+    for (const balancer of this.tier.balancers)
+      await eventually(
+        async () => (await balancer.agent.status()).balancer?.pools.flatMap(pool => pool.servers) ?? [],
+        servers => servers.filter(({ state }) => state === 'ready').length === SERVER_HOSTS.length + 1,
+        1_000,
+        RECOVERY_MS_MAX,
+      )
+  }
+
+  /** @param only default: the loads of all pools */
+  async stopLoads(only?: keyof typeof POOLS): Promise<void> {
+    const loads = this.#loads.filter(({ pool }) => pool === (only ?? pool))
+    await Promise.all(loads.map(({ load }) => load.stop()))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const stopped = this.stopLoads()
+    await this.tier[Symbol.asyncDispose]()
+    await stopped
+  }
+
+  async #start(): Promise<void> {
+    const { tier } = this
+    tier.addBalancer()
+    tier.addBalancer()
+    const cluster = { encrypt: tier.clusterKey, join: [tier.gossip(1), tier.gossip(2)] }
+    for (const [index, host] of SERVER_HOSTS.entries()) {
+      const name = `web-${index + 1}`
+      const blog = index === 0 && { blog: this.#service('blog', 'blog', host) }
+      const services = { web: this.#service(name, 'web', host), ...blog }
+      tier.servers.push({ name, host, agent: tier.muster(name, host, { cluster, services }) })
+    }
+    const { command, env } = this.#service(BACKUP, 'web', BACKUP_HOST)
+    tier.run(BACKUP, command, { ...env, PAGER: join(tier.directory, 'told') }, BACKUP_HOST)
+    await this.untilWhole()
+    for (const { name: balancer, host } of tier.balancers)
+      for (const [pool, { frontend, rate }] of Object.entries(POOLS))
+        this.#loads.push({
+          pool,
+          load: this.#load(balancer, pool, `http://${tier.ip(host)}:${frontend}/`, rate),
+        })
+  }
+
+  #load(balancer: string, pool: string, url: string, rate: number): Load {
+    const rates =
+      rate > 1 ? { close: rate * 0.4, 'keep-alive': rate * 0.4, post: rate * 0.2 } : { close: 1 }
+    const config = {
+      url,
+      rates,
+      serverHeader: 'x-backend-name',
+      echo: true,
+      visitors: 50,
+      timeoutMs: CLIENT_TIMEOUT_MS,
+    }
+    return startLoad(config, {
+      clock: systemClock,
+      random: systemRandom,
+      onEnd: (outcome, tookMs) => {
+        const error = outcome.kind === 'bad' ? outcome.error : undefined
+        const times = { sinceMs: Date.now() - tookMs, untilMs: Date.now() }
+        this.requests.push({ balancer, pool, ...times, error, server: outcome.server })
+      },
+    })
+  }
+
+  #service(name: string, pool: keyof typeof POOLS, host: number) {
+    this.setFault(name, '')
+    const { port } = POOLS[pool]
+    const env = {
+      HOST: this.tier.ip(host),
+      PORT: String(port),
+      SERVER_NAME: name,
+      FAULT: this.#faultFile(name),
+    }
+    return { command: [process.execPath, APP], env, pool, port, ready: { http: '/' } }
+  }
+
+  #faultFile(app: string): string {
+    return join(this.tier.directory, `${app}.fault`)
+  }
+}
+
+function settingsOf(tier: AddressTier) {
+  const check = { http: '/', timeout: '2s' }
+  const frontends = Object.entries(POOLS).map(([pool, { frontend }]) => [
+    pool,
+    { bind: `:${frontend}`, pool },
+  ])
+  return {
+    notify: `curl -fsS -m 3 --data-binary @- http://${tier.ip(BACKUP_HOST)}:${POOLS.web.port}/pager`,
+    balancer: {
+      trusted_proxies: [`${tier.ip(1).replace(/\d+$/, '0')}/24`],
+      frontends: Object.fromEntries(
+        frontends.map(([pool, frontend]) => [`${pool as string}-in`, frontend]),
+      ),
+      pools: { web: { check }, blog: { check } },
+      extra: {
+        pools: { web: `server ${BACKUP} ${tier.ip(BACKUP_HOST)}:${POOLS.web.port} backup check` },
+      },
+    },
+  }
+}
