@@ -44,6 +44,7 @@ import {
   limitBlockingVisitors,
   poolVisitorOf,
 } from './blocking-visitors.ts'
+import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
 import { renewShares, type Share, usedShares } from './shares.ts'
@@ -153,8 +154,11 @@ export class HaproxyControl {
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const shown = responses.join('\n')
       const states = backends === undefined ? this.#parseAllStates(shown) : parseServersState(shown)
-      if (withStatistics.size === 0) return { workerPid, servers: states }
+      const weights = await readRealWeights(session, serversWithoutWeight(states))
+      if (withStatistics.size === 0 && weights.size === 0) return { workerPid, servers: states }
       const servers = new Map(states)
+      for (const [key, weight] of weights)
+        servers.set(key, { ...(states.get(key) as ObservedServer), weight })
       const more = showStatisticsOf(withStatistics, shown)
       for (const response of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, response)
@@ -498,4 +502,10 @@ async function workerOf(session: RuntimeSession) {
   if (workerPid === undefined)
     throw new RuntimeSocketError("HAProxy's response to `show info` has no pid")
   return { workerPid, version: /^Version: (\S+)/m.exec(info)?.[1] }
+}
+
+function serversWithoutWeight(servers: ReadonlyMap<string, ObservedServer>): string[] {
+  const keys: string[] = []
+  for (const [key, { weight }] of servers) if (weight === 0) keys.push(key)
+  return keys
 }

@@ -27,6 +27,7 @@ import {
 } from '../runtime/remaining-requests.ts'
 import { numberIn, parseServersState } from '../runtime/commands.ts'
 import type { FileLimit } from '../plan/layout.ts'
+import { readRealWeights } from './real-weights.ts'
 import type { QueryServingPools } from './request-queue.ts'
 import { type LimitedVisitor, limitedVisitors } from './blocking-visitors.ts'
 import { showProcesses } from './haproxy-process.ts'
@@ -45,12 +46,16 @@ export function serverStatistics(
   endpointsOf: EndpointsOf,
   isFreeSlot: (server: string) => boolean,
 ): Promise<ServerStatistics[]> {
-  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session =>
-    parseStatistics(withoutFreeSlots(await session.command(SHOW_STATISTICS), isFreeSlot)).map(row => {
-      const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
-      return address === undefined ? row : { ...row, address }
-    }),
-  )
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
+    const rows = parseStatistics(withoutFreeSlots(await session.command(SHOW_STATISTICS), isFreeSlot))
+    const keyOf = (row: ServerStatistics) => `${row.backend}/${row.server}`
+    const weights = await readRealWeights(session, rows.filter(row => row.weight === 0).map(keyOf))
+    return rows.map(row => ({
+      ...row,
+      address: endpointsOf(keyOf(row))?.[0] ?? row.address,
+      weight: weights.get(keyOf(row)) ?? row.weight,
+    }))
+  })
 }
 
 /**

@@ -385,8 +385,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * Lines that limit how often a request is sent: for methods that may be retried, and for all
      * others.
      */
-    watchLines: watchLines(attempts),
-    watchLinesUnsafe: watchLines(unsafeAttempts),
+    watchLines: watchLines(name, attempts),
+    watchLinesUnsafe: watchLines(name, unsafeAttempts),
     /** True if `watchLinesUnsafe` also watch the first attempt of a request. */
     isUnsafeWatched: unsafeAttempts === 0,
     h2: pool.protocol === 'h2',

@@ -1,4 +1,5 @@
 import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/config.ts'
+import { AVOID_HOST_LUA, RESTORE_LINES, smallPoolRules } from './avoid-host.ts'
 import { TURN_LUA } from './turns.ts'
 
 /** Returns the lines of the section `global` that load Muster's Lua script. */
@@ -24,7 +25,7 @@ const IS_WHOLE = '{ var(txn.muster_whole) -m found }'
  * because it also counts failed connections. So these lines use `tcp-response` rules, which run only for
  * attempts that have reached a server.
  */
-export function watchLines(retriesMax: number): string[] {
+export function watchLines(pool: string, retriesMax: number): string[] {
   const forEachAttempt = [
     'tcp-response inspect-delay 24d', // no limit of its own: `timeout server` ends the wait
     'tcp-response content accept if { srv_name muster_queue }',
@@ -39,11 +40,15 @@ export function watchLines(retriesMax: number): string[] {
       `tcp-response content accept if ${IS_WHOLE} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]
+  const smallPool = smallPoolRules(pool)
   return [
     'http-request set-var(txn.muster_url) url32',
+    smallPool.line,
+    ...RESTORE_LINES,
     ...forEachAttempt,
+    'tcp-response content set-var(txn.muster_first_host,ifnotset) bc_dst',
     'tcp-response content set-var(txn.muster_sent) var(txn.muster_sent,0),add(1),unset-var(txn.muster_since)',
-    `${watch} if { var(txn.muster_sent) -m int gt ${retriesMax} } || { var(proc.muster_suspects) -m found }`,
+    `${watch} if { var(txn.muster_sent) -m int gt ${retriesMax} } || { var(proc.muster_suspects) -m found } || ${smallPool.condition}`,
   ]
 }
 
@@ -101,7 +106,7 @@ export function isLuaNoise(line: string): boolean {
 }
 
 /**
- * Muster's Lua script for HAProxy. Its three actions and one converter do what HAProxy's own rules cannot do
+ * Muster's Lua script for HAProxy. Its actions and converters do what HAProxy's own rules cannot do
  * (docs/decisions/0022). A small request that is answered at its first attempt runs none of them, so
  * HAProxy's threads do not wait for Lua's one lock.
  */
@@ -146,6 +151,13 @@ local function give_up(txn, url)
   return answer(txn, 502)
 end
 
+${AVOID_HOST_LUA}
+
+-- HAProxy doesn't count the servers of an avoided host.
+local function is_last_server(txn, ip)
+  return txn.f:nbsrv(txn.f:be_name()) <= 1 and not avoided_hosts[host_key(txn, ip)]
+end
+
 -- Waits for the server's response. If the server closes the connection instead, and the request may
 -- not be retried, answers 502. HAProxy itself would retry the request, or close the client's
 -- connection, which makes a browser retry it. A plain \`return\` leaves the request to HAProxy.
@@ -163,9 +175,10 @@ local function watch(txn, retries_max)
   end
   if status then return url and clear_suspect(txn, url) end
   local may_excuse = url and not may_retry and not txn:get_var('txn.muster_excused')
+  local host = txn.f:bc_dst()
   -- Version 2.8 shows a reset in no way, and closes the client's connection if Lua yields after one.
   -- But only the last server of a pool gets the retry of its own request. So that attempt does not count, once.
-  if may_excuse and not is_suspect and txn.f:nbsrv(txn.f:be_name()) <= 1 and core.get_info().Version:find('^2%.[7-9]') then
+  if may_excuse and not is_suspect and is_last_server(txn, host) and core.get_info().Version:find('^2%.[7-9]') then
     txn:set_var('txn.muster_excused', 1)
     return
   end
@@ -197,10 +210,15 @@ local function watch(txn, retries_max)
     -- This looks like HAProxy's timeout. But the server may have died, and then HAProxy would close the client's connection.
     return (is_upload or retries_max == 0) and answer(txn, 504)
   end
-  if may_retry then return end
+  if may_retry then
+    avoid_host(txn, host)
+    return
+  end
   if may_excuse then
-    -- A dying process resets the connections that it has not read. Such an attempt does not count, once.
+    -- One attempt does not count if a dying process reset it unread, or if it died on the same host as the first attempt.
     txn:set_var('txn.muster_excused', 1)
+    local is_same_host = host == txn:get_var('txn.muster_first_host') and not txn:get_var('txn.muster_has_avoided')
+    if (has_error or is_same_host and not is_suspect) and avoid_host(txn, host) then return end
     if has_error then return end
     -- Version 2.6 has no code for a reset. It refuses to yield after one, and retries the request.
     if core.get_info().Version:find('^2%.6') then

@@ -1,0 +1,203 @@
+/** A GET whose server dies is retried on another host, because the rest of that host may be dying too (docs/decisions/0022). */
+// @module-tag system
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterEach, expect, test } from 'vitest'
+import { until } from '../../../test/harness/wait.ts'
+import { endAll, endings, freshPort, get } from '../../../test/support/drivers/haproxy-rig.ts'
+import { curl, siteWith, STATUS, temporaryDirectory } from '../../../test/support/drivers/site.ts'
+import { socketPaths } from './config/config.ts'
+
+afterEach(endAll)
+
+/** Prints a dot for each GET of `/`, and answers it when a line arrives on stdin. Other paths fail in various ways. */
+const APPLICATION = `
+  const held = []
+  require('http').createServer(({ url, socket }, response) => {
+    if (url.startsWith('/crash')) process.kill(process.pid, 'SIGKILL')
+    else if (url.startsWith('/close')) socket.destroy()
+    else if (url === '/junk') socket.write('HTTP/1.1 200 OK\\r\\nno colon\\r\\n\\r\\n')
+    else if (url === '/ping') response.end('pong')
+    else if (url === '/') held.push(response), process.stdout.write('.')
+  }).listen(process.argv[2], process.argv[1], () => console.log())
+  process.stdin.on('data', () => held.splice(0).forEach(response => response.end()))`
+
+test.each([
+  { replicas: [3, 3], balance: 'leastconn' },
+  { replicas: [2, 1], balance: 'leastconn' },
+  { replicas: [6, 1], balance: 'roundrobin' },
+  { replicas: [3, 3], balance: 'source' },
+])(
+  'a host whose replicas die one after another loses no GET: $replicas, $balance',
+  async ({ replicas, balance }) => {
+    const { site, hosts, all } = await siteOn(replicas, { balance })
+    const responses = sendGets(site.port, 60)
+    for (const replica of hosts[0] ?? []) {
+      // Each kill waits until the retries have arrived, so a retry on the same host is always hit.
+      await until(() => responses.settled + sum(all.map(({ open }) => open)) === 60)
+      await replica.kill()
+    }
+    expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
+  },
+)
+
+test('a retry that has to wait for a free connection is not taken by the dying host', async () => {
+  const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 4 }, frozenClock())
+  const [first, second] = hosts[0] as [Replica, Replica]
+  const responses = sendGets(site.port, 12)
+  await until(() => all.every(({ open }) => open === 4))
+  await first.kill()
+  await until(() => stat('qcur', 'BACKEND').join() === '4')
+  second.answer()
+  await until(() => responses.settled === 4)
+  await second.kill()
+  expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
+})
+
+test('if the other host stays full, the retry goes to the same host after all', async () => {
+  const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 })
+  const [first, second] = hosts[0] as [Replica, Replica]
+  const responses = sendGets(site.port, 3)
+  await until(() => all.every(({ open }) => open === 1))
+  await first.kill()
+  await until(() => stat('qcur', 'BACKEND').join() === '1')
+  second.answer()
+  await until(() => second.open === 1)
+  expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
+})
+
+test('the agent does not report the weights of an avoided host as a foreign change', async () => {
+  const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
+  const responses = sendGets(site.port, 3)
+  await until(() => all.every(({ open }) => open === 1))
+  await hosts[0]?.[0]?.kill()
+  await until(() => stat('weight').slice(0, 3).join() === '0,0,1')
+  const servers = all.map(({ server }, index) => ({ ...server, weight: index === 2 ? 2 : 1 }))
+  site.balancer.setServers(servers)
+  await until(() => stat('weight')[2] === '2')
+  expect(stat('weight').slice(0, 3)).toEqual(['0', '0', '2'])
+  expect(site.balancer.status().drifts).toEqual([])
+  expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
+  expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '2'])
+})
+
+test('requests that fail on living servers leave no host out of rotation', async () => {
+  const { site, stat } = await siteOn([2, 2], { timeouts: { server: '1s' } }, frozenClock())
+  const statuses = ['/close', '/junk', '/slow'].map(path => curl(...STATUS, `${site.http}${path}`))
+  expect(await Promise.all(statuses)).toEqual(['502 ', '502 ', '504 '])
+  await curl('--max-time', '0.2', `${site.http}/abandoned`)
+  await until(() => site.requests().length === 4)
+  expect(stat('weight').slice(0, 4)).toEqual(['1', '1', '1', '1'])
+})
+
+test.each([
+  { replicas: [3], crashesMax: 2 },
+  { replicas: [6], crashesMax: 2 },
+  { replicas: [2, 1], crashesMax: 2 },
+  { replicas: [1, 2], crashesMax: 2 },
+  { replicas: [2, 2], crashesMax: 3 },
+  { replicas: [6, 1], crashesMax: 3 },
+  { replicas: [3, 3], crashesMax: 3 },
+])(
+  'a GET that crashes the application takes down at most $crashesMax servers of $replicas, and one more if it is sent again',
+  async ({ replicas, crashesMax }) => {
+    const { site, all } = await siteOn(replicas)
+    const ping = ({ server }: Replica) => curl(`http://${server.ip}:${server.port}/ping`)
+    const crashAndCount = async () => {
+      expect(await curl(...STATUS, `${site.http}/crash`)).toBe('502 ')
+      const answers = await Promise.all(all.map(ping))
+      return answers.filter(answer => answer !== 'pong').length
+    }
+    const crashes = await crashAndCount()
+    expect(crashes).toBeLessThanOrEqual(crashesMax)
+    expect(await crashAndCount()).toBe(crashes + 1)
+  },
+)
+
+type Replica = Awaited<ReturnType<typeof startReplica>>
+
+/** @param replicas the number of replicas on each host */
+async function siteOn(replicas: readonly number[], pool: object = {}, global: string[] = []) {
+  const hosts = await Promise.all(
+    replicas.map((length, host) =>
+      Promise.all(Array.from({ length }, (_, index) => startReplica(host + 2, index))),
+    ),
+  )
+  const all = hosts.flat()
+  const web = { outliers: false, timeouts: { server: '2m', queue: '2m' }, ...pool }
+  const servers = all.map(({ server }) => server)
+  const site = await siteWith(servers, { pools: { web }, extra: { global } })
+  /** Reads a column of HAProxy's statistics for the slots of the pool, or for its row `BACKEND`. */
+  const stat = (column: string, rowName = 'slot') => {
+    const socket = socketPaths(site.config).admin
+    const csv = execFileSync('socat', ['-t', '60', '-', socket], { input: 'show stat\n' })
+    const [head = [], ...rows] = String(csv)
+      .split('\n')
+      .map(line => line.split(','))
+    return rows
+      .filter(([backend, name]) => backend === 'web' && name?.startsWith(rowName))
+      .map(row => row[head.indexOf(column)])
+  }
+  return { site, hosts, all, stat }
+}
+
+async function startReplica(host: number, index: number) {
+  const ip = `127.0.21.${host}`
+  const port = freshPort()
+  const child = spawn(process.execPath, ['-e', APPLICATION, ip, String(port)])
+  const exited = once(child, 'exit')
+  endings.push(async () => child.kill('SIGKILL'))
+  await once(child.stdout, 'data')
+  const name = `web-${host}-${index}`
+  const server = { pool: 'web', name, host: `web-${host}`, ip, port, weight: 1 }
+  const replica = {
+    server: { ...server, state: 'ready', liveness: 'alive' } as const,
+    /** The number of GETs that the replica holds. */
+    open: 0,
+    answer() {
+      if (replica.open > 0) child.stdin.write('\n')
+      replica.open = 0
+    },
+    async kill() {
+      child.kill('SIGKILL')
+      await exited
+      replica.open = 0
+    },
+  }
+  child.stdout.on('data', (dots: Buffer) => (replica.open += dots.length))
+  return replica
+}
+
+/** Sends each GET from its own address, so that no limit for a single client applies. */
+function sendGets(port: number, count: number) {
+  const responses = {
+    settled: 0,
+    statuses: Array.from({ length: count }, async (_, index): Promise<number> => {
+      const { status } = await get(port, 'GET', `127.0.8.${index + 1}`)
+      responses.settled++
+      return status
+    }),
+  }
+  return responses
+}
+
+async function statusesAfterAnswering(all: readonly Replica[], responses: ReturnType<typeof sendGets>) {
+  await until(() => {
+    for (const replica of all) replica.answer()
+    return responses.settled === responses.statuses.length
+  })
+  return new Set(await Promise.all(responses.statuses))
+}
+
+/** Stops Lua's clock, so that the time limit for avoiding a host can't expire on a busy machine. */
+function frozenClock(): string[] {
+  const script = join(temporaryDirectory(), 'frozen.lua')
+  writeFileSync(script, 'core.now = function() return { sec = 1, usec = 0 } end')
+  return [`lua-load ${script}`]
+}
+
+function sum(numbers: readonly number[]): number {
+  return numbers.reduce((total, number) => total + number, 0)
+}
