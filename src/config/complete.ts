@@ -13,6 +13,8 @@ import type { NodeSettings } from '../cluster/node/schema.ts'
 export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   /** The path of HAProxy's configuration file. */
   readonly config: string
+  /** The keys of each setting that the operator has written, so that those which the template ignores can be reported. */
+  readonly writtenSettings?: readonly (readonly string[])[]
 }
 
 /** The settings, completed with this host's names, addresses, keys and tags. */

@@ -127,6 +127,10 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const mainService = command.length === 0 ? undefined : COMMAND_SERVICE
   return freezeDeep({
     ...config,
+    balancer: config.balancer && {
+      ...config.balancer,
+      writtenSettings: pathsIn(isRecord(operators) ? operators['balancer'] : undefined),
+    },
     services: config.services.map(spec => ({
       ...spec,
       ...applications.get(spec.replicaOf ?? spec.name),
@@ -202,6 +206,12 @@ function withoutServices(source: SettingsSource, names: readonly string[]): Sett
   if (names.length === 0 || !isRecord(services)) return source
   const others = Object.entries(services).filter(([name]) => !names.includes(name))
   return { ...source, value: { ...(source.value as object), services: Object.fromEntries(others) } }
+}
+
+/** Returns the keys that lead to each value. A list is one value, and a key without a value is left out. */
+function pathsIn(value: unknown): string[][] {
+  if (!isRecord(value)) return value == null ? [] : [[]]
+  return Object.entries(value).flatMap(([key, inner]) => pathsIn(inner).map(path => [key, ...path]))
 }
 
 /** Keeps only the settings that the user has written. */

@@ -3,7 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { preview } from '../../../test/support/preview.ts'
-import { haproxySpec } from '../../balancer/haproxy/index.ts'
+import { BUILT_IN_TEMPLATES, haproxySpec } from '../../balancer/haproxy/index.ts'
+import { loadTemplate } from '../../balancer/haproxy/load-template.ts'
 import { silentLog } from '../../base/tools/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { loadConfig } from '../../config/index.ts'
@@ -153,12 +154,120 @@ test("each setting of `balancer` changes HAProxy's configuration or command, or 
   const ineffective: string[] = []
   for (const [key, { set, beside = {} }] of Object.entries(SAMPLES)) {
     const without = merged(BASE, beside)
-    const path = key.split('.').map((part, at, all) => (part === '<name>' ? nameIn(all[at - 1]) : part))
+    const path = pathOf(key)
     const before = await outcome(without)
     expect(before).not.toMatch(/^refused/)
     if (before === (await outcome(withSet(without, path, set)))) ineffective.push(key)
   }
   expect(ineffective).toEqual([])
+})
+
+/** The settings of `SAMPLES` that have an effect with any template. */
+const WITH_ANY_TEMPLATE = [
+  'template',
+  'haproxy',
+  'config',
+  'frontends.<name>.tls.hosts',
+  'pools.<name>.mode',
+  'pools.<name>.port',
+  'pools.<name>.check.timeout',
+  'plain_pool',
+  'data',
+]
+
+test('each setting that a template ignores is reported or refused, and none with a copy of the built-in template', {
+  tags: 'system',
+}, async () => {
+  const silent: string[] = []
+  for (const own of [BUILT_IN_TEMPLATES.slots, FIXED]) {
+    for (const [key, { set, beside = {} }] of Object.entries(SAMPLES)) {
+      const path = pathOf(key)
+      const unused = await unusedIn(withSet(merged(BASE, beside), path, set), own).catch(
+        (refusal: Error) =>
+          void expect(refusal.message).toMatch(/would have no effect|exclude each other/),
+      )
+      if (unused === undefined) continue
+      if (own !== FIXED) expect(unused).toEqual([])
+      else if (!unused.includes(`balancer.${path.join('.')}`)) silent.push(key)
+    }
+  }
+  expect(silent.sort()).toEqual(WITH_ANY_TEMPLATE.sort())
+})
+
+/** A template that reads no setting. @param lines further lines for its backend */
+function fixedWith(lines: string): string {
+  return `frontend site\n bind :80\nbackend web\n ${lines}\n{{#each addresses}}\n server {{host}} {{ip}} check\n{{/each}}\n`
+}
+const FIXED = fixedWith('balance roundrobin')
+
+const AGENTS_OWN = {
+  allow_servers: '10.0.0.0/8',
+  hold: { requests: 5 },
+  min_servers: 2,
+  outliers: false,
+  scale: { min: 1, max: 3, concurrency: 2, command: 'true' },
+  from: { cluster: true },
+}
+
+test.each<[string, object | null, string, string[]]>([
+  ['a pool without settings', null, '', []],
+  ['settings that the agent implements', AGENTS_OWN, '', []],
+  ['an ignored setting', { sticky: 'cookie' }, '', ['sticky']],
+  ['a setting used as a condition', { sticky: 'cookie' }, '{{#if pool.web.sticky}}cookie S{{/if}}', []],
+  ['a setting used without a condition', { sticky: 'cookie' }, 'cookie {{pool.web.cookieName}}', []],
+  [
+    'a setting that is only used in part',
+    { sticky: { cookie: 'A', key: 'b' } },
+    'cookie {{pool.web.cookieName}}',
+    ['sticky.key'],
+  ],
+  [
+    "a use of another pool's setting",
+    { sticky: 'cookie' },
+    'cookie {{pool.api.cookieName}}',
+    ['sticky'],
+  ],
+  ['an ignored default value', { balance: 'leastconn' }, 'balance roundrobin', ['balance']],
+  ['a used default value', { balance: 'leastconn' }, 'balance {{pool.web.balance}}', []],
+  [
+    'a use on server lines only',
+    { send_proxy: 'v1' },
+    '{{#each pool.web.servers}}server a{{../pool.web.serverOptions}}{{/each}}',
+    [],
+  ],
+  [
+    "a use in another pool's loop",
+    { slow_start: '5s' },
+    '{{#each pool.api.servers}}# {{@root.pool.web.slowStartMs}}{{/each}}',
+    [],
+  ],
+  [
+    'domains that are used as routes',
+    { domains: 'http://a.test' },
+    '{{#each frontends}}{{#each routes}}# {{condition}}{{/each}}{{/each}}',
+    [],
+  ],
+  [
+    'a check that HAProxy does not make',
+    { check: { http: '/up' } },
+    'option httpchk GET /',
+    ['check.http'],
+  ],
+  [
+    'a check that the template has as fixed text',
+    { check: { http: '/up' } },
+    'option httpchk GET /up',
+    [],
+  ],
+  [
+    'a connection limit that the agent sets at run time',
+    { max_connections: 5 },
+    'timeout queue 5s',
+    [],
+  ],
+])('the report of unused settings is right for %s', async (_, web, lines, expected) => {
+  const unused = await unusedIn({ watch: true, pools: { web, api: {} } }, fixedWith(lines))
+  expect(unused).toEqual(expected.map(key => `balancer.pools.web.${key}`))
 })
 
 test("HAProxy's file has the check's host, the cookie and the timeouts of muster.yaml", async () => {
@@ -189,10 +298,8 @@ const MEMBER = {
 
 /** Everything that HAProxy is given: its file with one plain member, and its command. */
 async function outcome(balancer: object): Promise<string> {
-  const file = join(directory, 'muster.yaml') // JSON is YAML
-  writeFileSync(file, JSON.stringify({ cluster: { bind: '10.0.0.9:7946' }, balancer }))
   try {
-    const config = loadConfig({ files: [{ kind: 'file', path: file }] })
+    const config = configWith(balancer)
     const settings = config.balancer
     if (settings === undefined) return 'no balancer'
     const own = balancerConfigOf(config, { settings: settings }, '10.0.0.9')
@@ -207,6 +314,22 @@ async function outcome(balancer: object): Promise<string> {
   }
 }
 
+/** Returns the settings that are reported as unused with this template. @throws TemplateError */
+async function unusedIn(balancer: object, source: string): Promise<readonly string[]> {
+  const config = configWith({ ...balancer, template })
+  const settings = config.balancer as NonNullable<typeof config.balancer>
+  const render = await loadTemplate(
+    balancerConfigOf(config, { settings, template: source }, '10.0.0.9'),
+  )
+  return render.unusedSettings ?? []
+}
+
+function configWith(balancer: object) {
+  const file = join(directory, 'muster.yaml') // JSON is YAML
+  writeFileSync(file, JSON.stringify({ cluster: { bind: '10.0.0.9:7946' }, balancer }))
+  return loadConfig({ files: [{ kind: 'file', path: file }] })
+}
+
 function leaves(path: string, schema: JsonSchema): string[] {
   const found: string[] = []
   for (const form of [schema, ...(schema.anyOf ?? [])]) {
@@ -218,6 +341,10 @@ function leaves(path: string, schema: JsonSchema): string[] {
       found.push(path)
   }
   return [...new Set(found)]
+}
+
+function pathOf(key: string): string[] {
+  return key.split('.').map((part, at, all) => (part === '<name>' ? nameIn(all[at - 1]) : part))
 }
 
 function nameIn(map: string | undefined): string {

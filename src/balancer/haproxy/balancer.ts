@@ -38,6 +38,7 @@ import type { HaproxyProcess } from './drivers/supervised-process.ts'
 import { type OwnRequest, sendOwnRequest } from './drivers/own-request.ts'
 import { loadTemplate } from './load-template.ts'
 import type { CompiledConfig, FileLimit } from './plan/layout.ts'
+import { unusedSettingsText } from './sentences.ts'
 import { ServerFilter } from './server-filter.ts'
 import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
@@ -89,6 +90,7 @@ export class Balancer implements AsyncDisposable {
   readonly #filter: ServerFilter
   readonly #stopProcessReports: (() => void) | undefined
   #startProblem: HaproxyProblem | undefined
+  #unusedWarning: string | undefined
 
   constructor(parts: BalancerParts) {
     this.#parts = parts
@@ -97,6 +99,7 @@ export class Balancer implements AsyncDisposable {
     parts.reconciler.wake = () => this.wake()
     this.#startProblem = parts.startProblem
     this.#stopProcessReports = parts.haproxyProcess.onChange?.(() => this.wake())
+    this.#logUnusedSettings()
   }
 
   /** Sets the wanted servers for the next pass. Invalid ones are refused. */
@@ -180,9 +183,11 @@ export class Balancer implements AsyncDisposable {
    */
   async plan(config?: BalancerConfig): Promise<Preview> {
     const compiled = await this.#compile(config)
-    return this.#passes.betweenPasses(() =>
+    const preview = await this.#passes.betweenPasses(() =>
       this.#parts.reconciler.preview(compiled, this.#passes.isHaproxyDown).catch(throwClearly),
     )
+    const warnings = [preview.warning, unusedWarningOf(compiled)].filter(text => text !== undefined)
+    return { ...preview, warning: warnings.length === 0 ? undefined : warnings.join('; ') }
   }
 
   /**
@@ -201,6 +206,7 @@ export class Balancer implements AsyncDisposable {
     await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
     const receipt = await this.#passes.betweenPasses(() => this.#changeConfig(compiled, order))
     this.#startProblem = undefined
+    this.#logUnusedSettings()
     this.wake()
     return receipt
   }
@@ -234,6 +240,13 @@ export class Balancer implements AsyncDisposable {
     } finally {
       await requestQueue.setPools(queuedPools(reconciler.layout.config))
     }
+  }
+
+  /** Logs the warning only if it has changed, because every change of container labels applies the configuration again. */
+  #logUnusedSettings(): void {
+    const warning = unusedWarningOf(this.#parts.reconciler.layout)
+    if (warning !== undefined && warning !== this.#unusedWarning) this.#parts.log.warn({}, warning)
+    this.#unusedWarning = warning
   }
 
   async #compile(newConfig: BalancerConfig | undefined): Promise<CompiledConfig> {
@@ -431,9 +444,10 @@ export class Balancer implements AsyncDisposable {
       problem: reconciler.problem ?? this.#startProblem ?? passProblem,
       // The search reads the whole file, and few callers need it.
       get missingSettings() {
-        return missingSettings(control.loaded, reconciler.layout.config, server =>
-          hasMember(server, parts),
-        )
+        const { config, render } = reconciler.layout
+        const missing = missingSettings(control.loaded, config, server => hasMember(server, parts))
+        const paths = render.unusedSettings ?? []
+        return paths.length === 0 ? missing : [{ setting: 'unused', paths } as const, ...missing]
       },
       lacksAccessLog: !logsToStdout(control.loaded),
       drifts: reconciler.drift.reports,
@@ -457,6 +471,10 @@ export class Balancer implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop({ keepHaproxy: true })
   }
+}
+
+function unusedWarningOf({ render: { unusedSettings = [] } }: CompiledConfig): string | undefined {
+  return unusedSettings.length === 0 ? undefined : unusedSettingsText(unusedSettings)
 }
 
 /** Finds the pools in which an operator has drained all servers. */

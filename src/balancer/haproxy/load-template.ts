@@ -8,6 +8,7 @@ import { readTemplate } from './drivers/files.ts'
 import type { TemplateData } from './file/data.ts'
 import { withMapEntries } from './file/name-maps.ts'
 import { compileTemplate, exampleData, type Render, requireBindLine } from './file/template.ts'
+import { findUnusedSettings } from './unused-settings.ts'
 
 /** Compiles the built-in template, or the user's. @throws TemplateError */
 export async function loadTemplate(config: BalancerConfig): Promise<Render> {
@@ -22,7 +23,17 @@ async function compile(config: BalancerConfig): Promise<Render> {
   const source = template.source ?? (await readTemplate(template.path))
   const render = await compileTemplate(source, template.path, config)
   assertProtections(render, config, template.path)
-  return requireBindLine(render, template.path)
+  const unusedSettings = await unusedSettingsOf(source, config, render)
+  return Object.assign(requireBindLine(render, template.path), { unusedSettings })
+}
+
+/** The last search. `muster why`, `doctor` and `plan` load the template again, usually without any change. */
+let lastSearch: { readonly key: string; readonly unused: readonly string[] } | undefined
+
+async function unusedSettingsOf(source: string, config: BalancerConfig, render: Render) {
+  const key = JSON.stringify([source, { ...config, template: undefined }])
+  if (lastSearch?.key !== key) lastSearch = { key, unused: await findUnusedSettings(config, render) }
+  return lastSearch.unused
 }
 
 /** A warning would not be enough, because the pool would be open to all. @throws TemplateError */

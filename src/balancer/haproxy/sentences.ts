@@ -120,6 +120,17 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
     say`${setting} is missing: each reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': socketOutOfReach,
   'user haproxy': socketOutOfReach,
+  unused: ({ paths = [] }) => unusedSettingsText(paths),
+}
+
+/** The same warning is in `muster plan`, in the agent's log and in `muster doctor`. */
+export function unusedSettingsText(paths: readonly string[]): string {
+  const [verb, pronoun] = paths.length === 1 ? ['has', 'it'] : ['have', 'them']
+  const names = paths.map(path => say`${path}`).join(', ') // `say` would shorten the list
+  return (
+    `${names} ${verb} no effect, because your HAProxy template does not use ${pronoun}. ` +
+    `Either copy the lines for ${pronoun} from the output of muster template, or remove ${pronoun} from the configuration`
+  )
 }
 
 /** Explains what Muster did about a change that somebody else made in HAProxy. */

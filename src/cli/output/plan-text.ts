@@ -19,6 +19,7 @@ export async function printPlan(plan: PlanReport, { diff }: PlanTextOptions): Pr
 export function printResult(result: ApplyReport, options: OutputOptions): void {
   const { plan, receipt } = result
   if (formatOf(options) === 'json') return printJson(result)
+  if (plan.warning !== undefined) printMessage(`warning: ${printable(plan.warning)}`)
   if (plan.restart.length > 0) printMessage(restartText(plan.restart))
   if (plan.services.length > 0)
     printMessage(printable(`services of this host: ${plan.services.join('; ')}`))

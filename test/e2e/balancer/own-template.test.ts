@@ -23,16 +23,46 @@ listen web
 `
 }
 
-function balancerWith(tier: Tier, template: string): TierAgent {
+function balancerWith(tier: Tier, template: string, web: object = {}): TierAgent {
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, template)
-  return tier.balancer({ profile: 'local' }, { balancer: { template: path, pools: { web: {} } } })
+  return tier.balancer({ profile: 'local' }, { balancer: { template: path, pools: { web } } })
 }
 
 async function endGracefully(tier: Tier, agent: TierAgent): Promise<void> {
   await tier.signal(agent.name, 'TERM')
   expect(await agent.process.exited).toBe(0)
 }
+
+test('a setting that the template ignores is named by plan, the log and doctor until the template uses it', async () => {
+  await using tier = await Tier.open()
+  const template = templateOf(tier, 'maxconn 100', 'check')
+  const lb = balancerWith(tier, template, { sticky: 'cookie', min_servers: 2 })
+  const warning =
+    'balancer.pools.web.sticky has no effect, because your HAProxy template does not use it'
+  const doctor = () => tier.ask(lb, 'doctor').catch((failure: Error) => failure.message)
+  await eventually(
+    () => lb.status(),
+    status => status.balancer !== undefined,
+  )
+
+  expect(await tier.ask(lb, 'plan')).toContain(`warning: ${warning}`)
+  expect(await doctor()).toContain(warning)
+  expect(lb.process.output).toContain(warning)
+
+  const cookie = '  cookie {{pool.web.cookieName}} insert\n'
+  writeFileSync(join(tier.directory, 'site.hbs'), template + cookie)
+  expect(await tier.ask(lb, 'plan')).not.toContain('no effect')
+  await tier.ask(lb, 'apply')
+  expect(await doctor()).not.toContain('no effect')
+
+  writeFileSync(join(tier.directory, 'site.hbs'), template)
+  await tier.ask(lb, 'apply')
+  await eventually(
+    () => lb.process.output.split(warning).length - 1,
+    count => count === 2,
+  )
+})
 
 test('HAProxy stays in the foreground and ends with its agent, although the template says daemon', async () => {
   await using tier = await Tier.open()

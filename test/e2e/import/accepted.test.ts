@@ -3,8 +3,11 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, test } from 'vitest'
+import { balancerConfigOf } from '../../../src/agent/balancer/balancer-config.ts'
 import { balancer } from '../../../src/balancer/haproxy/config/schema.ts'
 import { filesOf } from '../../../src/balancer/haproxy/index.ts'
+import { loadTemplate } from '../../../src/balancer/haproxy/load-template.ts'
+import { loadConfig } from '../../../src/config/index.ts'
 import { importFile, type SourceFile } from '../../../src/operator/import/index.ts'
 import { SERVER_KEYWORDS } from '../../../src/operator/import/haproxy/server-keywords.ts'
 import { MUSTER, programPath } from '../../harness/programs.ts'
@@ -39,6 +42,22 @@ test('HAProxy accepts all imported files, with a member in each pool', async () 
     return status === 0 ? '' : `${path}: ${output}`
   }
   expect((await Promise.all(CONFIGS.map(check))).filter(Boolean)).toEqual([])
+})
+
+test('no setting that an import writes is reported as unused', async () => {
+  await using tier = await Tier.open()
+  const [path, template] = [join(tier.directory, 'muster.yaml'), join(tier.directory, 'own.hbs')]
+  for (const file of CONFIGS) {
+    const { template: source, pools = new Map() } = importFile(file, hostWith())
+    if (source === undefined) continue
+    writeFileSync(path, JSON.stringify({ balancer: { template, pools: Object.fromEntries(pools) } }))
+    const config = loadConfig({ files: [{ kind: 'file', path }] })
+    const settings = config.balancer as NonNullable<typeof config.balancer>
+    const render = await loadTemplate(
+      balancerConfigOf(config, { settings, template: source }, '10.0.0.1'),
+    )
+    expect(render.unusedSettings, file.path).toEqual([])
+  }
 })
 
 test('the table of server options has all that HAProxy knows, each with or without its value', () => {

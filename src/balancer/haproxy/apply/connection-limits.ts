@@ -199,7 +199,7 @@ export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand
  * has set a `maxconn`. Also skips backends without `timeout queue`, because their queued requests would
  * already fail after `timeout connect`.
  */
-function serversToLimit(
+export function serversToLimit(
   loaded: Structure,
   settings: Readonly<Record<string, LimitSettings>>,
 ): string[] {

@@ -6,6 +6,8 @@ import { BalancerConfigError } from './errors.ts'
 export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'config'> {
   /** A built-in template, or a user's file. `source` is its text, if it was already read. */
   readonly template: 'slots' | 'named' | { readonly path: string; readonly source?: string | undefined }
+  /** The keys of each setting that the user has written, such as `['pools', 'web', 'sticky']`. */
+  readonly writtenSettings?: readonly (readonly string[])[] | undefined
   /** The file that HAProxy reads. */
   readonly configPath: string
   /** The directory for HAProxy's sockets. It must be short: socket paths have a limit. */

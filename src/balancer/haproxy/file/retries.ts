@@ -2,7 +2,10 @@ import { memoize } from '../../../base/tools/index.ts'
 import { type BalancerConfig, chrootOf, OWN_REQUESTS, workerSocketDirectory } from '../config/config.ts'
 import { nameIn, type Section, type ServerLine, type Structure } from './config-structure.ts'
 
-/** A setting without which requests are lost when a server crashes or HAProxy is reloaded. */
+/**
+ * Something that the user's template lacks: a line without which requests are lost when a server crashes
+ * or HAProxy is reloaded, or any use of some settings that the user has written (`unused`).
+ */
 export interface MissingSetting {
   readonly setting:
     | 'option redispatch 1'
@@ -11,6 +14,9 @@ export interface MissingSetting {
     | 'option idle-close-on-response'
     | 'chroot {{settings.chroot}}'
     | 'user haproxy'
+    | 'unused'
+  /** The unused settings, such as `balancer.pools.web.sticky`. */
+  readonly paths?: readonly string[]
   /** The servers without a `check`, as `backend/server`. */
   readonly servers?: readonly string[]
 }

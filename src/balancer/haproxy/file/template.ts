@@ -2,6 +2,7 @@ import type Handlebars from 'handlebars'
 import { formatAddress, messageOf } from '../../../base/tools/index.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import { TemplateError } from '../config/errors.ts'
+import type { PoolSettings } from '../config/schema.ts'
 import { bindStatus, parseStructure } from './config-structure.ts'
 import { type TemplateData, templateData } from './data.ts'
 
@@ -12,6 +13,8 @@ export interface Render {
   readonly usesSlots?: boolean
   /** True if the template has no loop over members or their servers, such as `{{#each slots}}`. */
   readonly hasNoPlaceForMembers?: boolean
+  /** The settings that the user has written and the template ignores, such as `balancer.pools.web.sticky`. */
+  readonly unusedSettings?: readonly string[]
   /** Finds the line of a server such as `web/app-1`. @returns for example `haproxy.cfg.hbs:12` */
   readonly placeOf?: (server: string) => string
 }
@@ -188,8 +191,11 @@ interface NameTree {
 /** Under this key, a `NameTree` has the fields that a template can use inside `{{#each}}`. */
 const ITEM = '[]'
 
-/** Returns data with every name that a template can use. Each pool has one server. */
-export function exampleData(config: BalancerConfig): TemplateData {
+/**
+ * Returns data with every name that a template can use. Each pool has one server.
+ * @param slotOf chooses the number of that server's slot
+ */
+export function exampleData(config: BalancerConfig, slotOf = (_: PoolSettings) => 1): TemplateData {
   const member = {
     name: 'example',
     host: 'example',
@@ -201,7 +207,10 @@ export function exampleData(config: BalancerConfig): TemplateData {
     ([pool, { port }]) => ({ ...member, port, pool, targetState: 'ready' }) as const,
   )
   const slots = new Map(
-    servers.map(server => [server.pool, [{ number: 1, occupant: formatAddress(server) }]]),
+    Object.entries(config.pools).map(([name, pool]) => [
+      name,
+      [{ number: slotOf(pool), occupant: formatAddress({ ip: member.ip, port: pool.port }) }],
+    ]),
   )
   return templateData(config, servers, slots, config.max_connections ?? 10_000)
 }

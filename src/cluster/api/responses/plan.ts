@@ -33,7 +33,11 @@ export const PlanReport = z
       .describe(
         "HAProxy's error message with file and line. Absent if HAProxy accepts the file `after`.",
       ),
-    warning: text.optional().describe('A problem in the file `after` that HAProxy does not report.'),
+    warning: text
+      .optional()
+      .describe(
+        'A problem in the file `after` that HAProxy does not report, such as a setting that the template ignores.',
+      ),
     settings: z.array(SettingReport),
     services: texts.describe('Changes to the services of this host, one sentence for each.'),
     newInstances: texts.optional().describe('The names of the services that get a new instance.'),

@@ -89,7 +89,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     severity: 'warning',
     summary: ({ node }) => say`The template of ${node} lacks a setting`,
     description: ({ settings }) => settings.map(toSentence).join('; '),
-    next: 'Add that to the template',
+    next: ['After you have made the change, activate it', 'muster apply'],
   },
 }
 
