@@ -11,8 +11,6 @@ const input = {
   main: 'src/cli/main.ts',
   ledger: 'src/operator/ledger/index.ts',
   webapp: 'src/sandbox/drivers/apps/webapp/main.ts',
-  'scale-app': 'test/harness/scale-app.ts',
-  'transfer-app': 'test/harness/transfer-app.ts',
   'workers-app': 'src/sandbox/drivers/apps/workers.ts',
 }
 

@@ -53,7 +53,7 @@ need_modules() {
 
 need_build() {
   if [ -f dist/webapp.js ] &&
-    [ -z "$(find src test/harness scripts/build.mjs package-lock.json -newer dist/webapp.js | head -n 1)" ]; then return; fi
+    [ -z "$(find src scripts/build.mjs package-lock.json -newer dist/webapp.js | head -n 1)" ]; then return; fi
   say 'building'
   node scripts/build.mjs >&2
 }

@@ -1,4 +1,4 @@
-/** The tier of `muster prove address`: balancers that share addresses, and web servers, in one LAN. */
+/** Load balancers that share virtual IPs, and web servers, in one LAN. */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { isIPv6 } from 'node:net'

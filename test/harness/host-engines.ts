@@ -12,10 +12,10 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { Socket } from 'node:net'
-import { basename, dirname, join } from 'node:path'
+import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import { dockerdCommand } from './docker-engine.ts'
-import { programPath } from './programs.ts'
+import { programPath, ROOT } from './programs.ts'
 import type { Tier } from './tier.ts'
 import { eventually } from './wait.ts'
 
@@ -56,8 +56,8 @@ export class HostEngines implements Disposable {
 
   /** The files and folders of this machine that a container needs for `tier.webapp`. */
   get paths(): string[] {
-    const { node, webapp } = this.#tier
-    const paths = ['/usr', '/lib', '/lib64', node, dirname(dirname(webapp)), this.#ledger.path]
+    const { node } = this.#tier
+    const paths = ['/usr', '/lib', '/lib64', node, ROOT, this.#ledger.path]
     return [...new Set(paths)].filter(existsSync)
   }
 

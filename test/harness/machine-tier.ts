@@ -74,9 +74,19 @@ export abstract class MachineTier extends Tier {
     return command.output.trim()
   }
 
-  /** Copies the logs of agents, engines, HAProxy and keepalived to a directory that outlives the tier. @returns the directory */
-  keepLogs(): string {
-    const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
+  /** Runs `work`. If it fails, the error names a directory with all logs, which outlives the tier. */
+  async keepLogsOnFailure<T>(work: () => Promise<T>): Promise<T> {
+    try {
+      return await work()
+    } catch (failure) {
+      if (failure instanceof Error) failure.message += `\nThe logs of all agents: ${this.#copyLogs()}`
+      throw failure
+    }
+  }
+
+  /** Copies the logs of agents, Docker, HAProxy and keepalived. @returns the directory */
+  #copyLogs(): string {
+    const kept = mkdtempSync(join(tmpdir(), 'muster-test-logs-'))
     const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
     for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
     for (const { name, agent } of this.balancers)

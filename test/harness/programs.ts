@@ -5,12 +5,12 @@ import { PermanentError } from './wait.ts'
 
 export { MUSTER, WEBAPP, WORKERS_APP } from '../../src/sandbox/index.ts'
 
-const ROOT = resolve(import.meta.dirname, '../..')
+export const ROOT = resolve(import.meta.dirname, '../..')
 
 /** An application with worker slots and WebSockets, which hangs after a signal. */
-export const SCALE_APP = join(ROOT, 'dist/scale-app.js')
+export const SCALE_APP = join(ROOT, 'test/harness/scale-app.mjs')
 /** An application with long downloads and uploads. */
-export const TRANSFER_APP = join(ROOT, 'dist/transfer-app.js')
+export const TRANSFER_APP = join(ROOT, 'test/harness/transfer-app.mjs')
 /** An application without sessions, which starts faster. */
 export const PLAIN_WEBAPP = join(ROOT, 'test/harness/plain-webapp.mjs')
 

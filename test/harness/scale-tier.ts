@@ -1,9 +1,17 @@
-/** The tier of `muster prove scale`: machines that share the replicas of one service. */
+/** Machines that share the replicas of one service. */
 import { randomBytes } from 'node:crypto'
 import { HostEngines } from './host-engines.ts'
 import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
-import { HELD, HUNG_TITLE } from './scale-app-terms.ts'
+
+/** The requests that one replica of `SCALE_APP` can work on at once. */
+export const WORKERS = 4
+/** Begins a ledger line with the id of a request that a hung replica holds. */
+const HELD = 'held:'
+/** The name of a hung replica in the process table. */
+const HUNG_TITLE = 'hung-replica'
+/** The environment variables that `SCALE_APP` needs. */
+export const SCALE_APP_ENV = { WORKERS: String(WORKERS), HELD, HUNG_TITLE }
 
 export interface ScaleTierConfig {
   /** The number of hosts that have the service `web`. */

@@ -4,7 +4,7 @@ import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { WebSocket } from 'ws'
 import { deferred, messageOf, sleep, systemClock, systemRandom } from '../../src/base/tools/index.ts'
-import { BLOCK_BYTES, BLOCK_MS, blockOf, contentOf, sendSlowly } from './blocks.ts'
+import { BLOCK_BYTES, BLOCK_MS, blockOf, contentOf, sendSlowly } from './blocks.mjs'
 import { withDeadline } from '../../src/sandbox/deadline.ts'
 
 export const TRANSFER_KINDS = ['download', 'upload', 'websocket'] as const
@@ -25,7 +25,7 @@ export interface Transfer {
   readonly error: string | undefined
 }
 
-/** Keeps some transfers of each kind open to a site of `transfer-app.ts`. When one ends, the next one starts. */
+/** Keeps some transfers of each kind open to a site of `transfer-app.mjs`. When one ends, the next one starts. */
 export class Transfers implements AsyncDisposable {
   readonly ended: Transfer[] = []
   readonly #site: string

@@ -8,7 +8,7 @@ export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain
 export type ScenarioName = (typeof SCENARIOS)[number]
 
 /** Options of all forms. */
-export interface LoadOptions {
+interface LoadOptions {
   /** Requests per second of each kind. */
   readonly rate: number
   readonly kinds: readonly Kind[]

@@ -18,8 +18,6 @@ export interface ActResult {
    */
   readonly followedMs: number | undefined
   readonly problem?: string | undefined
-  /** The lowest number of servers in traffic, if it was watched. */
-  readonly lowest?: number
 }
 
 /** The results of a run. */
@@ -114,14 +112,13 @@ export function present(findings: Findings, format: Format): void {
     stats.unknown === 0
       ? ''
       : `, ${stats.unknown} unknown of ${stats.atKills} in flight at kills and freezes`
-  const lost = stats.held === 0 ? '0 lost' : `${stats.held} lost on the hung replica, 0 lost elsewhere`
   printMessage(
-    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, ${lost}, 0 doubled${unknown}`,
+    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, 0 lost, 0 doubled${unknown}`,
   )
 }
 
 /** The time of day in UTC, as in the logs. */
-export function timeOfDay(atMs: number): string {
+function timeOfDay(atMs: number): string {
   const wallMs = systemClock.wallMs() - (systemClock.nowMs() - atMs)
   return new Date(wallMs).toISOString().slice(11, 23)
 }
@@ -138,15 +135,13 @@ export function resultTable(stats: LoadStats, acts?: readonly ActResult[]): stri
     rowOf('total', 'all', stats),
   ]
   if (acts === undefined) return formatTable([HEAD, ...rows])
-  const hasLowest = acts.some(act => act.lowest !== undefined)
-  const cellsOf = (name: string) => {
+  const followedOf = (name: string) => {
     const act = acts.find(candidate => candidate.name === name)
-    const followed = act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
-    return hasLowest ? [followed, String(act?.lowest ?? '-')] : [followed]
+    return act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
   }
   return formatTable([
-    ['ACT', 'FOLLOWED MS', ...(hasLowest ? ['LOWEST'] : []), ...HEAD.slice(1)],
-    ...rows.map(([name = '', ...rest]) => [name, ...cellsOf(name), ...rest]),
+    ['ACT', 'FOLLOWED MS', ...HEAD.slice(1)],
+    ...rows.map(([name = '', ...rest]) => [name, followedOf(name), ...rest]),
   ])
 }
 

@@ -1,4 +1,4 @@
-/** The hosts of a service with `scale` share its replicas. `prove-scale.test.ts` has the faults of whole machines. */
+/** The hosts of a service with `scale` share its replicas. `host-faults.test.ts` has the faults of whole machines. */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'

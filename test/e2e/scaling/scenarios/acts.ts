@@ -1,10 +1,8 @@
-/** The acts of `muster prove scale`. */
+/** The faults and the maintenance that a scenario can perform on hosts, replicas and load balancers. */
 import { type Clock, sleep } from '../../../../src/base/tools/index.ts'
 import type { Machine } from '../../../harness/machine-tier.ts'
-import { WORKERS } from '../../../harness/scale-app-terms.ts'
-import type { ScaleTier } from '../../../harness/scale-tier.ts'
+import { type ScaleTier, WORKERS } from '../../../harness/scale-tier.ts'
 import type { Load } from '../../../../src/load/index.ts'
-import type { ScaleOptions, Disruption } from './options.ts'
 import { inTrafficOn, queuedOn } from './census.ts'
 
 /** A tier under load, and what the acts have done to it. */
@@ -12,7 +10,9 @@ export interface Rig {
   readonly tier: ScaleTier
   readonly load: Load
   readonly clock: Clock
-  readonly options: ScaleOptions
+  readonly replicas: number
+  /** The usual requests per second, without WebSocket messages, which need no worker. */
+  readonly httpRate: number
   /** The balancer that has the clients. */
   entrance: Machine
 }
@@ -55,7 +55,9 @@ const DISRUPTION_ACTS = {
   hang: host => [hang(host)],
   overload: () => [overload()],
   agent: balancer => [killAgent(balancer)],
-} satisfies Record<Disruption, (host: Machine) => Act[]>
+} satisfies Record<string, (host: Machine) => Act[]>
+
+export type Disruption = keyof typeof DISRUPTION_ACTS
 
 /** Each host is drained, and each balancer loses its agent. The other disruptions go to the hosts in turn. */
 export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }: ScaleTier): Act[] {
@@ -67,7 +69,7 @@ export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }:
 }
 
 /** One fault and one planned act. No host returns, so there must be three. */
-export function quickActsOf([first, second]: readonly Machine[]): Act[] {
+export function powerLossAndDrain({ hosts: [first, second] }: ScaleTier): Act[] {
   return [powerLoss(first as Machine), drain(second as Machine)]
 }
 
@@ -108,7 +110,7 @@ function shutdown(host: Machine): Act {
 
 function drain(host: Machine): Act {
   const perform: Act['perform'] = ({ tier }) =>
-    tier.askOn(host, 'drain', host.name, '--timeout', '2m', '--reason', 'muster prove')
+    tier.askOn(host, 'drain', host.name, '--timeout', '2m', '--reason', 'a test')
   const name = `muster drain ${host.name}`
   return { name, host, isPlanned: true, leaves: 'drained', isInterrupted: false, perform }
 }
@@ -142,13 +144,11 @@ function hang(host: Machine): Act {
 /** Asks for more pages than the workers can make. Lasts until the balancer's queue is empty again. */
 function overload(): Act {
   const perform: Act['perform'] = async (rig, signal) => {
-    const { tier, load, clock, options, entrance } = rig
-    const usualRate = options.rate * options.kinds.filter(kind => kind !== 'websocket').length
-    if (usualRate === 0) throw new Error('WebSockets need no worker; add another kind to --kinds')
-    const workMsPerSecond = SURGE_LOAD * options.replicas * WORKERS * 1000
-    const rate = Math.max(usualRate, workMsPerSecond / SURGE_WORK_MS_MAX)
+    const { tier, load, clock, replicas, httpRate, entrance } = rig
+    const workMsPerSecond = SURGE_LOAD * replicas * WORKERS * 1000
+    const rate = Math.max(httpRate, workMsPerSecond / SURGE_WORK_MS_MAX)
     load.moveTo(`${tier.siteOf(entrance)}?work=${Math.ceil(workMsPerSecond / rate)}`)
-    load.rateFactor = rate / usualRate
+    load.rateFactor = rate / httpRate
     let hasQueued = false
     try {
       for (const endMs = clock.nowMs() + SURGE_MS; clock.nowMs() < endMs; ) {
@@ -203,7 +203,7 @@ async function untilJoined(rig: Rig, machine: Machine, signal: AbortSignal): Pro
 }
 
 /** Waits until `isSo` returns true. An error counts as false. */
-export async function until(
+async function until(
   { clock }: Pick<Rig, 'clock'>,
   signal: AbortSignal,
   isSo: () => Promise<boolean>,

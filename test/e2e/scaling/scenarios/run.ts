@@ -1,106 +1,111 @@
-/** `muster prove scale`: hosts share N replicas under load, while they fail and are maintained. */
-import { Scope, systemClock, systemRandom } from '../../../../src/base/tools/index.ts'
-import { EXIT } from '../../../../src/cli/output/exit.ts'
-import { printMessage } from '../../../../src/cli/output/output.ts'
-import { withDeadline } from '../../../../src/sandbox/deadline.ts'
+/** Starts hosts that share a number of replicas, and disturbs them under load. */
+import { expect } from 'vitest'
+import { systemClock, systemRandom } from '../../../../src/base/tools/index.ts'
+import {
+  findObjections,
+  type Kind,
+  KINDS,
+  type LoadStats,
+  startLoad,
+} from '../../../../src/load/index.ts'
+import { withDeadline } from '../../../../src/sandbox/index.ts'
 import type { Machine } from '../../../harness/machine-tier.ts'
 import { SCALE_APP } from '../../../harness/programs.ts'
-import { WORKERS } from '../../../harness/scale-app-terms.ts'
-import { ScaleTier } from '../../../harness/scale-tier.ts'
-import { LONG_TIMEOUT_CHECK } from '../../../harness/tier.ts'
-import { findObjections, lagWarning, startLoad } from '../../../../src/load/index.ts'
-import type { ScaleOptions } from './options.ts'
-import { present, showProgress } from '../../../../src/cli/prove/report.ts'
-import { type Act, actsOf, quickActsOf, type Rig, until } from './acts.ts'
+import { SCALE_APP_ENV, ScaleTier, type ScaleTierConfig, WORKERS } from '../../../harness/scale-tier.ts'
+import { until } from '../../../harness/wait.ts'
+import type { Act, Rig } from './acts.ts'
 import { clientsOf } from './census.ts'
-import { hasOwnNetwork, runInOwnNetwork } from '../../../harness/own-network.ts'
-import { type ActWatched, objectionsTo, sentenceOf } from './sentences.ts'
-import { type Promised, watch } from './watch.ts'
+import { type Promised, watch, type Watched } from './watch.ts'
+
+export interface Scenario extends Pick<ScaleTierConfig, 'hosts' | 'containers' | 'hostsBalance'> {
+  readonly replicas: number
+  readonly acts: (tier: ScaleTier) => Act[]
+  /** Requests per second of each kind. Default 20. */
+  readonly rate?: number
+  /** Default: all kinds. */
+  readonly kinds?: readonly Kind[]
+  /** The pool's health check. */
+  readonly check?: object
+  /** How long the replicas must stay unchanged after each act. */
+  readonly steadyMs?: number
+}
+
+interface Outcome {
+  readonly acts: readonly (Watched & { readonly name: string })[]
+  readonly stats: LoadStats
+}
+
+type HostStates = ReadonlyMap<Machine, Act['leaves']>
 
 /** Longer than the 5 s without news after which hosts even out their replicas. */
 const STEADY_MS = 7000
-const QUICK_STEADY_MS = 2000
 /** A host that has failed several times may get its replicas only after 2 minutes. */
 const ACT_MS_MAX = 180_000
 /** All hosts share one machine. While containers start there, a healthy server can miss the default of 500 ms. */
 const CHECK = { http: '/', timeout: '2s' }
-const INTERRUPTED = 130
+/** Requests on a frozen host wait for the thaw, and a drain waits for WebSockets. */
+const CLIENTS = { serverHeader: 'x-backend-name', echo: true, timeoutMs: 30_000, socketLifeMs: 2000 }
+const NEVER_ABORTED = new AbortController().signal
 const clock = systemClock
 
-/** Starts the hosts, performs the acts under load, and prints the results. @returns the exit code */
-export async function runScale(options: ScaleOptions, signal: AbortSignal): Promise<number> {
-  if (!hasOwnNetwork()) return await runInOwnNetwork(options.containers, signal)
-  await using scope = new Scope()
-  const { hosts, replicas, containers, hostsBalance, isQuick, rate, kinds } = options
-  printMessage(introOf(options))
-  const pool = { check: isQuick ? LONG_TIMEOUT_CHECK : CHECK } // --quick has no freeze
-  const scale = { min: replicas, max: replicas, concurrency: WORKERS }
-  const tier = scope.use(
-    await ScaleTier.start({ hosts, scale, containers, hostsBalance, pool, webapp: SCALE_APP }),
-  )
-  await untilStarted(tier, options, signal)
-  if (signal.aborted) return INTERRUPTED
-  const { timeoutMs, socketLifeMs } = options
-  const site = { url: tier.site, serverHeader: 'x-backend-name', echo: true, act: 'before' }
-  const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
-  const load = scope.use(
-    startLoad({ ...site, rates, timeoutMs, socketLifeMs }, { clock, random: systemRandom }),
-  )
-  const progress = scope.use(showProgress(load, clock))
-  const rig = { tier, load, clock, options, entrance: tier.balancers[0] as Machine }
-  const results = await performAll(rig, signal)
-  // After Ctrl-C, requests on a frozen host would get no response. They are not counted.
-  if (!signal.aborted) await load.stop()
-  progress[Symbol.dispose]()
-  return conclude(rig, results, signal)
+/**
+ * Performs the acts, and fails the test unless these promises hold:
+ * - After each act, exactly the wanted replicas run, evenly spread, and each load balancer has just these in rotation.
+ * - There are never fewer in rotation, except between a fault and its repair.
+ * - No request runs twice, and none is lost unless a hung replica has held it.
+ */
+export async function runScenario(scenario: Scenario): Promise<Outcome> {
+  const { replicas, rate = 20, kinds = KINDS, check = CHECK } = scenario
+  await using tier = await ScaleTier.start({
+    ...scenario,
+    scale: { min: replicas, max: replicas, concurrency: WORKERS },
+    pool: { check },
+    webapp: SCALE_APP,
+    env: SCALE_APP_ENV,
+  })
+  return await tier.keepLogsOnFailure(async () => {
+    await untilStarted(tier, scenario)
+    const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
+    await using load = startLoad({ ...CLIENTS, url: tier.site, rates }, { clock, random: systemRandom })
+    const httpRate = rate * kinds.filter(kind => kind !== 'websocket').length
+    const entrance = tier.balancers[0] as Machine
+    const acts = await performAll({ tier, load, clock, replicas, httpRate, entrance }, scenario)
+    await load.stop()
+    load.reconcile(tier.executed())
+    load.recordHeld(tier.held())
+    const stats = load.stats()
+    expect(findObjections(stats), JSON.stringify(stats.failures)).toEqual([])
+    return { acts, stats }
+  })
 }
 
-function introOf({ hosts, replicas, containers, hostsBalance, rate, kinds }: ScaleOptions): string {
-  const where = hostsBalance ? 'each is a balancer, too' : 'a balancer has another one'
-  return (
-    `scale: ${replicas} ${containers ? 'containers' : 'processes'} on ${hosts} hosts; ${where}. ` +
-    `${rate} requests a second of each kind (${kinds.join(', ')})`
+async function untilStarted(tier: ScaleTier, scenario: Scenario): Promise<void> {
+  const promised = { ...promisedOf(tier, new Map(), scenario), isPlanned: false }
+  const { problem } = await withDeadline(clock, ACT_MS_MAX, NEVER_ABORTED, deadline =>
+    watch({ tier, clock }, promised, () => true, deadline),
   )
+  expect(problem, 'the start of the hosts').toBeUndefined()
 }
 
-async function untilStarted(
-  tier: ScaleTier,
-  options: ScaleOptions,
-  signal: AbortSignal,
-): Promise<void> {
-  const promised = { ...promisedOf(tier, new Map(), options), isPlanned: false }
-  const { problem } = await withDeadline(clock, ACT_MS_MAX, signal, ended =>
-    watch({ tier, clock }, promised, () => true, ended),
-  )
-  if (problem !== undefined && !signal.aborted)
-    throw new Error(`the hosts did not come up: ${problem}. The logs of all agents: ${tier.keepLogs()}`)
-}
-
-/** Ends after an act that has not ended well, because the next one would prove nothing. */
-async function performAll(rig: Rig, signal: AbortSignal): Promise<ActWatched[]> {
-  const { tier, load, options } = rig
-  const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.disruptions, tier)
+async function performAll(rig: Rig, scenario: Scenario): Promise<Outcome['acts']> {
   const states = new Map<Machine, Act['leaves']>()
-  const results: ActWatched[] = []
-  for (const [index, act] of acts.entries()) {
-    const name = `${index + 1} ${act.name}`
-    if (act.host === rig.entrance) await moveClients(rig, states, signal)
-    if (signal.aborted) break
-    load.beginAct(name)
+  const results = []
+  for (const act of scenario.acts(rig.tier)) {
+    if (act.host === rig.entrance) await moveClients(rig, states)
+    rig.load.beginAct(act.name)
     if (act.host !== undefined) states.set(act.host, act.leaves)
-    const result = { name, ...(await perform(rig, act, promisedOf(tier, states, options), signal)) }
-    if (signal.aborted) break
-    results.push(result)
-    printMessage(sentenceOf(result, options.replicas))
-    if (result.problem !== undefined) break
+    const watched = await perform(rig, act, promisedOf(rig.tier, states, scenario))
+    expect(watched.problem, `the replicas after "${act.name}"`).toBeUndefined()
+    expect(watched.shortage, `too few replicas in rotation during "${act.name}"`).toBeUndefined()
+    results.push({ name: act.name, ...watched })
   }
   return results
 }
 
 function promisedOf(
   { hosts, balancers }: ScaleTier,
-  states: ReadonlyMap<Machine, Act['leaves']>,
-  { replicas, isQuick }: ScaleOptions,
+  states: HostStates,
+  { replicas, steadyMs = STEADY_MS }: Scenario,
 ): Omit<Promised, 'isPlanned'> {
   const present = balancers.filter(balancer => states.get(balancer) !== 'away')
   return {
@@ -109,25 +114,18 @@ function promisedOf(
     drained: hosts.filter(host => states.get(host) === 'drained'),
     balancers: present,
     witnesses: present,
-    steadyMs: isQuick ? QUICK_STEADY_MS : STEADY_MS,
+    steadyMs,
   }
 }
 
-async function perform(
-  rig: Rig,
-  act: Act,
-  promised: Omit<Promised, 'isPlanned'>,
-  signal: AbortSignal,
-): Promise<Omit<ActWatched, 'name'>> {
+function perform(rig: Rig, act: Act, promised: Omit<Promised, 'isPlanned'>): Promise<Watched> {
   const { host, isPlanned, isInterrupted } = act
   const witnesses = promised.witnesses.filter(balancer => !isInterrupted || balancer !== host)
-  const watched = await withDeadline(clock, ACT_MS_MAX, signal, async ended => {
-    await act.prepare?.(rig, ended).catch((failure: unknown) => {
-      if (!signal.aborted) throw failure
-    })
+  return withDeadline(clock, ACT_MS_MAX, NEVER_ABORTED, async deadline => {
+    await act.prepare?.(rig, deadline)
     let isDone = () => false
-    const watching = watch(rig, { ...promised, witnesses, isPlanned }, () => isDone(), ended)
-    act.perform(rig, ended).then(
+    const watching = watch(rig, { ...promised, witnesses, isPlanned }, () => isDone(), deadline)
+    act.perform(rig, deadline).then(
       () => {
         isDone = () => true
       },
@@ -139,47 +137,16 @@ async function perform(
     )
     return await watching
   })
-  return { ...watched, isPlanned }
 }
 
 /**
- * Sends the clients to another balancer, as DNS or keepalived would. Nobody can save the requests
- * in a balancer that dies, so this comes before the act.
+ * Sends the clients to another load balancer, as DNS or keepalived would. Nobody can save the requests
+ * in a load balancer that dies, so this comes before the act.
  */
-async function moveClients(
-  rig: Rig,
-  states: ReadonlyMap<Machine, Act['leaves']>,
-  signal: AbortSignal,
-): Promise<void> {
+async function moveClients(rig: Rig, states: HostStates): Promise<void> {
   const { tier, load, entrance: from } = rig
   const to = tier.balancers.find(other => other !== from && states.get(other) !== 'away') as Machine
   rig.entrance = to
   load.moveTo(tier.siteOf(to))
-  await withDeadline(clock, ACT_MS_MAX, signal, ended =>
-    until(rig, ended, async () => (await clientsOf(from)) === 0),
-  ).catch(() => {}) // aborted. After the deadline, the act shows what becomes of these clients
-}
-
-function conclude(
-  { tier, load, options }: Rig,
-  results: readonly ActWatched[],
-  signal: AbortSignal,
-): number {
-  const reconciliation = load.reconcile(tier.executed())
-  load.recordHeld(tier.held())
-  const stats = load.stats()
-  const ownLag = load.processLag()
-  const objections = [
-    ...findObjections(stats),
-    ...results.flatMap(result => objectionsTo(result, options.replicas)),
-  ]
-  const notes = [lagWarning(stats, ownLag) ?? []].flat()
-  const acts = results.map(({ name, isPlanned, enoughMs, settledMs, ...others }) => {
-    return { ...others, name, isPlanned, settledMs, followedMs: isPlanned ? settledMs : enoughMs }
-  })
-  const more = { scenario: 'scale', replicas: options.replicas, ...reconciliation }
-  present({ stats, ownLag, objections, notes, acts, interrupted: signal.aborted, more }, options.output)
-  if (signal.aborted) return INTERRUPTED
-  if (objections.length > 0) printMessage(`the logs of all agents: ${tier.keepLogs()}`)
-  return objections.length === 0 ? EXIT.ok : EXIT.failed
+  await until(async () => (await clientsOf(from)) === 0, `all clients have left ${from.name}`)
 }

@@ -25,17 +25,12 @@ export interface Promised {
 export interface Watched {
   /** The time until enough servers of serving hosts were in traffic on all witnesses. */
   readonly enoughMs: number | undefined
-  /** The time until all was right, and stayed so. Undefined: never; `problem` says why. */
-  readonly settledMs: number | undefined
+  /** What was still wrong at the deadline. Undefined if all became right, and stayed so. */
   readonly problem: string | undefined
-  /** The lowest and the highest number of servers in traffic. */
-  readonly lowest: number
-  readonly highest: number
   /** A moment with too few servers that breaks the promise. */
   readonly shortage: string | undefined
-  /** The replicas in the end, by host. Those of a host that is frozen or cut off are apart. */
+  /** The replicas in the end, by host. Hosts that are off, frozen or cut off are left out. */
   readonly replicas: Readonly<Record<string, number>>
-  readonly replicasAway: Readonly<Record<string, number>>
 }
 
 const POLL_MS = 100
@@ -52,8 +47,7 @@ export async function watch(
 ): Promise<Watched> {
   const startedAtMs = clock.nowMs()
   const elapsedMs = () => clock.nowMs() - startedAtMs
-  const all = new Counts(promised.witnesses)
-  let binding = promised.isPlanned ? all : undefined
+  let binding = promised.isPlanned ? new Counts(promised.witnesses) : undefined
   let enoughMs: number | undefined
   let steady = { servers: '', sinceMs: 0 }
   let doneMs: number | undefined
@@ -61,7 +55,7 @@ export async function watch(
   try {
     for (;;) {
       const traffic = await trafficOn(promised.balancers)
-      for (const counts of new Set([all, binding])) counts?.add(traffic)
+      binding?.add(traffic)
       if (enoughMs === undefined && hasEnough(tier, promised, traffic)) {
         enoughMs = elapsedMs()
         binding ??= new Counts(promised.witnesses)
@@ -80,24 +74,12 @@ export async function watch(
     problem = signal.aborted ? `${problem}; ${messageOf(signal.reason)}` : messageOf(failure)
   }
   const fewest = binding?.lowest()
+  const present = [...promised.serving, ...promised.drained]
   return {
     enoughMs,
-    settledMs: problem === undefined ? steady.sinceMs : undefined,
     problem,
-    lowest: all.lowest()?.servers ?? 0,
-    highest: all.highest,
     shortage: fewest !== undefined && fewest.servers < promised.number ? fewest.line : undefined,
-    ...replicasOf(tier, promised),
-  }
-}
-
-function replicasOf(tier: ScaleTier, { serving, drained }: Promised) {
-  const isPresent = (host: Machine) => serving.includes(host) || drained.includes(host)
-  const countsOf = (hosts: readonly Machine[]) =>
-    Object.fromEntries(hosts.map(host => [host.name, tier.replicasOn(host)]))
-  return {
-    replicas: countsOf(tier.hosts.filter(isPresent)),
-    replicasAway: countsOf(tier.hosts.filter(host => !isPresent(host) && tier.replicasOn(host) > 0)),
+    replicas: Object.fromEntries(present.map(host => [host.name, tier.replicasOn(host)])),
   }
 }
 
@@ -109,9 +91,8 @@ async function trafficOn(balancers: readonly Machine[]): Promise<Traffic> {
   return new Map(balancers.map((balancer, index) => [balancer, all[index]]))
 }
 
-/** The lowest and highest number in traffic from now on: by asking, and by HAProxy's log. */
+/** The lowest number in traffic from now on: by asking, and by HAProxy's log. */
 class Counts {
-  highest = 0
   #lowestAsked: Change | undefined
   readonly #logLengths: ReadonlyMap<Machine, number>
 
@@ -123,7 +104,6 @@ class Counts {
     for (const balancer of this.#logLengths.keys()) {
       const servers = traffic.get(balancer)?.length
       if (servers === undefined) continue
-      this.highest = Math.max(this.highest, servers)
       if (servers < (this.#lowestAsked?.servers ?? Number.POSITIVE_INFINITY))
         this.#lowestAsked = { servers, line: `${balancer.name} had ${servers} in traffic` }
     }

@@ -1,5 +1,5 @@
 /**
- * An application for long connections. `/download?id=…&blocks=…` sends the blocks of `blocks.ts`
+ * An application for long connections. `/download?id=…&blocks=…` sends the blocks of `blocks.mjs`
  * slowly. `/upload` with the same parameters answers 200 if it gets them, and 422 otherwise. Other
  * paths answer with the id. WebSockets echo.
  *
@@ -9,9 +9,9 @@ import { openSync, writeSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { WebSocketServer } from 'ws'
-import { BLOCK_BYTES, contentOf, sendSlowly } from './blocks.ts'
+import { BLOCK_BYTES, contentOf, sendSlowly } from './blocks.mjs'
 
-const { HOST, PORT, SERVER_NAME = '', SERVER_LEDGER = '' } = process.env
+const { HOST, PORT, SERVER_NAME, SERVER_LEDGER } = process.env
 const ledger = openSync(SERVER_LEDGER, 'a')
 
 // Idle connections are the balancer's to close: one closed here could meet a request on its way.

@@ -1,22 +1,22 @@
 /**
- * The application of `muster prove scale`. It has worker slots, and it can hang. It dies at once on SIGTERM.
+ * An application that has worker slots, and that can hang. It dies at once on SIGTERM.
  *
  * Each request needs a worker, also a health check, and holds it for `?work=MS`. After SIGUSR2, the process answers
  * nothing for good, as in a deadlock. It still reads its requests, to write their ids into the ledger.
  *
- * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts.
+ * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts,
+ * and `SCALE_APP_ENV` of scale-tier.ts.
  */
 import { openSync, writeSync } from 'node:fs'
-import { createServer, type IncomingMessage } from 'node:http'
+import { createServer } from 'node:http'
 import { WebSocketServer } from 'ws'
-import { HELD, HUNG_TITLE, WORKERS } from './scale-app-terms.ts'
 
-const { HOST, PORT, SERVER_NAME = '', SERVER_LEDGER = '' } = process.env
+const { HOST, PORT, SERVER_NAME, SERVER_LEDGER, WORKERS, HELD, HUNG_TITLE } = process.env
 const ledger = openSync(SERVER_LEDGER, 'a')
 /** The requests without a response, and those of the open WebSockets. */
-const open = new Set<IncomingMessage>()
-const waiting: (() => void)[] = []
-let idleWorkers = WORKERS
+const open = new Set()
+const waiting = []
+let idleWorkers = Number(WORKERS)
 let isHung = false
 
 // Idle connections are the balancer's to close: one closed here could meet a request on its way.
@@ -52,7 +52,7 @@ process.on('SIGUSR2', () => {
   process.on('SIGTERM', () => {}) // only SIGKILL ends a process that hangs
 })
 
-function withWorker(workMs: number, answer: () => void): void {
+function withWorker(workMs, answer) {
   if (idleWorkers === 0) return void waiting.push(() => withWorker(workMs, answer))
   idleWorkers--
   setTimeout(() => {
@@ -63,11 +63,11 @@ function withWorker(workMs: number, answer: () => void): void {
   }, workMs)
 }
 
-function recordHeld(request: IncomingMessage): void {
+function recordHeld(request) {
   const id = parameterOf(request, 'id')
   if (id !== '') writeSync(ledger, `${HELD}${id}\n`)
 }
 
-function parameterOf({ url = '' }: IncomingMessage, name: string): string {
+function parameterOf({ url }, name) {
   return new URLSearchParams(url.split('?')[1]).get(name) ?? ''
 }
