@@ -2,8 +2,7 @@
 import { expect, test } from 'vitest'
 import type { Machine } from '../harness/machine-tier.ts'
 import { eventually } from '../harness/wait.ts'
-import { BACKUP } from '../soak/status/compare.ts'
-import { Site } from '../soak/status/site.ts'
+import { BACKUP, Site } from '../harness/status-site.ts'
 import { type SummaryResponse } from '../../src/cluster/api/index.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 
@@ -42,7 +41,7 @@ test('a time without an agent is not known, and its old counters raise no alert'
   await using site = await Site.open()
   const [lb1, lb2] = balancersOf(site)
   await pause(5)
-  const bringBack = await site.stopAgent(lb2, 'KILL')
+  const bringBack = await site.killAgent(lb2)
   for (const server of SERVERS) site.setFault(server, 'errors')
   await untilSaid(site, lb1, /^outage: web: .* failed .*, without those of lb-2\./)
   const duringMs = Date.now()

@@ -102,7 +102,7 @@ export class Application {
       web: { command: 'python3 orders.py', domains: `http://${name}.example.org`, ...web },
       db,
     }
-    await sh(`git init -q ${folderOf(name)}; cp test/soak/site/orders.py ${folderOf(name)}`)
+    await sh(`git init -q ${folderOf(name)}; cp test/soak/orders.py ${folderOf(name)}`)
     writeFileSync(this.#file, JSON.stringify({ name, hosts: HOSTS.map(({ ip }) => ip), services }))
     await commit(name, 'first')
   }

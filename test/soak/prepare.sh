@@ -1,9 +1,9 @@
 #!/bin/sh
-# sh test/soak/site/prepare.sh OPTION…        (npm run soak)
+# sh test/soak/prepare.sh OPTION…        (npm run soak)
 #
 # Makes the soak's own network, with a certificate authority and a Debian root for its hosts. Then it starts the soak there.
 set -eu
-cd "$(dirname "$0")/../../.."
+cd "$(dirname "$0")/../.."
 
 script=soak downloads='openssh-server libfaketime wireguard-tools wireguard-go docker.io postgresql python3-psycopg2'
 . test/booted/site.sh

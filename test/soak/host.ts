@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { ADDRESS, Host as BootedHost } from '../../booted/host.ts'
-import { sh } from '../../booted/shell.ts'
+import { ADDRESS, Host as BootedHost } from '../booted/host.ts'
+import { sh } from '../booted/shell.ts'
 import type { HostState, Usage } from './history.ts'
 
 /** Gives Muster a clock that /etc/faketimerc moves. */

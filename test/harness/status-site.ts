@@ -1,21 +1,21 @@
 /**
- * The site of the status check: the balancers lb-1 and lb-2, each with its own address and its own load.
+ * The site of test/slow/status.test.ts: the balancers lb-1 and lb-2, each with its own address and its own load.
  * Pool `web` has three servers and the backup server `fallback`. The small pool `blog` runs on web-1.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest, type SummaryResponse } from '../../../src/cluster/api/index.ts'
-import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
-import { AddressTier } from '../../harness/address-tier.ts'
-import type { Machine } from '../../harness/machine-tier.ts'
-import { linesOf } from '../../harness/tier.ts'
-import { eventually } from '../../harness/wait.ts'
-import { type Load, startLoad } from '../../../src/load/index.ts'
-import { BACKUP, type Message, type Request, type Span } from './compare.ts'
+import { apiRequest, type Status, type SummaryResponse } from '../../src/cluster/api/index.ts'
+import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { AddressTier } from './address-tier.ts'
+import type { Machine } from './machine-tier.ts'
+import { linesOf } from './tier.ts'
+import { eventually } from './wait.ts'
+import { type Load, startLoad } from '../../src/load/index.ts'
 
-export type AppFault = '' | 'errors' | 'hangs' | 'is-sick'
+/** The name of the backup server. */
+export const BACKUP = 'fallback'
 
-const APP = join(import.meta.dirname, 'app.mjs')
+const APP = join(import.meta.dirname, 'status-app.mjs')
 const SERVER_HOSTS = [11, 12, 13]
 const BACKUP_HOST = 14
 /** The port of each pool's frontend and servers, and its requests a second on each balancer. */
@@ -29,12 +29,9 @@ const RECOVERY_MS_MAX = 120_000
 
 export class Site implements AsyncDisposable {
   readonly tier: AddressTier
-  /** The ledger of the loads. */
-  readonly requests: Request[] = []
-  /** The times in which the agent of a balancer did not run. */
-  readonly gaps: (Span & { readonly balancer: string })[] = []
-  readonly blackouts: (Span & { readonly balancer: string })[] = []
-  readonly #loads: { readonly pool: string; readonly load: Load }[] = []
+  /** The requests of the loads that have ended, with the server that answered. */
+  readonly requests: { readonly pool: string; readonly server: string | undefined }[] = []
+  readonly #loads: Load[] = []
 
   private constructor(tier: AddressTier) {
     this.tier = tier
@@ -50,7 +47,7 @@ export class Site implements AsyncDisposable {
   }
 
   /** @param app the name of a server, `blog`, or `BACKUP` */
-  setFault(app: string, fault: AppFault): void {
+  setFault(app: string, fault: '' | 'errors'): void {
     writeFileSync(this.#faultFile(app), fault)
   }
 
@@ -61,27 +58,18 @@ export class Site implements AsyncDisposable {
     await processes.exec('sh', '-c', `kill -s ${signal} ${pids.join(' ')}; true`)
   }
 
-  /** Kills or freezes the agent of a balancer. @returns a function that brings it back */
-  async stopAgent(balancer: Machine, signal: 'KILL' | 'STOP'): Promise<() => Promise<void>> {
-    await this.tier.kill(balancer, 'agent', signal)
-    const gap = { balancer: balancer.name, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
-    this.gaps.push(gap)
+  /** Kills the agent of a balancer. @returns a function that brings it back */
+  async killAgent(balancer: Machine): Promise<() => Promise<void>> {
+    await this.tier.kill(balancer, 'agent')
     return async () => {
-      if (signal === 'STOP') await this.tier.thaw(balancer)
-      else this.startAgent(balancer)
-      gap.untilMs = Date.now()
+      balancer.agent = this.tier.startAgain(balancer.name, balancer.host)
       await eventually(
         () => this.summaryOn(balancer),
         ({ summary }) => summary !== undefined,
         100,
         RECOVERY_MS_MAX,
       )
-      Object.assign(gap, { responsesMs: Date.now() })
     }
-  }
-
-  startAgent(machine: Machine): void {
-    machine.agent = this.tier.startAgain(machine.name, machine.host)
   }
 
   /** Returns what `muster status` says now. It has no summary if the agent does not answer. */
@@ -99,15 +87,10 @@ export class Site implements AsyncDisposable {
   }
 
   /** Lists the messages of `notify`. Both balancers send to one pager, over the network. */
-  messages(): Message[] {
-    return linesOf(join(this.tier.directory, 'told')).map(line => JSON.parse(line) as Message)
-  }
-
-  /** Notes that a balancer cannot count from now on. @returns a function that notes the end */
-  beginBlackout({ name }: Machine): () => void {
-    const blackout = { balancer: name, sinceMs: Date.now(), untilMs: Number.POSITIVE_INFINITY }
-    this.blackouts.push(blackout)
-    return () => void (blackout.untilMs = Date.now())
+  messages(): { readonly status: Status }[] {
+    return linesOf(join(this.tier.directory, 'told')).map(
+      line => JSON.parse(line) as { status: Status },
+    )
   }
 
   /** Waits until both balancers have all servers in traffic. */
@@ -121,14 +104,8 @@ export class Site implements AsyncDisposable {
       )
   }
 
-  /** @param only default: the loads of all pools */
-  async stopLoads(only?: keyof typeof POOLS): Promise<void> {
-    const loads = this.#loads.filter(({ pool }) => pool === (only ?? pool))
-    await Promise.all(loads.map(({ load }) => load.stop()))
-  }
-
   async [Symbol.asyncDispose](): Promise<void> {
-    const stopped = this.stopLoads()
+    const stopped = Promise.all(this.#loads.map(load => load.stop()))
     await this.tier[Symbol.asyncDispose]()
     await stopped
   }
@@ -147,15 +124,12 @@ export class Site implements AsyncDisposable {
     const { command, env } = this.#service(BACKUP, 'web', BACKUP_HOST)
     tier.run(BACKUP, command, { ...env, PAGER: join(tier.directory, 'told') }, BACKUP_HOST)
     await this.untilWhole()
-    for (const { name: balancer, host } of tier.balancers)
+    for (const { host } of tier.balancers)
       for (const [pool, { frontend, rate }] of Object.entries(POOLS))
-        this.#loads.push({
-          pool,
-          load: this.#load(balancer, pool, `http://${tier.ip(host)}:${frontend}/`, rate),
-        })
+        this.#loads.push(this.#load(pool, `http://${tier.ip(host)}:${frontend}/`, rate))
   }
 
-  #load(balancer: string, pool: string, url: string, rate: number): Load {
+  #load(pool: string, url: string, rate: number): Load {
     const rates =
       rate > 1 ? { close: rate * 0.4, 'keep-alive': rate * 0.4, post: rate * 0.2 } : { close: 1 }
     const config = {
@@ -169,11 +143,7 @@ export class Site implements AsyncDisposable {
     return startLoad(config, {
       clock: systemClock,
       random: systemRandom,
-      onEnd: (outcome, tookMs) => {
-        const error = outcome.kind === 'bad' ? outcome.error : undefined
-        const times = { sinceMs: Date.now() - tookMs, untilMs: Date.now() }
-        this.requests.push({ balancer, pool, ...times, error, server: outcome.server })
-      },
+      onEnd: ({ server }) => void this.requests.push({ pool, server }),
     })
   }
 

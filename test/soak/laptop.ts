@@ -1,9 +1,9 @@
 /** The two applications without data, on the operator's computer. */
 import { writeFileSync } from 'node:fs'
-import { ADDRESS } from '../../booted/host.ts'
-import { folderOf } from '../../booted/laptop.ts'
-import { HOOK } from '../../booted/provider.ts'
-import { sh } from '../../booted/shell.ts'
+import { ADDRESS } from '../booted/host.ts'
+import { folderOf } from '../booted/laptop.ts'
+import { HOOK } from '../booted/provider.ts'
+import { sh } from '../booted/shell.ts'
 import type { Host } from './host.ts'
 
 export const APPLICATIONS = ['shop', 'blog'] as const
@@ -27,7 +27,7 @@ export interface Site {
 export async function writeApplications(site: Site): Promise<void> {
   for (const application of APPLICATIONS) {
     const folder = folderOf(application)
-    await sh(`git init -q ${folder}; cp test/soak/site/app.cjs ${folder}`)
+    await sh(`git init -q ${folder}; cp test/soak/app.cjs ${folder}`)
     if (site.isRented) writeFileSync(`${folder}/hook.cjs`, HOOK, { mode: 0o755 })
     writeFileSync(`${folder}/muster.yaml`, JSON.stringify(applicationFile(application, site)))
   }

@@ -1,14 +1,14 @@
 import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { JobQueue, type Random, seededRandom } from '../../../src/base/tools/index.ts'
+import { JobQueue, type Random, seededRandom } from '../../src/base/tools/index.ts'
 import { type Act, EDITS, type Edit, type History } from './history.ts'
 import type { Host } from './host.ts'
 import { DETECTION_MS } from './judge.ts'
 import { hasRun, missingEdits, needsCompleteEdit } from './judge-ledger.ts'
 import type { Orders } from './orders.ts'
 import { APPLICATIONS, type Site } from './laptop.ts'
-import { commit, muster, upgradeMuster } from '../../booted/laptop.ts'
-import { sh } from '../../booted/shell.ts'
+import { commit, muster, upgradeMuster } from '../booted/laptop.ts'
+import { sh } from '../booted/shell.ts'
 import { USUAL_RATE, type Visitors } from './visitors.ts'
 
 type Step = (random: Random) => Promise<unknown>

@@ -1,7 +1,7 @@
 /** The application with data, and its operator. He adds `--restart` when Muster asks, and gives no other consent. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { commit, folderOf, muster } from '../../booted/laptop.ts'
-import { FILES, sh } from '../../booted/shell.ts'
+import { commit, folderOf, muster } from '../booted/laptop.ts'
+import { FILES, sh } from '../booted/shell.ts'
 import type { Edit, Ledger } from './history.ts'
 import type { Host } from './host.ts'
 import { type Site, siteSettingsOf } from './laptop.ts'
@@ -48,7 +48,7 @@ export class Orders {
   async setUp(): Promise<void> {
     const [first, second] = this.#servers
     await Promise.all([
-      sh(`git init -q ${folderOf(NAME)}; cp test/soak/site/orders.py ${folderOf(NAME)}
+      sh(`git init -q ${folderOf(NAME)}; cp test/soak/orders.py ${folderOf(NAME)}
         sh test/package/deploy/make-image.sh postgresql >${FILES}/postgres.tar`),
       first.sh(`${APT} python3-psycopg2 docker.io`),
       second.sh(`${APT} python3-psycopg2`),

@@ -5,8 +5,8 @@ import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { History, Request } from './history.ts'
-import { ADDRESS, type Host } from '../../booted/host.ts'
-import type { Provider } from '../../booted/provider.ts'
+import { ADDRESS, type Host } from '../booted/host.ts'
+import type { Provider } from '../booted/provider.ts'
 
 export const USUAL_RATE = 20
 /** Longer than two of the balancer's own waits, so a visitor sees each response. */

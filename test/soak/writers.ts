@@ -1,6 +1,6 @@
 /** The visitors of `orders`. They write numbered rows, and read them back through the site. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { eventually } from '../../harness/wait.ts'
+import { eventually } from '../harness/wait.ts'
 import { type Ledger, STORES, type Store } from './history.ts'
 
 export const DOMAINS = { client: 'orders.example.org', process: 'notes.example.org' }

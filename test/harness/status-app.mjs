@@ -1,4 +1,4 @@
-// The application of the status check. The file `FAULT` names the fault that it has at the moment.
+// The application of status-site.ts. The file `FAULT` names the fault that it has at the moment.
 // The backup server is also the pager: it writes the messages of `notify` into the file `PAGER`.
 import { appendFileSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -19,8 +19,7 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
     })
   const id = request.headers['x-ledger-id']
   const isCheck = id === undefined
-  if (fault === 'hangs' && !isCheck) return
-  const fails = fault === 'is-sick' || (fault === 'errors' && !isCheck)
+  const fails = fault === 'errors' && !isCheck
   response.writeHead(fails ? 502 : 200, { 'x-backend-name': SERVER_NAME }).end(String(id))
 })
 server.listen(Number(PORT), HOST)
