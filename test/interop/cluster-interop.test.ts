@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
+import { Machines } from '../harness/machines.ts'
 import { type MemberRow, members, type ClusterAgent, serf } from '../harness/members.ts'
+import { programPath } from '../harness/programs.ts'
 import { Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 
@@ -90,3 +92,54 @@ for (const [at, order] of orders.entries()) {
     await comeBack(cluster, 's1')
   })
 }
+
+test('Serf and Muster agents agree during and after a cut link, a one-way loss of packets and a freeze', {
+  tags: 'slow',
+}, async () => {
+  const machines = await Machines.open(Object.values(HOSTS))
+  const { network } = machines
+  await using cluster = await Tier.open(machines)
+  cluster.flags = ['-profile=local']
+  for (const [kind, name] of orders[0] ?? [])
+    cluster.launch(
+      kind,
+      name,
+      HOSTS[name] as number,
+      name === 's1' ? [] : [`-retry-join=${cluster.gossip(1)}`, '-retry-interval=1s'],
+    )
+  const viewOf = async (name: string) => {
+    const rpc = `-rpc-addr=${cluster.agents.get(name)?.rpc}`
+    const json = await network.exec(
+      HOSTS[name] as number,
+      programPath('serf'),
+      'members',
+      '-format=json',
+      rpc,
+    )
+    return (JSON.parse(json) as { members: MemberRow[] }).members
+  }
+  const untilFailed = async (failed: readonly string[]) => {
+    const isRight = (rows: MemberRow[]) =>
+      ALL.every(name => statusOf(rows, name) === (failed.includes(name) ? 'failed' : 'alive'))
+    const living = ALL.filter(name => !failed.includes(name))
+    await eventually(
+      () => Promise.all(living.map(viewOf)),
+      views => views.every(isRight),
+    )
+  }
+  await untilFailed([])
+
+  type Step = (host: number) => Promise<void>
+  const faults: [begin: Step, end: Step][] = [
+    [host => network.cutLink(host), host => network.healLink(host)],
+    [host => network.deafen(host), host => network.undeafen(host)],
+    [host => machines.processes(host).freeze(), host => machines.processes(host).thaw()],
+  ]
+  const victims = ['s2', 'm2']
+  for (const [begin, end] of faults) {
+    for (const name of victims) await begin(HOSTS[name] as number)
+    await untilFailed(victims)
+    for (const name of victims) await end(HOSTS[name] as number)
+    await untilFailed([])
+  }
+})
