@@ -2,6 +2,7 @@
 //
 // A part is a `script`, or the test files whose paths begin with one of `paths`. Of those files, it runs the tests that have
 // the tag `only`, and none of the tags `without`. `isSerial`: one file at a time. `needsConda`: see conda-parts.sh.
+// `needsElasticsearch`: see elasticsearch.sh.
 import { readdirSync, readFileSync } from 'node:fs'
 
 const MODULES = [
@@ -40,7 +41,11 @@ export const SUITES = {
       needsConda: true,
     },
     { ...slowFiles('orchestrators', ['kubernetes', 'nomad']), needsConda: true },
-    { ...slowFiles('log-servers', ['opensearch', 'otlp']), needsConda: true },
+    {
+      ...slowFiles('log-servers', ['elasticsearch', 'opensearch', 'otlp']),
+      needsConda: true,
+      needsElasticsearch: true,
+    },
     slowFiles('swarm', ['swarm']),
     slowFiles('traffic', ['demo', 'posts', 'restarts', 'status', 'traffic-scaling']),
     { ...script('test/slow', 'upgrade'), paths: ['test/slow/previous-version'] },

@@ -48,6 +48,8 @@ if (
 }
 if (parts.some(({ needsConda }) => needsConda))
   await succeeds(['sh', 'scripts/conda-parts.sh'], 'conda')
+if (parts.some(({ needsElasticsearch }) => needsElasticsearch))
+  await succeeds(['sh', 'scripts/elasticsearch.sh'], 'elasticsearch')
 
 const results = []
 for (const part of parts) results.push(await runPart(part))

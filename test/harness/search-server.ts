@@ -1,15 +1,15 @@
-/** A real OpenSearch with one node, and without its security plugin. It starts in about 11 s, and needs 400 MB. */
-import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+/** What Elasticsearch and OpenSearch have in common: how a single node is started and killed, and the REST API. */
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { condaPath } from './conda.ts'
 import type { TestProcess } from './test-process.ts'
 import type { Tier } from './tier.ts'
 import { BROKEN_MS, eventually } from './wait.ts'
 
+const HOST = 100
 const PORT = 9200
 const PAGE_SIZE = 10_000
 const JAVA_OPTIONS = '-Xms384m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none'
-/** OpenSearch refuses to run as root. In a user namespace it has another id, and can still use our files. */
+/** Both servers refuse to run as root. In a user namespace they have another id, and can still use our files. */
 const NOT_AS_ROOT = ['unshare', '--user', '--map-user=65534', '--map-group=65534']
 
 export interface Hit<T> {
@@ -18,53 +18,47 @@ export interface Hit<T> {
   readonly _source: T
 }
 
-export class OpenSearch {
+export abstract class SearchServer {
   readonly url: string
-  readonly #tier: Tier
-  readonly #host: number
-  readonly #home: string
+  protected readonly tier: Tier
+  /** The directory into which a subclass installs the server. */
+  protected readonly home: string
+  /** Further headers for each request. */
+  protected readonly headers: Readonly<Record<string, string>> = {}
+  readonly #program: string
   #process: TestProcess | undefined
 
-  private constructor(tier: Tier, host: number) {
-    this.#tier = tier
-    this.#host = host
-    this.#home = join(tier.directory, 'opensearch')
-    this.url = `http://${tier.ip(host)}:${PORT}`
-  }
-
-  /** Resolves when the server takes lines. It ends with the tier. */
-  static async start(tier: Tier, host = 100): Promise<OpenSearch> {
-    const server = new OpenSearch(tier, host)
-    server.#install()
-    await server.startAgain()
-    return server
+  /** @param program its name in `bin/` */
+  protected constructor(tier: Tier, program: string) {
+    this.tier = tier
+    this.home = join(tier.directory, program)
+    this.url = `http://${tier.ip(HOST)}:${PORT}`
+    this.#program = program
   }
 
   /** Starts the server with the data that it has. */
   async startAgain(): Promise<void> {
+    const options = join(this.home, 'config/jvm.options')
+    writeFileSync(options, readFileSync(options, 'utf8').replaceAll(/^.*(gc\.log|G1).*$/gm, ''))
     const settings = [
       'discovery.type=single-node',
-      `network.host=${this.#tier.ip(this.#host)}`,
+      `network.host=${this.tier.ip(HOST)}`,
       `http.port=${PORT}`,
       'cluster.routing.allocation.disk.threshold_enabled=false',
     ]
-    const program = join(this.#home, 'bin/opensearch')
-    const env = {
-      OPENSEARCH_JAVA_HOME: condaPath('lib/jvm'),
-      OPENSEARCH_JAVA_OPTS: JAVA_OPTIONS,
-      OPENSEARCH_TMPDIR: join(this.#home, 'tmp'),
-    }
-    const command = [...NOT_AS_ROOT, program, ...settings.map(setting => `-E${setting}`)]
-    const started = this.#tier.run('opensearch', command, env, this.#host)
+    const program = [join(this.home, 'bin', this.#program), '--pidfile', this.#pidFile]
+    const command = [...NOT_AS_ROOT, ...program, ...settings.map(setting => `-E${setting}`)]
+    const started = this.tier.run(this.#program, command, this.env(JAVA_OPTIONS), HOST)
     this.#process = started
     const health = () => this.api('GET', '_cluster/health?wait_for_status=yellow&timeout=5s')
     await eventually(health, () => true, undefined, 2 * BROKEN_MS).catch((cause: Error) => {
-      throw new Error(`OpenSearch has not started: ${cause.message}\n${started.output}`, { cause })
+      throw new Error(`${this.#program} did not start: ${cause.message}\n${started.output}`, { cause })
     })
   }
 
+  /** Sends SIGKILL to the server itself, which in Elasticsearch is a child of the process that was started. */
   async kill(): Promise<void> {
-    await this.#tier.signal('opensearch', 'KILL', this.#host)
+    await this.tier.signal(Number(readFileSync(this.#pidFile, 'utf8')), 'KILL', HOST)
     await this.#process?.exited
   }
 
@@ -72,7 +66,7 @@ export class OpenSearch {
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
     const response = await fetch(`${this.url}/${path}`, {
       method,
-      headers: { 'content-type': 'application/json', connection: 'close' },
+      headers: { 'content-type': 'application/json', connection: 'close', ...this.headers },
       ...(body !== undefined && { body: JSON.stringify(body) }),
     })
     const text = await response.text()
@@ -110,12 +104,10 @@ export class OpenSearch {
     return hits
   }
 
-  /** Only the module for HTTP is needed. */
-  #install(): void {
-    for (const part of ['bin', 'lib', 'agent', 'config', 'modules/transport-netty4'])
-      cpSync(condaPath(`libexec/opensearch/${part}`), join(this.#home, part), { recursive: true })
-    for (const part of ['plugins', 'logs', 'tmp']) mkdirSync(join(this.#home, part))
-    const options = join(this.#home, 'config/jvm.options')
-    writeFileSync(options, readFileSync(options, 'utf8').replaceAll(/^.*(gc\.log|G1).*$/gm, ''))
+  /** Returns the server's environment variables. */
+  protected abstract env(javaOptions: string): Record<string, string>
+
+  get #pidFile(): string {
+    return join(this.home, 'tmp/server.pid')
   }
 }

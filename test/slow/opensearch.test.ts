@@ -8,10 +8,7 @@ import { OpenSearch } from '../harness/opensearch.ts'
 import { Tier, type TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { LineWriter } from '../support/line-writer.ts'
-
-const INDICES = 'muster-*'
-const LINES = { term: { 'event.dataset': 'muster.service' } }
-const GAPS = { term: { 'event.dataset': 'muster.gap' } }
+import { expectStoredOnce, GAPS, INDICES, storedLines, untilStored } from '../support/shipped-lines.ts'
 
 let serverTier: Tier
 let server: OpenSearch
@@ -22,15 +19,6 @@ beforeAll(async () => {
 })
 beforeEach(async () => void (await server.api('DELETE', INDICES)))
 afterAll(() => serverTier[Symbol.asyncDispose]())
-
-/** Fails only if hardly any more lines come. Each count makes the server write a segment, so it is asked seldom. */
-async function untilStored(count: number): Promise<void> {
-  const ask = () => server.count(INDICES, LINES)
-  for (let stored = 0; stored < count; ) {
-    const before = stored
-    stored = await eventually(ask, now => now >= Math.min(count, before + 2_000), 1_000)
-  }
-}
 
 async function sinkOf(agent: TierAgent) {
   return (await agent.status()).sinks?.[0]
@@ -56,10 +44,6 @@ function setReadOnly(isReadOnly: boolean) {
   })
 }
 
-async function storedLines(): Promise<string[]> {
-  return (await server.search(INDICES, LINES)).map(hit => hit._source.message)
-}
-
 test('with a buffer that is too small, the gap is reported with the size of the missing lines', async () => {
   await using tier = await Tier.open()
   const writer = new LineWriter(tier, 'a-long-name-'.repeat(8), 10_000)
@@ -68,7 +52,7 @@ test('with a buffer that is too small, the gap is reported with the size of the 
     services: { web: { command: writer.command, log_max_bytes: 2 ** 20 } },
   })
   await writer.write(100)
-  await untilStored(100)
+  await untilStored(server, 100)
 
   await setReadOnly(true)
   await writer.write(40_000)
@@ -76,7 +60,7 @@ test('with a buffer that is too small, the gap is reported with the size of the 
   await setReadOnly(false)
   const sink = await untilShipped(agent)
 
-  const lines = await storedLines()
+  const lines = await storedLines(server)
   const found = new Set(lines)
   const missingBytes = writer.lines.reduce(
     (sum, line) => sum + (found.has(line) ? 0 : line.length + 1),
@@ -133,7 +117,7 @@ listen logs
   write('password', 'open: sesame\n')
   await untilShipped(agent)
 
-  expect((await storedLines()).sort()).toEqual(writer.lines.sort())
+  expect((await storedLines(server)).sort()).toEqual(writer.lines.sort())
   expect(await server.count(INDICES, { match: { message: 'sesame' } })).toBe(0)
 })
 
@@ -155,27 +139,23 @@ test('each of 60,000 lines from three hosts is stored once, although agents and 
     const host = hosts[round] as (typeof hosts)[number]
     await host.writer.write(1) // its agent has started the service
     for (const { writer } of hosts) writer.allow(6_000)
-    await untilStored(round * 18_000 + 6_000) // so the kills come while lines are on their way
+    await untilStored(server, round * 18_000 + 6_000) // so the kills come while lines are on their way
     await tier.signal(host.writer.name, 'KILL')
     await host.agent.process.exited
     host.agent = tier.startAgain(host.writer.name, host.number)
     await server.kill()
     await server.startAgain()
   }
-  await untilStored(54_003)
+  await untilStored(server, 54_003)
   await setReadOnly(true)
   await Promise.all(hosts.map(({ writer }) => writer.write(1_999)))
   for (const { agent } of hosts) await untilRefused(agent, 'cluster_block_exception')
   await setReadOnly(false)
-  await untilStored(60_000)
+  await untilStored(server, 60_000)
   for (const { writer } of hosts) await tier.signal(writer.name, 'TERM') // a repeated line would come before the end
   for (const { agent } of hosts) await agent.process.exited
 
-  const lines = await storedLines()
-  const found = new Set(lines)
   const written = hosts.flatMap(({ writer }) => writer.lines)
-  const missing = written.filter(line => !found.has(line))
-  const counts = { written: written.length, stored: lines.length, missing: missing.length }
-  expect(counts, missing.slice(0, 5).join()).toEqual({ written: 60_000, stored: 60_000, missing: 0 })
-  expect(await server.count(INDICES, GAPS)).toBe(0)
+  expect(written).toHaveLength(60_000)
+  await expectStoredOnce(server, written)
 })
