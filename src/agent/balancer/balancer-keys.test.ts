@@ -183,8 +183,10 @@ test('each setting that a template ignores is reported or refused, and none with
     for (const [key, { set, beside = {} }] of Object.entries(SAMPLES)) {
       const path = pathOf(key)
       const unused = await unusedIn(withSet(merged(BASE, beside), path, set), own).catch(
-        (refusal: Error) =>
-          void expect(refusal.message).toMatch(/would have no effect|exclude each other/),
+        (refusal: Error) => {
+          expect(refusal.message).toMatch(/would have no effect|exclude each other/)
+          return undefined
+        },
       )
       if (unused === undefined) continue
       if (own !== FIXED) expect(unused).toEqual([])

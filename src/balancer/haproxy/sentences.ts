@@ -8,7 +8,9 @@ import {
   UNWRITABLE_DISK,
 } from '../../base/tools/index.ts'
 import { CANNOT_ASK } from '../../cluster/node/sentences.ts'
-import type { DriftReport, HaproxyProblem, MissingSetting } from './index.ts'
+import type { DriftReport } from './apply/drift.ts'
+import type { HaproxyProblem } from './config/errors.ts'
+import type { MissingSetting } from './file/retries.ts'
 
 /** Why HAProxy does not have the newest pools or configuration. */
 export interface BalancerProblem {
@@ -120,7 +122,7 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
     say`${setting} is missing: each reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': socketOutOfReach,
   'user haproxy': socketOutOfReach,
-  unused: ({ paths = [] }) => unusedSettingsText(paths),
+  unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
 }
 
 /** The same warning is in `muster plan`, in the agent's log and in `muster doctor`. */

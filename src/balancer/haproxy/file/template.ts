@@ -195,7 +195,10 @@ const ITEM = '[]'
  * Returns data with every name that a template can use. Each pool has one server.
  * @param slotOf chooses the number of that server's slot
  */
-export function exampleData(config: BalancerConfig, slotOf = (_: PoolSettings) => 1): TemplateData {
+export function exampleData(
+  config: BalancerConfig,
+  slotOf: (pool: PoolSettings) => number = () => 1,
+): TemplateData {
   const member = {
     name: 'example',
     host: 'example',
