@@ -8,7 +8,9 @@ import {
   UNWRITABLE_DISK,
 } from '../../base/tools/index.ts'
 import { CANNOT_ASK } from '../../cluster/node/sentences.ts'
-import type { DriftReport, HaproxyProblem, MissingSetting } from './index.ts'
+import type { DriftReport } from './apply/drift.ts'
+import type { HaproxyProblem } from './config/errors.ts'
+import type { MissingSetting } from './file/retries.ts'
 
 /** Why HAProxy does not have the newest pools or configuration. */
 export interface BalancerProblem {
@@ -120,6 +122,17 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
     say`${setting} is missing: each reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': socketOutOfReach,
   'user haproxy': socketOutOfReach,
+  unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
+}
+
+/** The same warning is in `muster plan`, in the agent's log and in `muster doctor`. */
+export function unusedSettingsText(paths: readonly string[]): string {
+  const [verb, pronoun] = paths.length === 1 ? ['has', 'it'] : ['have', 'them']
+  const names = paths.map(path => say`${path}`).join(', ') // `say` would shorten the list
+  return (
+    `${names} ${verb} no effect, because your HAProxy template does not use ${pronoun}. ` +
+    `Either copy the lines for ${pronoun} from the output of muster template, or remove ${pronoun} from the configuration`
+  )
 }
 
 /** Explains what Muster did about a change that somebody else made in HAProxy. */
