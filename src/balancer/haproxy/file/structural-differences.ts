@@ -1,4 +1,4 @@
-import { formatCount } from '../../../base/tools/index.ts'
+import { joinNames } from '../../../base/tools/index.ts'
 import type { Section, ServerLine, Structure } from './config-structure.ts'
 
 /**
@@ -46,19 +46,25 @@ function serverDifferences(title: string, old: Section, now: Section): string[] 
   if (old.servers.length === now.servers.length && now.servers.every(isSame)) return []
   const before = new Map(old.servers.map(line => [line.name, line]))
   const names = new Set(now.servers.map(line => line.name))
-  const added = now.servers.filter(line => !before.has(line.name)).length
-  const removed = old.servers.filter(line => !names.has(line.name)).length
+  const added = now.servers.filter(line => !before.has(line.name))
+  const removed = old.servers.filter(line => !names.has(line.name))
   const reasons: string[] = []
-  if (added > 0) reasons.push(`${title}: ${formatCount(added, 'server line')} added`)
-  if (removed > 0) reasons.push(`${title}: ${formatCount(removed, 'server line')} removed`)
+  if (added.length > 0) reasons.push(`${title}: ${nameServers(added)} added`)
+  if (removed.length > 0) reasons.push(`${title}: ${nameServers(removed)} removed`)
   const changed = now.servers.find(line => {
     const other = before.get(line.name)
     return other !== undefined && needsReload(other, line)
   })
   if (changed !== undefined) reasons.push(`${title}: settings of server ${changed.name} changed`)
-  if (added + removed === 0 && now.servers.some((line, i) => line.name !== old.servers[i]?.name))
+  const hasSameServers = added.length + removed.length === 0
+  if (hasSameServers && now.servers.some((line, i) => line.name !== old.servers[i]?.name))
     reasons.push(`${title}: order of servers changed`) // some `balance` algorithms depend on it
   return reasons
+}
+
+/** Returns `server a`, or `servers a, b, c, d and 7 more` for a long list. */
+function nameServers(lines: readonly ServerLine[]): string {
+  return `${lines.length === 1 ? 'server' : 'servers'} ${joinNames(lines.map(line => line.name))}`
 }
 
 /**

@@ -102,9 +102,21 @@ test('a plan says why a reload is needed, and changed comments, spaces or quotes
   expect(reasonsOf(same)).toBe('nothing')
   expect(reasonsOf(other)).toEqual([
     'frontend www: bind :81, bind :80 changed',
-    'backend web: 1 server line added',
+    'backend web: server b added',
     'backend web: settings of server a changed',
   ])
+})
+
+test('the reasons for a reload name the first few servers that were added or removed', () => {
+  const backendWith = (names: string) =>
+    parseStructure(`backend web\n${names.replaceAll(/\w/g, ' server $& 10.0.0.1:80\n')}`)
+  const running = { loaded: backendWith('ab'), servers: new Map() }
+  expect(plan(running, { config: backendWith('cdefghijk'), servers: new Map() })).toMatchObject({
+    reasons: [
+      'backend web: servers c, d, e, f and 5 more added',
+      'backend web: servers a and b removed',
+    ],
+  })
 })
 
 test('the parser accepts any text', () => {
