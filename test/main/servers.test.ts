@@ -67,6 +67,13 @@ test('a server with a stock Serf agent joins, crashes, restarts and leaves, and 
     names => names.join() === 'web-2',
   )
   await expectNothingLost(load)
+  for (const event of ['joined', 'left']) {
+    const line = `a member ${event} member=web-4 address=${tier.gossip(4)} role=backend`
+    await eventually(
+      () => balancer.process.output,
+      log => log.includes(line),
+    )
+  }
 })
 
 async function untilServing(load: Load, server: string): Promise<void> {

@@ -1,4 +1,5 @@
 import {
+  componentLog,
   type Deps,
   formatAddress,
   hasCode,
@@ -8,6 +9,7 @@ import {
 } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
 import { type Serf, type SerfConfig, startSerf } from '../../gossip/serf/index.ts'
+import { logMemberEvent } from './log-members.ts'
 import type { NodeSettings } from './schema.ts'
 import { type ClusterAlert, toSentence } from './sentences.ts'
 
@@ -45,7 +47,10 @@ export async function startNodeGossip(
     const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
     throw isGone ? new AddressGoneError(config, failure) : failure
   })
-  return scope.use(await starting)
+  const serf = scope.use(await starting)
+  const log = componentLog(deps.log, 'cluster')
+  scope.defer(serf.onEvent(event => logMemberEvent(event, log)))
+  return serf
 }
 
 /** Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. */
