@@ -125,6 +125,7 @@ export {
 } from './drivers/atomic-file.ts'
 export { limitConnections } from './drivers/connection-limits.ts'
 export {
+  hasHostName,
   isMainOfContainer,
   isRoot,
   type TemporaryStorage,

@@ -1,6 +1,7 @@
 import { printable, shell } from '../../base/tools/index.ts'
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import { replicaNumber } from '../../host/supervisor/index.ts'
+import { resolveHostName } from './member-name.ts'
 
 /** A replica, by the name that it has on its host. */
 export interface Replica {
@@ -17,7 +18,8 @@ export interface Replica {
  * @throws NotFoundError if no service of the host has the port
  */
 export async function findReplica(socket: string, name = ''): Promise<Replica | undefined> {
-  const [, node, port] = /^(.+):(\d+)$/.exec(name) ?? []
+  const [, host, port] = /^(.+):(\d+)$/.exec(name) ?? []
+  const node = await resolveHostName({ socket }, host)
   if (node === undefined) return undefined
   const { services } = await apiRequest(socket, 'GET /v1/status', { node })
   const service = services.find(candidate => candidate.port === Number(port))?.name

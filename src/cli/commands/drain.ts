@@ -9,6 +9,7 @@ import {
   UsageError,
 } from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
+import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
 import {
@@ -40,7 +41,8 @@ export const command: CommandSpec = {
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
   connection: 'api',
   remote: { changes: ({ list }, [server]) => (list || server === undefined ? undefined : 'cluster') },
-  run: (options, [server]) => runDrain(options as DrainOptions, server),
+  run: async (options, [server]) =>
+    runDrain(options as DrainOptions, await resolveHostName(options, server)),
 }
 
 export interface DrainOptions extends ApiOptions {

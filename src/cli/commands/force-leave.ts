@@ -1,3 +1,4 @@
+import { expandHostName } from '../client/member-name.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
@@ -19,12 +20,14 @@ interface ForceLeaveOptions extends RpcOptions {
  * Gives a failed member the status `left`, or removes it with `--prune`. Sends the request even if the
  * local agent does not see the member as failed, because other agents may know a newer status.
  */
-async function runForceLeave(options: ForceLeaveOptions, node: string): Promise<void> {
+async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise<void> {
   const pruned = options.prune === true
-  const was = await withRpc(options, async client => {
-    const member = (await client.members()).find(({ name }) => name === node)
-    await client.forceLeave(node, pruned)
-    return member?.status ?? 'unknown'
+  const { node, was } = await withRpc(options, async client => {
+    const members = await client.members()
+    const fullName = expandHostName(typed, members)
+    const member = members.find(({ name }) => name === fullName)
+    await client.forceLeave(fullName, pruned)
+    return { node: fullName, was: member?.status ?? 'unknown' }
   })
   report(options, outcomeOf(node, was, pruned), { node, was, pruned })
   if (was === 'unknown') process.exitCode = EXIT.failed

@@ -8,6 +8,7 @@ import {
   type HistoryRecord,
   type RequestOf,
 } from '../../cluster/api/index.ts'
+import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, formatTime, parseTime } from '../options/history-time.ts'
@@ -32,7 +33,8 @@ export const command: CommandSpec = {
   examples: ['muster history --at 12:03:07', 'muster history web-2 --since 10m'],
   connection: 'api',
   remote: { takesService: true },
-  run: (options, [name]) => runHistory(name, options),
+  run: async (options, [name]) =>
+    runHistory(await resolveHostName(options, name, { acceptsServices: true }), options),
 }
 
 type HistoryRequest = RequestOf<'GET /v1/history'>

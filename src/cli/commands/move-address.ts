@@ -17,6 +17,7 @@ import {
 } from '../../base/tools/index.ts'
 import { addressSentence } from '../../balancer/vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
+import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
@@ -43,7 +44,7 @@ export const command: CommandSpec = {
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
   connection: 'api',
   remote: { changes: () => 'cluster' },
-  run: (options, [to]) => runMove(options as MoveOptions, to),
+  run: async (options, [to]) => runMove(options as MoveOptions, await resolveHostName(options, to)),
 }
 
 interface MoveOptions extends ApiOptions {

@@ -1,4 +1,5 @@
 import { formatCount, parseDuration, printable, UsageError } from '../../base/tools/index.ts'
+import { expandHostName } from '../client/member-name.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'
@@ -26,10 +27,13 @@ async function runQuery(options: QueryOptions, name: string, payload: Uint8Array
   const timeoutMs = parseDuration(options.timeout ?? '0s') // with 0, the agent chooses
   if (timeoutMs === undefined)
     throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
-  const filters = { nodes: options.node ?? [], tags: tagsFrom(options.tag ?? []) }
+  const tags = tagsFrom(options.tag ?? [])
   const reached: string[] = []
   const responses: { from: string; text: string }[] = []
   await withRpc(options, async client => {
+    const members = options.node === undefined ? [] : await client.members()
+    const nodes = (options.node ?? []).map(typed => expandHostName(typed, members))
+    const filters = { nodes, tags }
     const replies = await client.query({ name, payload, filters, timeoutMs, wantAck: true })
     for await (const reply of replies) {
       if (reply.kind === 'ack') reached.push(reply.from)

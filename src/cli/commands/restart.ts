@@ -11,6 +11,7 @@ import {
 import { askThrough, waitForRollout } from '../../replicas/rollout/client.ts'
 import { findReplica } from '../client/find-replica.ts'
 import { findHosts, instancesIn } from '../client/service-hosts.ts'
+import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { userName } from '../options/user-name.ts'
 import { outcomeText, stopsFirstText } from '../output/deploy-text.ts'
@@ -71,7 +72,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     return await runRestart({ ...options, on: replica.node }, replica.service)
   }
   if (options.allHosts === true) return await restartAllHosts(options, service)
-  const node = options.on
+  const node = await resolveHostName(options, options.on)
   const status = await apiRequest(socket, 'GET /v1/status', { node }).catch(() => undefined)
   await beginRestart(socket, service, node).catch((failure: unknown) => {
     if (!(failure instanceof NotFoundError) || node !== undefined) throw failure

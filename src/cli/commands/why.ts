@@ -6,6 +6,7 @@ import {
   type WhyReport,
 } from '../../cluster/api/index.ts'
 import { formatAge, isFault, printable } from '../../base/tools/index.ts'
+import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
@@ -25,7 +26,8 @@ export const command: CommandSpec = {
   examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
   connection: 'api',
   remote: { takesService: true },
-  run: (options, [name]) => runWhy(name, options),
+  run: async (options, [name]) =>
+    runWhy(await resolveHostName(options, name, { acceptsServices: true }), options),
 }
 
 const FAILURES_SHOWN = 10

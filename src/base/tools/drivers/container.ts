@@ -28,6 +28,11 @@ export function uniqueHostName(hostName: string, mounts = readText('/proc/self/m
   return id === undefined || id.startsWith(hostName) ? hostName : `${hostName}-${id.slice(0, 4)}`
 }
 
+/** True if `uniqueHostName` could have made `name` from `hostName`, such as `s2-e8ec` from `s2`. */
+export function hasHostName(name: string, hostName: string): boolean {
+  return name.startsWith(hostName) && /^-[0-9a-f]{4}$/.test(name.slice(hostName.length))
+}
+
 /** A place whose files do not last: a tmpfs, the layer of a container, or a volume without a name. */
 export type TemporaryStorage = 'memory' | 'container' | 'anonymous-volume'
 
