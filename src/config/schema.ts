@@ -208,7 +208,9 @@ export const FileSchema = z.strictObject({
   }).describe('The log, on standard error.'),
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])
-    .describe("Serf's event handlers, `[FILTER=]SCRIPT`."),
+    .describe(
+      'Scripts that run on cluster events, as `[EVENTS=]COMMAND` ([event-handlers.md](../by-hand/event-handlers.md)).',
+    ),
   notify: line
     .min(1, 'must not be empty')
     .optional()
