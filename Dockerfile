@@ -15,13 +15,18 @@
 # Any other image with glibc, such as node:24-slim or python:3-slim, gets the agent by the lines of the
 # stage `agent` below, from COPY on, with `--from=muster` in place of `--from=build`.
 
+# Leaves out the lab's files, so that editing them does not rebuild the agent.
+FROM debian:bookworm-slim AS source
+COPY . /source
+RUN rm -rf /source/examples
+
 # Node 25 and newer also need the package libatomic1, which debian:bookworm-slim does not have.
 FROM node:24-bookworm-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends binutils tini
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci
-COPY . .
+COPY --from=source /source .
 RUN node scripts/build.mjs
 # All that the agent needs is in one directory. Without symbols for debuggers, Node is 18 MB smaller.
 # The static tini also runs on an older glibc than that of this image.
@@ -72,6 +77,18 @@ ENTRYPOINT ["tini", "-s", "--", "muster", "agent", "--"]
 HEALTHCHECK CMD muster status -o json | node -e \
   'process.exit(JSON.parse(fs.readFileSync(0)).services.every(one => one.state === "ready") ? 0 : 1)'
 EXPOSE 3000
+
+# The two images of examples/lab. They are here because Compose builds all images at the same time, so a
+# separate Dockerfile with `FROM muster` would fail in a fresh clone.
+FROM muster-haproxy AS lab-ha
+COPY examples/lab/ha /etc/muster
+ENV MUSTER_CLUSTER_ENCRYPT_FILE=/keys/cluster
+
+FROM agent AS lab-web
+COPY examples/lab/web/app.js /app/
+COPY examples/lab/web/services /etc/services.d
+COPY examples/lab/web/muster.yaml /etc/muster/
+ENV MUSTER_CLUSTER_ENCRYPT_FILE=/keys/cluster
 
 FROM agent AS muster
 EXPOSE 3000

@@ -60,6 +60,7 @@ export const SUITES = {
       'isolation',
       'backups',
       'containers',
+      'lab-variants',
     ].map(name => script('test/package', name)),
   ],
 }

@@ -84,8 +84,8 @@ jobs:
         with:
           node-version: ${{ steps.node.outputs.version }}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: startsWith(matrix.suite, 'test:slow')
-        uses: mamba-org/setup-micromamba@v2 # for the registries, the orchestrators and the gallery
+      - if: matrix.suite != 'test'
+        uses: mamba-org/setup-micromamba@v2 # for the lab's Compose, the registries, the orchestrators and the gallery
       - if: startsWith(matrix.suite, 'test:slow')
         run: apt-get update && apt-get install --yes golang-go maven # for the gallery
       - run: npm run ${{ matrix.suite }}

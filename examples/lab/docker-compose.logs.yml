@@ -1,5 +1,5 @@
-# Adds a container with rsyslog to docker-compose.yml. It gets the logs of all others. README.md explains it.
-#   docker-compose -f docker-compose.yml -f docker-compose.logs.yml up -d
+# Adds a container with rsyslog to docker-compose.yml, which collects the logs of all other containers. See README.md.
+#   docker compose -f docker-compose.yml -f docker-compose.logs.yml up -d
 services:
   logs:
     build: logs
@@ -9,7 +9,7 @@ services:
       - logs:/logs
 
   ha: &sender
-    depends_on: [logs] # so `down` ends it last, and it gets the last lines
+    depends_on: [logs] # so that `down` stops it last, and it receives the final lines
     environment:
       MUSTER_LOG_SHIP_SYSLOG: relp://logs:2514
 

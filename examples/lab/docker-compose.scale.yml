@@ -1,6 +1,4 @@
-# At least two web containers, and up to six under load. scale/README.md explains it.
-#   export CLUSTER_KEY=$(head -c 32 /dev/urandom | base64)
-#   docker-compose -f docker-compose.scale.yml up -d
+# At least two web containers, and up to six under load. See scale/README.md for the commands.
 services:
   # These two only build the images on which scale/Dockerfile is based.
   muster: { build: ../.., image: muster, scale: 0 }
@@ -9,16 +7,17 @@ services:
   web:
     build: { context: scale, target: web }
     image: lab-scale-web
+    pull_policy: never
     depends_on: [muster, muster-haproxy]
     scale: 2
     environment:
-      MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?make a cluster key first, as line 2 of docker-compose.scale.yml shows}
+      MUSTER_CLUSTER_ENCRYPT: &key ${CLUSTER_KEY:?generate a cluster key first, as scale/README.md shows}
       MUSTER_CLUSTER_JOIN: balancer
 
   # Only this container has Docker's socket. It has no network, and takes nothing but a number.
   scaler:
     build: { context: scale, target: scaler }
-    depends_on: [web] # so `down` ends it first, and it starts no new web containers
+    depends_on: [web] # so that `down` stops it first, before it can start new web containers
     restart: unless-stopped
     network_mode: none
     read_only: true

@@ -3,8 +3,8 @@
 #
 # Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
 # Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
-# freeze. Fails if a request was lost. Does the same with examples/compose, the variants of examples/lab, and examples/swarm.
-# test/system/lab.sh has the plain lab. Needs to be root.
+# freeze. Fails if a request was lost. Does the same with examples/compose and examples/swarm.
+# Needs to be root.
 # shellcheck disable=SC2086 # $locked is several words
 set -eu
 cd "$(dirname "$0")/../.."
@@ -17,8 +17,6 @@ size_of() { echo $(($(docker image inspect -f '{{.Size}}' "$1") / 1000000)); }
 if [ "$1" = build ]; then
   build_images
   build muster-small --network host --target muster-small "$files/clone"
-  build lab-scaler --network host --target scaler "$files/clone/examples/lab/scale"
-  build lab-logs --network host "$files/clone/examples/lab/logs"
   debian=$(size_of debian:bookworm-slim)
   muster=$(size_of muster)
   haproxy=$(($(size_of muster-haproxy) - muster))
@@ -199,13 +197,6 @@ SITE=http://127.0.0.1:8080/
 until curl -s -m 5 "$SITE" | grep -q hello; do sleep 0.5; done
 under_load compose
 compose down
-
-say 'starting the variants of examples/lab'
-forget_images
-sh test/package/example-lab-logs.sh || { say 'the logs of examples/lab do NOT reach rsyslog' && exit 1; }
-sh test/package/example-lab-second.sh || { say 'the second balancer of examples/lab does NOT work' && exit 1; }
-forget_images
-sh test/package/example-lab-scale.sh || { say 'examples/lab does NOT scale, or requests were LOST' && exit 1; }
 
 say 'starting examples/swarm'
 docker tag earlier-muster-haproxy muster-haproxy

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs when members join, leave or fail. SERF_EVENT is the event's name. The standard input has a line
-# for each member: name, address, role and tags.
-while read -r name address _; do
-  echo "$SERF_EVENT $name $address" >>/var/log/members.log
+# A Serf event handler. SERF_EVENT is the name of the event, and the standard input has one line for
+# each member: its name, address, role and tags.
+while read -r name address role _; do
+  echo "$SERF_EVENT $name $address $role" >>/var/log/members.log
 done

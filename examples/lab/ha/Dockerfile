@@ -1,3 +1,0 @@
-FROM muster-haproxy
-COPY scripts /scripts
-COPY muster.yaml haproxy.cfg.hbs /etc/muster/
