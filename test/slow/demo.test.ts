@@ -1,14 +1,17 @@
 /** `muster demo` as a user starts it. */
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { execSync, spawnSync } from 'node:child_process'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { identify, type ProcessIdentity, signalProcess } from '../../src/base/tools/index.ts'
+import { identify, type ProcessIdentity } from '../../src/base/tools/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
+import { workersOf } from '../../src/sandbox/index.ts'
 import { send } from '../harness/keys.ts'
 import { processesWith } from '../../src/sandbox/drivers/leftovers.ts'
 import { MUSTER } from '../harness/programs.ts'
 import { TestProcess } from '../harness/test-process.ts'
-import { until } from '../harness/wait.ts'
+import { eventually, until } from '../harness/wait.ts'
 
 test('the demo adds replicas, replaces a killed host, removes replicas, and loses no request', async () => {
   const { demo, leftovers } = startDemo()
@@ -37,20 +40,69 @@ test('Ctrl-C ends the demo and all that it has started', async () => {
   await until(() => leftovers().length === 0) // the demo's guard ends a moment later
 })
 
+test('in a terminal, the demo keeps running until Ctrl-C, and its suggestions work', async () => {
+  const { demo, leftovers } = startDemo({ inTerminal: true })
+  await eventually(
+    () => demo.output,
+    output => /status --socket \S+\s/.test(output) || demo.child.exitCode !== null,
+    200,
+    600_000,
+  )
+  const suggestions = demo.output.slice(demo.output.indexOf('The demo passed'))
+  const [, origin, key = ''] = /(http:\S+)\/#code=(\S+)/.exec(suggestions) ?? []
+  expect(await send(`${origin}/v1/login`, { method: 'POST', key })).toMatchObject({ status: 200 })
+
+  const [kill = '', status = ''] = suggestions.match(/kill -9 \d+|\S+ status --socket \S+/g) ?? []
+  expect(spawnSync('sh', ['-c', status], { encoding: 'utf8' }).stdout).toMatch(/^web +host-\d.* ready/m)
+  execSync(kill)
+  await demo.untilOutput(/killed by SIGKILL.*starting → ready/s)
+
+  process.kill(Number(/^PID (\d+)/.exec(demo.output)?.[1]), 'SIGINT')
+  expect(await demo.exited, demo.output).toBe(0)
+  expect(demo.output).toMatch(/requests: 0 lost, 0 ran twice.\s*$/)
+  await until(() => leftovers().length === 0)
+})
+
+test('a demo that loses requests fails, and says which ones, when and why', async () => {
+  const { demo, directory } = startDemo()
+  await demo.untilOutput('The traffic rises')
+  const [sandbox = ''] = readdirSync(directory)
+  const status = await apiRequest(join(directory, sandbox, 'balancer/a.sock'), 'GET /v1/status')
+  const master = identify(status.balancer?.haproxy.pid ?? 0) as ProcessIdentity
+  for (const worker of workersOf(master)) process.kill(worker, 'SIGKILL')
+  expect(await demo.exited).toBe(1)
+  expect(demo.output).toMatch(
+    /^lost: \d\d:\d\d:\d\d\.\d+ \S+ \w+-\d+ in "rising traffic": .+ after \d+ ms/m,
+  )
+  expect(demo.output).toMatch(/^failed: \d+ requests? w\w+ lost/m)
+})
+
 test('the demo fails if a host dies that it has not killed', async () => {
   const { demo, directory } = startDemo()
   await demo.untilOutput('Sending')
-  const [tier = ''] = readdirSync(directory)
-  const pid = Number(readFileSync(join(directory, tier, 'host-1.pid'), 'utf8'))
-  signalProcess(identify(pid) as ProcessIdentity, 'SIGKILL')
+  const [sandbox = ''] = readdirSync(directory)
+  const { pid } = await apiRequest(join(directory, sandbox, 'host-1/a.sock'), 'GET /v1/status')
+  process.kill(pid, 'SIGKILL')
   expect(await demo.exited).toBe(1)
   expect(demo.output).toMatch(/^failed: /m)
 })
 
 /** The demo gets a temporary directory of its own, whose name also marks its processes. */
-function startDemo() {
+function startDemo({ inTerminal = false } = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'd-'))
-  const demo = new TestProcess([process.execPath, MUSTER, 'demo'], { TMPDIR: directory })
+  const command = [process.execPath, MUSTER, 'demo']
+  const withTerminal = [
+    'script',
+    '--quiet',
+    '--return',
+    '--command',
+    `echo PID $$; exec ${command.join(' ')}`,
+    '/dev/null',
+  ]
+  const demo = new TestProcess(inTerminal ? withTerminal : command, {
+    TMPDIR: directory,
+    SHELL: '/bin/sh',
+  })
   onTestFinished(async () => {
     await demo.end('SIGINT')
     rmSync(directory, { recursive: true, force: true })

@@ -16,11 +16,14 @@ export const command: CommandSpec = {
     option('--rate <N>', 'requests per second, 1 to 5000 (default: with --keys 50, with --check 600)'),
     option(`${GUARD_FLAG} <RUN_AND_DIRECTORY...>`, 'clean up after another demo').hideHelp(),
   ],
-  notes: `Without options, the demo takes two minutes: the traffic rises, replicas are added, a host is killed and replaced, the
-traffic falls, and replicas go. The other options need --keys or --check, and -o json needs --check.
+  notes: `Without options, the demo takes about 80 seconds. The traffic rises and replicas are added, a host is killed and its
+replicas are replaced, and then the traffic falls and the extra replicas are stopped. In a terminal, the demo then keeps
+running with its dashboard until you press Ctrl-C. --template and --rate need --keys or --check; --seconds and -o json need
+--check.
 
-Exit status: 0 if all of that happened, and no request was lost or doubled. With --check, traffic must follow each change of
-the servers. With --keys, 0 after q. 1 otherwise; 2 wrong usage; 130 interrupted.`,
+Exit status: 0 if all of that happened and no request was lost or executed twice. With --check, the traffic must also follow
+each change of the servers. With --keys, 0 after q. Otherwise 1, or 2 for wrong usage, or 130 if the demo was interrupted
+before its verdict.`,
   examples: ['muster demo', 'muster demo --check --seconds 90 -o json'],
   connection: 'none',
   async run(typed: TypedOptions & { readonly guard?: readonly string[] }) {

@@ -1,10 +1,13 @@
-import { apiRequest, columnsOf, type HistoryRecord } from '../../cluster/api/index.ts'
+import { apiRequest, columnsOf, type HistoryRecord, type RequestOf } from '../../cluster/api/index.ts'
 import { type SandboxAgent } from '../../sandbox/index.ts'
+
+export type HistoryKinds = NonNullable<RequestOf<'GET /v1/history'>['kind']>
 
 /** Prints lines with the time since the story began: the demo's own, and those of the agents' histories. */
 export class Narrator {
   readonly #print: (line: string) => void
   #beganAtMs = Date.now()
+  #retellsFromMs = this.#beganAtMs
   /** The index of the last record that was read, by agent. */
   readonly #lastIndex = new Map<string, number>()
 
@@ -15,23 +18,32 @@ export class Narrator {
   /** Sets the time to 0:00. Older records are not retold. */
   begin(): void {
     this.#beganAtMs = Date.now()
+    this.skipEarlierRecords()
+  }
+
+  skipEarlierRecords(): void {
+    this.#retellsFromMs = Date.now()
   }
 
   say(who: string, sentence: string, atMs = Date.now()): void {
     const seconds = Math.max(0, Math.floor((atMs - this.#beganAtMs) / 1000))
     const time = `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, '0')}`
-    this.#print(`${time}  ${who.padEnd(6)}  ${sentence}`)
+    this.#print(`${time}  ${who.padEnd(8)}  ${sentence}`)
   }
 
   /**
-   * Prints the new records about replicas, as `muster history` has them. All agents record a
+   * Prints the new records of the given kinds, as `muster history` has them. All agents record a
    * change of the number, so only the balancer's record is printed.
    */
-  async retell(balancer: SandboxAgent, hosts: readonly SandboxAgent[]): Promise<void> {
+  async retell(
+    balancer: SandboxAgent,
+    hosts: readonly SandboxAgent[],
+    kind: HistoryKinds,
+  ): Promise<void> {
     const news = await Promise.all(
       [balancer, ...hosts].map(async agent =>
-        (await this.#newRecords(agent))
-          .filter(record => agent === balancer || !('after' in record))
+        (await this.#newRecords(agent, kind))
+          .filter(record => (agent === balancer) === isAboutAllHosts(record))
           .map(record => ({
             who: agent.name,
             atMs: Date.parse(record.at),
@@ -40,16 +52,24 @@ export class Narrator {
       ),
     )
     for (const { who, atMs, sentence } of news.flat().sort((a, b) => a.atMs - b.atMs))
-      if (atMs >= this.#beganAtMs) this.say(who, sentence, atMs)
+      if (atMs >= this.#retellsFromMs) this.say(who, sentence, atMs)
   }
 
-  async #newRecords({ name, socket }: SandboxAgent): Promise<readonly HistoryRecord[]> {
+  async #newRecords(
+    { name, socket }: SandboxAgent,
+    kind: HistoryKinds,
+  ): Promise<readonly HistoryRecord[]> {
     const after = this.#lastIndex.get(name)
-    const page = await apiRequest(socket, 'GET /v1/history', { kind: ['scale'], after })
+    const page = await apiRequest(socket, 'GET /v1/history', { kind, after })
     const records = 'records' in page ? page.records : []
     for (const { index } of records) this.#lastIndex.set(name, index)
     return records
   }
+}
+
+/** A new number of replicas, or a change in HAProxy. */
+function isAboutAllHosts(record: HistoryRecord): boolean {
+  return record.kind === 'receipt' || (record.kind === 'scale' && 'after' in record)
 }
 
 function sentenceOf(record: HistoryRecord): string {

@@ -1,6 +1,7 @@
 import { constants, setPriority } from 'node:os'
 import { Scope, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { type Load, startLoad } from '../../load/index.ts'
+import { describeFailure } from '../prove/report.ts'
 import { actDocument, actTable, objections } from './act-table.ts'
 import { performActs } from './check.ts'
 import { watchLive } from './live.ts'
@@ -82,11 +83,7 @@ async function check(
   const against = objections(acts, stats, { template: options.template, ranForMs, rateMin: RATE_MIN })
   if (options.output === 'json') printJson(actDocument(acts, stats, against))
   else print(actTable(acts, stats))
-  for (const { id, kind, what, countedAs, how, tookMs, server } of stats.failures) {
-    say(
-      `${countedAs}: ${kind} ${id}: ${what} after ${tookMs.toFixed(0)} ms, ${how}${server ? `, ${server}` : ''}`,
-    )
-  }
+  for (const failure of stats.failures) say(describeFailure(failure))
   for (const objection of against) say(`failed: ${objection}`)
   if (against.length > 0) say(`--- balancer\n${sandbox.lastLinesOf('balancer', 30)}`)
   else

@@ -50,6 +50,16 @@ export class StoryCluster {
     return report && { report, inTraffic }
   }
 
+  /** Finds a running replica, for the user to kill. */
+  async findReplica(): Promise<{ readonly host: string; readonly pid: number } | undefined> {
+    for (const host of this.hosts) {
+      const { services } = await host.status()
+      const pid = services.find(({ state }) => state === 'ready')?.pid
+      if (pid !== undefined) return { host: host.name, pid }
+    }
+    return undefined
+  }
+
   /** Kills the agent and all replicas of a host. Resolves when they are gone. */
   async kill(host: SandboxAgent): Promise<void> {
     this.hosts = this.hosts.filter(other => other !== host)

@@ -1,6 +1,6 @@
 /**
- * The story of `muster demo`: the traffic rises, a host is killed, the traffic falls. The demo says
- * only what it does and what it measures. All other lines are the agents' own sentences.
+ * The story of `muster demo`: the traffic rises, a host is killed, and the traffic falls. The demo itself only says what
+ * it does and what it measures. All other lines come from the agents' event logs.
  */
 import { placesOf } from '../../cluster/api/index.ts'
 import {
@@ -9,6 +9,7 @@ import {
   messageOf,
   type Random,
   type Scope,
+  shell,
   sleep,
 } from '../../base/tools/index.ts'
 import { EXIT } from '../output/exit.ts'
@@ -16,12 +17,14 @@ import { print, printMessage } from '../output/output.ts'
 import {
   createSandbox,
   freePort,
+  MUSTER,
   type Sandbox,
   type SandboxAgent,
   withDeadline,
 } from '../../sandbox/index.ts'
 import { findObjections, type Load, type LoadStats, startLoad } from '../../load/index.ts'
-import { Narrator } from './narrator.ts'
+import { describeFailure } from '../prove/report.ts'
+import { type HistoryKinds, Narrator } from './narrator.ts'
 import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
 
 const CALM_PER_SECOND = 20
@@ -48,9 +51,9 @@ export async function tellStory(
   const sandbox = await createSandbox({ servers: HOSTS }, { ...deps, say })
   const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
   const story = new Story(sandbox, new StoryCluster(sandbox, dashboardPort), deps, signal)
-  const objections = await story.tell()
-  for (const objection of objections) printMessage(`failed: ${objection}`)
-  return objections.length === 0 ? EXIT.ok : EXIT.failed
+  if (!(await story.tell())) return EXIT.failed
+  if (process.stdout.isTTY) await story.keepRunning()
+  return EXIT.ok
 }
 
 class Story {
@@ -72,8 +75,8 @@ class Story {
     this.#signal = signal
   }
 
-  /** @returns the reasons why the demo has failed. Empty if it has not */
-  async tell(): Promise<string[]> {
+  /** Tells the story, and prints its verdict. @returns whether the demo has passed */
+  async tell(): Promise<boolean> {
     const objections: string[] = []
     let load: Load | undefined
     try {
@@ -87,12 +90,64 @@ class Story {
       for (const { name } of [this.#cluster.balancer, ...this.#cluster.hosts])
         printMessage(`Log of ${name}:\n${this.#sandbox.lastLinesOf(name)}`)
     }
-    if (load === undefined) return objections
+    if (load !== undefined) {
+      await load.stop()
+      load.reconcile(this.#sandbox.executed())
+      const stats = load.stats()
+      this.#sayResult(stats)
+      objections.push(...findObjections(stats))
+    }
+    for (const objection of objections) printMessage(`failed: ${objection}`)
+    return objections.length === 0
+  }
+
+  /**
+   * Lets the user experiment until Ctrl-C. It sends only GETs, because the demo can't know when the user kills a replica,
+   * and so would have to count the POSTs that were open on that replica as lost.
+   */
+  async keepRunning(): Promise<void> {
+    const rates = { 'keep-alive': CALM_PER_SECOND }
+    const config = { url: `${this.#sandbox.site}work`, rates, echo: true, act: 'your experiments' }
+    const load = this.#deps.scope.use(startLoad(config, this.#deps))
+    try {
+      await this.#suggestExperiments()
+      this.#narrator.skipEarlierRecords()
+      for (;;) {
+        await sleep(this.#deps.clock, RETELL_MS, this.#signal)
+        // The user may have killed an agent too, and the cluster is still worth watching then.
+        await this.#retell(['scale', 'service', 'receipt']).catch(() => {})
+      }
+    } catch (failure) {
+      if (!this.#signal.aborted) throw failure
+    }
     await load.stop()
-    load.reconcile(this.#sandbox.executed())
-    const stats = load.stats()
-    for (const sentence of resultOf(stats)) this.#say(sentence)
-    return [...objections, ...findObjections(stats)]
+    print('')
+    this.#sayResult(load.stats())
+  }
+
+  async #suggestExperiments(): Promise<void> {
+    const { host, pid } = await this.#poll('no replica is running', () => this.#cluster.findReplica())
+    print(`
+The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until you press Ctrl-C, so you can try things yourself.
+
+  Open the dashboard, where you can drain or restart a server (the link works once):
+    ${await this.#cluster.dashboardLink()}
+  In another terminal, kill a replica on ${host}, and watch it restart here:
+    ${shell`kill -9 ${pid}`}
+  Ask the load balancer about its servers:
+    ${shell`${MUSTER} status --socket ${this.#cluster.balancer.socket}`}
+`)
+  }
+
+  #sayResult(stats: LoadStats): void {
+    const { sent, lost, doubled, unknown, failures } = stats
+    if (unknown > 0)
+      this.#say(
+        `${formatCount(unknown, 'POST')} on the killed host failed. Muster never retries a POST that may already have run.`,
+      )
+    this.#say(`${sent} requests: ${lost} lost, ${doubled} ran twice.`)
+    for (const failure of failures)
+      if (failure.countedAs === 'lost') printMessage(describeFailure(failure))
   }
 
   async #begin(): Promise<Load> {
@@ -104,14 +159,19 @@ class Story {
     print(`Site       ${site}`)
     const settings = Object.entries(SCALE).map(([key, value]) => `${key}: ${value}`)
     print(
-      `A balancer and ${HOSTS} hosts run on this machine. web has scale: { ${settings.join(', ')} }\n`,
+      `A load balancer and ${HOSTS} hosts are running on this machine. The service "web" has scale: { ${settings.join(', ')} }\n`,
     )
     await this.#poll('the first replicas did not start', async () => {
       const replicas = await this.#cluster.replicas()
       return replicas?.report.hosts.length === HOSTS && isComplete(replicas) ? replicas : undefined
     })
     this.#narrator.begin()
-    const config = { url: `${site}work`, ratePerSecond: CALM_PER_SECOND, echo: true }
+    const config = {
+      url: `${site}work`,
+      ratePerSecond: CALM_PER_SECOND,
+      echo: true,
+      act: 'calm traffic',
+    }
     const load = this.#deps.scope.use(startLoad(config, this.#deps, this.#signal))
     this.#say(`Sending ${CALM_PER_SECOND} requests/s.`)
     await this.#pause(PAUSE_MS)
@@ -120,6 +180,7 @@ class Story {
   }
 
   async #rise(load: Load): Promise<void> {
+    load.beginAct('rising traffic')
     this.#say(`The traffic rises to ${BUSY_PER_SECOND} requests/s.`)
     for (let step = 1; step <= RISE_STEPS; step++) {
       load.rateFactor = 1 + (BUSY_PER_SECOND / CALM_PER_SECOND - 1) * (step / RISE_STEPS)
@@ -139,6 +200,7 @@ class Story {
     const victim = this.#cluster.hosts.find(({ name }) => name === fullest.name) as SandboxAgent
     this.#say(`Killing ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
     const killedAtMs = clock.nowMs()
+    load.beginAct('the host failure')
     load.killBegins()
     await this.#cluster.kill(victim).finally(() => load.killEnds())
     const { inTraffic } = await this.#until(
@@ -146,14 +208,18 @@ class Story {
       ({ inTraffic }) => !inTraffic.some(address => address.startsWith(`${victim.ip}:`)),
     )
     const seconds = ((clock.nowMs() - killedAtMs) / 1000).toFixed(1)
-    this.#say(`${inTraffic.length} replicas take requests again, ${seconds} s after the kill.`)
+    this.#say(`${inTraffic.length} replicas are in rotation again, ${seconds} s after the kill.`)
     await this.#pause(PAUSE_MS)
   }
 
   async #fall(load: Load): Promise<void> {
     this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
+    load.beginAct('falling traffic')
     load.rateFactor = 1
-    await this.#sayStatus('the replicas did not go', ({ report }) => report.desired === SCALE.min)
+    await this.#sayStatus(
+      'the extra replicas were not stopped',
+      ({ report }) => report.desired === SCALE.min,
+    )
   }
 
   #say(sentence: string): void {
@@ -184,8 +250,8 @@ class Story {
     }
   }
 
-  #retell(): Promise<void> {
-    return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts)
+  #retell(kinds: HistoryKinds = ['scale']): Promise<void> {
+    return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts, kinds)
   }
 
   /** Repeats `ask` until it has a response. @throws an error that begins with `failure` */
@@ -205,11 +271,4 @@ class Story {
 
 function isComplete({ report, inTraffic }: Replicas): boolean {
   return inTraffic.length === report.desired && report.serving === report.desired
-}
-
-function resultOf({ sent, lost, doubled, unknown }: LoadStats): string[] {
-  const counts = `${sent} requests: ${lost} lost, ${doubled} ran twice.`
-  if (unknown === 0) return [counts]
-  const posts = formatCount(unknown, 'POST')
-  return [`${posts} got an error at the kill, because a POST that may have run is not retried.`, counts]
 }

@@ -90,17 +90,7 @@ export function present(findings: Findings, format: Format): void {
   const { stats, objections, notes } = findings
   if (format === 'json') printJson(documentOf(findings))
   else print(resultTable(stats, findings.acts))
-  for (const { id, kind, act, what, countedAs, how, tookMs, sentAtMs, server } of stats.failures.slice(
-    0,
-    LISTED_MAX,
-  )) {
-    const where = [how, server].filter(Boolean).join(', ')
-    printMessage(
-      printable(
-        `${countedAs}: ${timeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
-      ),
-    )
-  }
+  for (const failure of stats.failures.slice(0, LISTED_MAX)) printMessage(describeFailure(failure))
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
   for (const note of notes) printMessage(`note: ${printable(note)}`)
@@ -114,6 +104,15 @@ export function present(findings: Findings, format: Format): void {
       : `, ${stats.unknown} unknown of ${stats.atKills} in flight at kills and freezes`
   printMessage(
     `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, 0 lost, 0 doubled${unknown}`,
+  )
+}
+
+/** Says which request failed, when it was sent, and with what error. */
+export function describeFailure(failure: LoadStats['failures'][number]): string {
+  const { id, kind, act, what, countedAs, how, tookMs, sentAtMs, server } = failure
+  const where = [how, server].filter(Boolean).join(', ')
+  return printable(
+    `${countedAs}: ${timeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
   )
 }
 
