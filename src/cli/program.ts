@@ -214,7 +214,8 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'demo',
-      description: 'show on this machine how replicas follow the traffic, and replace a killed host',
+      description:
+        'run a small cluster on this machine, which scales with its traffic and survives a killed host',
       load: () => import('./demo/command.ts'),
     },
   ],
@@ -291,8 +292,8 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
 function emptyProgram(): Command {
   return new Command('muster')
     .description(
-      'Muster deploys your web application to your own servers, and keeps the traffic on those that work.\n' +
-        "In an application's folder, a command acts on that application's hosts. On a host, it acts there.",
+      'Muster is a self-configuring load balancer and deployment tool for web applications on 1 to 200 servers.\n' +
+        "In an application's directory, commands act on that application's hosts. On a host, they act on that host.",
     )
     .exitOverride()
     .showHelpAfterError('(for help: muster COMMAND --help)')
