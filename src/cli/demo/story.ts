@@ -132,7 +132,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
 
   Open the dashboard, where you can drain or restart a server (the link works once):
     ${await this.#cluster.dashboardLink()}
-  In another terminal, kill a replica on ${host}, and watch it restart here:
+  In another terminal, crash a replica on ${host}, and watch it restart here:
     ${shell`kill -9 ${pid}`}
   Ask the load balancer about its servers:
     ${shell`${MUSTER} status --socket ${this.#cluster.balancer.socket}`}
