@@ -9,6 +9,7 @@ import { until } from '../../../test/harness/wait.ts'
 import { endAll, endings, freshPort, get } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, siteWith, STATUS, temporaryDirectory } from '../../../test/support/drivers/site.ts'
 import { socketPaths } from './config/config.ts'
+import { SHOW_AVOIDED } from './file/avoid-host.ts'
 
 afterEach(endAll)
 
@@ -83,6 +84,55 @@ test('the agent does not report the weights of an avoided host as a foreign chan
   expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '2'])
 })
 
+test('a weight of 0 that the agent sets while a host is avoided stays', async () => {
+  const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
+  const responses = sendGets(site.port, 3)
+  await until(() => all.every(({ open }) => open === 1))
+  await hosts[0]?.[0]?.kill()
+  await until(() => stat('weight').slice(0, 3).join() === '0,0,1')
+  site.balancer.setServers(
+    all.map(({ server }, index) => ({ ...server, weight: [1, 0, 2][index] ?? 1 })),
+  )
+  await until(() => stat('weight')[2] === '2')
+  await site.balancer.whenIdle()
+  expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
+  expect(stat('weight').slice(0, 3)).toEqual(['1', '0', '2'])
+  expect(site.balancer.status().drifts).toEqual([])
+})
+
+test('a client whose requests cannot be retried takes a host out of rotation only once', async () => {
+  const { site, stat } = await siteOn([2, 1], { balance: 'first' })
+  // Headers and body together don't fit in HAProxy's buffer, so it closes the connection without a retry or a response.
+  const tooLarge = [
+    '--request',
+    'GET',
+    '--cookie',
+    `c=${'c'.repeat(7_000)}`,
+    '--data',
+    'x'.repeat(12_000),
+  ]
+  const fail = (path: string) => curl(`${site.http}/ping`, '--next', ...tooLarge, `${site.http}${path}`)
+  const weights = () => stat('weight').slice(0, 3).join()
+  await fail('/close?1')
+  await until(() => weights() === '1,1,1')
+  await fail('/close?2')
+  expect(weights()).toBe('1,1,1')
+})
+
+test('the list of avoided servers does not grow with the number of retries', async () => {
+  const { site, send } = await siteOn([2, 1])
+  await curl(`${site.http}/close?[1-30]`)
+  const lines = send(SHOW_AVOIDED).trim().split('\n')
+  expect(lines).toContain('web slot1 1')
+  expect(lines.length).toBeLessThanOrEqual(3)
+})
+
+test('with two retries, a GET that crashes the application still leaves one of four servers', async () => {
+  const { site, all } = await siteOn([3, 1], { balance: 'first', retries: { attempts: 2 } })
+  expect(await curl(...STATUS, `${site.http}/crash`)).toBe('502 ')
+  expect(await countDead(all)).toBe(3)
+})
+
 test('requests that fail on living servers leave no host out of rotation', async () => {
   const { site, stat } = await siteOn([2, 2], { timeouts: { server: '1s' } }, frozenClock())
   const statuses = ['/close', '/junk', '/slow'].map(path => curl(...STATUS, `${site.http}${path}`))
@@ -104,11 +154,9 @@ test.each([
   'a GET that crashes the application takes down at most $crashesMax servers of $replicas, and one more if it is sent again',
   async ({ replicas, crashesMax }) => {
     const { site, all } = await siteOn(replicas)
-    const ping = ({ server }: Replica) => curl(`http://${server.ip}:${server.port}/ping`)
     const crashAndCount = async () => {
       expect(await curl(...STATUS, `${site.http}/crash`)).toBe('502 ')
-      const answers = await Promise.all(all.map(ping))
-      return answers.filter(answer => answer !== 'pong').length
+      return await countDead(all)
     }
     const crashes = await crashAndCount()
     expect(crashes).toBeLessThanOrEqual(crashesMax)
@@ -129,18 +177,22 @@ async function siteOn(replicas: readonly number[], pool: object = {}, global: st
   const web = { outliers: false, timeouts: { server: '2m', queue: '2m' }, ...pool }
   const servers = all.map(({ server }) => server)
   const site = await siteWith(servers, { pools: { web }, extra: { global } })
+  const send = (command: string) =>
+    String(
+      execFileSync('socat', ['-t', '60', '-', socketPaths(site.config).admin], {
+        input: `${command}\n`,
+      }),
+    )
   /** Reads a column of HAProxy's statistics for the slots of the pool, or for its row `BACKEND`. */
   const stat = (column: string, rowName = 'slot') => {
-    const socket = socketPaths(site.config).admin
-    const csv = execFileSync('socat', ['-t', '60', '-', socket], { input: 'show stat\n' })
-    const [head = [], ...rows] = String(csv)
+    const [head = [], ...rows] = send('show stat')
       .split('\n')
       .map(line => line.split(','))
     return rows
       .filter(([backend, name]) => backend === 'web' && name?.startsWith(rowName))
       .map(row => row[head.indexOf(column)])
   }
-  return { site, hosts, all, stat }
+  return { site, hosts, all, stat, send }
 }
 
 async function startReplica(host: number, index: number) {
@@ -168,6 +220,13 @@ async function startReplica(host: number, index: number) {
   }
   child.stdout.on('data', (dots: Buffer) => (replica.open += dots.length))
   return replica
+}
+
+async function countDead(all: readonly Replica[]): Promise<number> {
+  const answers = await Promise.all(
+    all.map(({ server }) => curl(`http://${server.ip}:${server.port}/ping`)),
+  )
+  return answers.filter(answer => answer !== 'pong').length
 }
 
 /** Sends each GET from its own address, so that no limit for a single client applies. */

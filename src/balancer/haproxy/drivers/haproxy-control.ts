@@ -44,6 +44,7 @@ import {
   limitBlockingVisitors,
   poolVisitorOf,
 } from './blocking-visitors.ts'
+import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
@@ -190,7 +191,12 @@ export class HaproxyControl {
       if ((await workerOf(session)).workerPid !== this.workerPid)
         throw new RuntimeSocketError('HAProxy was reloaded in the meantime')
       const sent = commands.map(command => session.command(commandLine(command), payloadOf(command)))
-      const replies = await Promise.all(sent)
+      const cleared = commands.flatMap(command =>
+        command.kind === 'weight' && command.to === 0
+          ? session.command(`${CLEAR_AVOIDED} ${command.server}`)
+          : [],
+      )
+      const [replies] = await Promise.all([Promise.all(sent), ...cleared])
       for (const command of commands)
         this.#log.debug({ command: commandLine(command) }, 'sent to HAProxy')
       for (const [i, command] of commands.entries()) assertSuccess(command, replies[i] ?? '')

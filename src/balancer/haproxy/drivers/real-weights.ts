@@ -5,7 +5,7 @@ import type { RuntimeSession } from './runtime-socket.ts'
  * Finds the real weights of servers that HAProxy shows with a weight of 0 only because a retry is avoiding their host
  * (`file/avoid-host.ts`). Without this, the agent would take that weight for somebody's manual change.
  * @param zeroed the servers that were just seen with a weight of 0, as `backend/server`
- * @returns the real weights of those that were being avoided
+ * @returns the real weights of those that Lua knows
  */
 export async function readRealWeights(
   session: RuntimeSession,

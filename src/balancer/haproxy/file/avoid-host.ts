@@ -7,13 +7,15 @@
  * retries, and restores them as soon as the retry has reached a server or the request has ended.
  */
 
-/** The command on HAProxy's socket that lists the servers that Lua has avoided recently, with their real weights. */
+/** A command on HAProxy's socket that lists the real weights of the servers that Lua has ever avoided. */
 export const SHOW_AVOIDED = 'show muster-avoided'
+/** A command that takes `backend/server`, and keeps Lua from restoring its weight. Lua can't tell the agent's 0 from its own. */
+export const CLEAR_AVOIDED = 'clear muster-avoided'
 
-/** The longest time for which one request keeps a host out of rotation, for example because the other hosts are full. */
+/** The longest time for which a host stays out of rotation, for example because the other hosts are full. */
 const AVOID_MS_MAX = 1_000
-/** `SHOW_AVOIDED` lists a server for this long after its weight was restored, because the agent asks afterwards. */
-const LISTED_MS = 10_000
+/** After that limit, the host is not avoided for this long, so that no client can keep it out with requests that fail. */
+const COOLDOWN_MS = 30_000
 const EXPIRY_INTERVAL_MS = 250
 
 /**
@@ -35,7 +37,8 @@ export const RESTORE_LINES = [
  * The rule can't be a `tcp-response` rule, because there a condition on `date` waits for the response.
  */
 export function smallPoolRules(pool: string): { readonly line: string; readonly condition: string } {
-  const prefix = `proc.muster_hosts.${pool.replaceAll(/\W/g, '_')}`
+  const escapedPool = pool.replaceAll(/[^a-z\d]/gi, character => `_${character.charCodeAt(0)}_`)
+  const prefix = `proc.muster_hosts.${escapedPool}`
   return {
     line: `http-request lua.muster_count_hosts ${prefix} if { nbsrv eq 3 } !{ date,sub(${prefix}.at) eq 0 }`,
     condition: `{ nbsrv eq 3 } { var(${prefix}.count) -m int eq 2 }`,
@@ -43,13 +46,14 @@ export function smallPoolRules(pool: string): { readonly line: string; readonly 
 }
 
 /** The part of Muster's Lua script that defines `avoid_host`, and registers everything else. It needs `now_ms`. */
-export const AVOID_HOST_LUA = `-- By backend and IP address: the servers whose weight is now 0, and the number of requests that avoid them.
+export const AVOID_HOST_LUA = `-- By \`host_key\`: the servers whose weight is now 0, the tickets of the requests that avoid them, and the time limit.
 local avoided_hosts = {}
--- By the number in \`txn.muster_avoids\`: the host that a request avoids, and until when.
-local avoidances = {}
-local last_avoidance = 0
--- By \`backend/server\`: the entry of \`avoided_hosts\` that has its real weight.
-local listed = {}
+-- By \`host_key\`: the end of the cooldown.
+local cooldowns = {}
+local ticket_count = 0
+-- By backend and server name: the server, and its real weight while it is avoided. The separator is a space, because
+-- \`srv_is_up\` overwrites the slash in its argument, which changes every equal string in Lua.
+local known_servers = {}
 
 -- Older versions of HAProxy return numbers for booleans, and Lua takes 0 for true.
 local function is_true(value)
@@ -97,73 +101,89 @@ end
 local function avoid_host(txn, ip)
   local key = host_key(txn, ip)
   local servers = not avoided_hosts[key] and find_servers_to_avoid(txn, ip)
+  if servers and cooldowns[key] then return true end
   -- HAProxy can interrupt a long search, and another request may have avoided the host in the meantime.
-  if servers and not avoided_hosts[key] then avoided_hosts[key] = { servers = servers, requests = 0 } end
+  if servers and not avoided_hosts[key] then
+    avoided_hosts[key] = { servers = servers, tickets = {}, until_ms = now_ms() + ${AVOID_MS_MAX} }
+  end
   local host = avoided_hosts[key]
   if not host then return false end
-  host.requests = host.requests + 1
-  last_avoidance = last_avoidance + 1
-  avoidances[last_avoidance] = { key = key, until_ms = now_ms() + ${AVOID_MS_MAX} }
-  txn:set_var('txn.muster_avoids', last_avoidance)
-  txn:set_var('txn.muster_has_avoided', 1)
+  ticket_count = ticket_count + 1
+  local ticket = key .. '#' .. ticket_count
+  host.tickets[ticket] = true
+  txn:set_var('txn.muster_avoids', ticket)
   txn:set_priority_class(-2047) -- if the other hosts are full, the retry gets their first free connection
   if host.servers ~= servers then return true end
   for _, entry in ipairs(servers) do
     entry.weight = entry.server:get_weight()
-    listed[txn.f:be_name() .. '/' .. entry.name] = entry
+    known_servers[txn.f:be_name() .. ' ' .. entry.name] = entry
     entry.server:set_weight('0')
   end
   return true
 end
 
-local function restore_host(number)
-  local avoidance = avoidances[number]
-  if not avoidance then return end
-  avoidances[number] = nil
-  local host = avoided_hosts[avoidance.key]
-  host.requests = host.requests - 1
-  if host.requests > 0 then return end
-  avoided_hosts[avoidance.key] = nil
+local function restore_host(key)
+  local host = avoided_hosts[key]
+  avoided_hosts[key] = nil
   for _, entry in ipairs(host.servers) do
     local server = entry.server
-    entry.restored_ms = now_ms()
     -- If the weight is no longer 0, the agent has set a new one.
     if entry.weight and server:get_weight() == 0 then server:set_weight(tostring(entry.weight)) end
+    entry.weight = nil
     -- A new weight doesn't make an idle server take requests from the backend's queue, but setting its limit does.
     if server:get_maxconn() > 0 then server:set_maxconn(tostring(server:get_maxconn())) end
   end
 end
 
-local function restore_expired_hosts()
-  for number, avoidance in pairs(avoidances) do
-    if avoidance.until_ms < now_ms() then restore_host(number) end
+local function return_ticket(ticket)
+  local key = ticket:match('^(.*)#')
+  local host = avoided_hosts[key]
+  if not host then return end
+  host.tickets[ticket] = nil
+  if next(host.tickets) == nil then restore_host(key) end
+end
+
+local function enforce_time_limits()
+  for key, host in pairs(avoided_hosts) do
+    if host.until_ms < now_ms() then
+      cooldowns[key] = now_ms() + ${COOLDOWN_MS}
+      restore_host(key)
+    end
+  end
+  for key, until_ms in pairs(cooldowns) do
+    if until_ms < now_ms() then cooldowns[key] = nil end
   end
 end
 
 local function show_avoided(applet)
   local lines = {}
-  for name, entry in pairs(listed) do
-    if not entry.restored_ms or now_ms() < entry.restored_ms + ${LISTED_MS} then
-      table.insert(lines, name .. ' ' .. entry.weight .. '\\n')
-    end
+  for name, entry in pairs(known_servers) do
+    table.insert(lines, name .. ' ' .. (entry.weight or entry.server:get_weight()) .. '\\n')
   end
   if #lines > 0 then applet:send(table.concat(lines)) end
 end
 
+local function clear_avoided(_, ...)
+  local name = table.concat({ ... }, ' '):match('%S+/%S+') or ''
+  local entry = known_servers[name:gsub('/', ' ')]
+  if entry then entry.weight = nil end
+end
+
 core.register_action('muster_count_hosts', { 'http-req' }, count_hosts, 1)
 core.register_action('muster_restore', { 'tcp-res' }, function(txn)
-  restore_host(txn:get_var('txn.muster_avoids'))
+  return_ticket(txn:get_var('txn.muster_avoids'))
   -- Otherwise a later \`txn:done\` would run the converter, and HAProxy crashes if one Lua function calls another that way.
   txn:unset_var('txn.muster_avoids')
   return act.CONTINUE
 end)
-core.register_converters('muster_restore', function(number) restore_host(tonumber(number)) end)
-core.register_cli({ '${SHOW_AVOIDED.replace(' ', "', '")}' }, '${SHOW_AVOIDED}: list the real weights of avoided servers', show_avoided)
+core.register_converters('muster_restore', return_ticket)
+core.register_cli(${luaWords(SHOW_AVOIDED)}, '${SHOW_AVOIDED} : list the real weights of avoided servers', show_avoided)
+core.register_cli(${luaWords(CLEAR_AVOIDED)}, '${CLEAR_AVOIDED} <backend>/<server> : keep its weight at 0', clear_avoided)
 core.register_task(function()
   while true do
     core.msleep(${EXPIRY_INTERVAL_MS})
-    -- HAProxy can interrupt the loop, and \`pairs\` can fail if the table has grown since. The next round makes up for it.
-    pcall(restore_expired_hosts)
+    -- HAProxy can interrupt a loop, and \`pairs\` can fail if the table has grown since. The next round makes up for it.
+    pcall(enforce_time_limits)
   end
 end)`
 
@@ -172,6 +192,11 @@ end)`
  * @returns the real weights by `backend/server`
  */
 export function parseAvoided(response: string): Map<string, number> {
-  const lines = [...response.matchAll(/^(\S+\/\S+) (\d+)$/gm)]
-  return new Map(lines.map(([, server = '', weight]) => [server, Number(weight)]))
+  const lines = [...response.matchAll(/^(\S+) (\S+) (\d+)$/gm)]
+  return new Map(lines.map(([, backend, server, weight]) => [`${backend}/${server}`, Number(weight)]))
+}
+
+/** Returns the words of a command as a Lua table. */
+function luaWords(command: string): string {
+  return `{ '${command.split(' ').join("', '")}' }`
 }

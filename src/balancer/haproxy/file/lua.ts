@@ -48,7 +48,7 @@ export function watchLines(pool: string, retriesMax: number): string[] {
     ...forEachAttempt,
     'tcp-response content set-var(txn.muster_first_host,ifnotset) bc_dst',
     'tcp-response content set-var(txn.muster_sent) var(txn.muster_sent,0),add(1),unset-var(txn.muster_since)',
-    `${watch} if { var(txn.muster_sent) -m int gt ${retriesMax} } || { var(proc.muster_suspects) -m found } || ${smallPool.condition}`,
+    `${watch} if { var(txn.muster_sent) -m int gt 1 } || { var(proc.muster_suspects) -m found } || ${smallPool.condition}`,
   ]
 }
 
@@ -211,7 +211,8 @@ local function watch(txn, retries_max)
     return (is_upload or retries_max == 0) and answer(txn, 504)
   end
   if may_retry then
-    avoid_host(txn, host)
+    -- HAProxy can't retry an upload, because it doesn't keep the body.
+    if not is_upload and avoid_host(txn, host) then txn:set_var('txn.muster_has_avoided', 1) end
     return
   end
   if may_excuse then
