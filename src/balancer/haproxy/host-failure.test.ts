@@ -100,23 +100,28 @@ test('a weight of 0 that the agent sets while a host is avoided stays', async ()
   expect(site.balancer.status().drifts).toEqual([])
 })
 
-test('a client whose requests cannot be retried takes a host out of rotation only once', async () => {
-  const { site, stat } = await siteOn([2, 1], { balance: 'first' })
-  // Headers and body together don't fit in HAProxy's buffer, so it closes the connection without a retry or a response.
-  const tooLarge = [
-    '--request',
-    'GET',
-    '--cookie',
-    `c=${'c'.repeat(7_000)}`,
-    '--data',
-    'x'.repeat(12_000),
-  ]
-  const fail = (path: string) => curl(`${site.http}/ping`, '--next', ...tooLarge, `${site.http}${path}`)
-  const weights = () => stat('weight').slice(0, 3).join()
-  await fail('/close?1')
-  await until(() => weights() === '1,1,1')
-  await fail('/close?2')
-  expect(weights()).toBe('1,1,1')
+test('a request whose body is too large to retry takes no host out of rotation', async () => {
+  const { site, stat } = await siteOn([2, 1], { balance: 'first' }, frozenClock())
+  // On a kept connection, HAProxy ends such a request without a response, and so without running any further rule.
+  const large = ['--request', 'GET', '--data', 'x'.repeat(40_000)]
+  await curl(`${site.http}/ping`, '--next', ...large, `${site.http}/close`)
+  expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '1'])
+})
+
+test('a host that was avoided for too long is not avoided again at once', async () => {
+  const { site, all, stat, send } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
+  const responses = sendGets(site.port, 3)
+  await until(() => all.every(({ open }) => open === 1))
+  for (const replica of all.slice(0, 2)) replica.answer() // the other host stays full
+  await until(() => responses.settled === 2)
+
+  const first = curl(...STATUS, `${site.http}/close?1`)
+  await until(() => stat('weight').slice(0, 3).join() === '0,0,1')
+  send('advance-clock')
+  expect(await first).toBe('502 ')
+  // The clock stands still again, so this request would wait forever if its retry avoided the host.
+  expect(await curl(...STATUS, `${site.http}/close?2`)).toBe('502 ')
+  expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
 })
 
 test('the list of avoided servers does not grow with the number of retries', async () => {
@@ -250,10 +255,15 @@ async function statusesAfterAnswering(all: readonly Replica[], responses: Return
   return new Set(await Promise.all(responses.statuses))
 }
 
-/** Stops Lua's clock, so that the time limit for avoiding a host can't expire on a busy machine. */
+/** Stops Lua's clock, so that the time limit for avoiding a host can't expire on a busy machine. `advance-clock` adds 5 s. */
 function frozenClock(): string[] {
   const script = join(temporaryDirectory(), 'frozen.lua')
-  writeFileSync(script, 'core.now = function() return { sec = 1, usec = 0 } end')
+  writeFileSync(
+    script,
+    `local sec = 1
+    core.now = function() return { sec = sec, usec = 0 } end
+    core.register_cli({ 'advance-clock' }, 'advance-clock', function() sec = sec + 5 end)`,
+  )
   return [`lua-load ${script}`]
 }
 
