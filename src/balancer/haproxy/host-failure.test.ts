@@ -110,10 +110,13 @@ test('a request whose body is too large to retry takes no host out of rotation',
 
 test('a host that was avoided for too long is not avoided again at once', async () => {
   const { site, all, stat, send } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
-  const responses = sendGets(site.port, 3)
-  await until(() => all.every(({ open }) => open === 1))
-  for (const replica of all.slice(0, 2)) replica.answer() // the other host stays full
-  await until(() => responses.settled === 2)
+  // One request has to wait, because HAProxy 3.2 hands the first waiting request to an idle server whatever its weight.
+  const responses = sendGets(site.port, 4)
+  await until(() => all.every(({ open }) => open === 1) && stat('qcur', 'BACKEND').join() === '1')
+  await until(() => {
+    for (const replica of all.slice(0, 2)) replica.answer() // the other host stays full
+    return responses.settled === 3
+  })
 
   const first = curl(...STATUS, `${site.http}/close?1`)
   await until(() => stat('weight').slice(0, 3).join() === '0,0,1')
