@@ -76,6 +76,15 @@ function stateOf({ hosts }: ModelSite) {
   }))
 }
 
+/** The lost host is the only one that needed the tunnel, and one of the others is not a load balancer. */
+const LAST_IN_TUNNEL: Story = {
+  networks: ['lan', 'lan', 'lan', 'public'],
+  web: WEB,
+  hasDatabase: false,
+  hasNeighbour: false,
+  victim: 3,
+}
+
 /** For a long search: `RUNS=100 npm test -- execute`. */
 const RUNS = { numRuns: Number(process.env['RUNS'] ?? 2) }
 
@@ -96,7 +105,10 @@ test.for(EVENTS)(
         expect(stateOf(site)).toEqual(stateOf(whole))
       }
     })
-    await fc.assert(property, RUNS)
+    await fc.assert(property, {
+      ...RUNS,
+      ...(event === 'loss' && { examples: [[LAST_IN_TUNNEL]], numRuns: RUNS.numRuns + 1 }),
+    })
   },
 )
 

@@ -35,6 +35,7 @@ export function* planNetwork(site: Site): Findings<Addresses> {
   }
   const inside = taken.find(({ isInside }) => isInside)
   if (inside !== undefined) yield* planTunnel(site, ips, subnetOf(inside.ip))
+  else yield* planLeftoverPeers(site, ips)
   return ips
 }
 
@@ -124,6 +125,21 @@ function* planTunnel(site: Site, ips: Addresses, subnet: string): Findings {
     if (holder !== undefined) yield { code: 'address-taken', host: host.label, holder: holder.label }
     else if (member && !self.isInside && added.includes(self) && isUnrecorded(site, member))
       yield { code: 'address-changed', host: host.label, ip: self.ip }
+  }
+}
+
+/**
+ * The load balancers no longer know any host inside the tunnel, but an interrupted deploy may have updated only them.
+ * Without this rule, a removed host would keep its tunnel to the remaining hosts.
+ */
+function* planLeftoverPeers(site: Site, ips: Addresses): Findings {
+  const isKept = keptPeersOf(site)
+  const reachedIps = [...ips.values()]
+  for (const { label, muster } of site.hosts) {
+    const before = muster?.network.tunnel
+    const peers = before?.peers.filter(peer => isKept(peer) || reachedIps.includes(peer.ip)) ?? []
+    if (before !== undefined && peers.length < before.peers.length)
+      yield { kind: 'tunnel', host: label, peers: labelsOf(peers), input: { ...before, peers } }
   }
 }
 
