@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh mysql.sh ready | dump [yield] | load [force]
+# sh mysql.sh ready | dump [yield] | load server|database
 #
 # Runs in the container of a MySQL or MariaDB server, so the programs have its version. It knows the official images' variables.
 set -eu
@@ -54,11 +54,18 @@ dump)
   echo '-- end of the dump'
   ;;
 load)
-  accounts=$(while IFS= read -r line && [ "$line" != '-- databases' ]; do printf '%s\n' "${line#-- account: }"; done)
+  # Only the dumps of this script begin with accounts. The first other line belongs to the rest of the dump.
+  accounts=
+  while IFS= read -r line; do
+    case $line in '-- account: '*) accounts="$accounts${line#-- account: }
+" ;; *) break ;; esac
+  done
+  database=
+  [ "$2" = server ] || database=$(value_of DATABASE)
   sql -e 'SET GLOBAL max_allowed_packet = 1073741824'
   # A view needs its definer, and a grant needs its table.
   printf '%s\n' "$accounts" | sql --force 2>/dev/null || :
-  sql ${2:+--force}
+  { printf '%s\n' "$line" && cat; } | sql ${database:+--database "$database"}
   printf '%s\n' "$accounts" | sql --force || :
   ;;
 esac

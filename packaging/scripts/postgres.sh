@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh postgres.sh ready | dump [yield] | load [force]
+# sh postgres.sh ready | dump [yield] | load server|database
 #
 # Runs in the container of a PostgreSQL server, so the programs have its version. It knows the official image's variables.
 set -eu
@@ -28,13 +28,19 @@ dump)
   echo '-- end of the dump'
   ;;
 load)
+  if [ "$2" = database ]; then
+    PGDATABASE=${POSTGRES_DB:-$(cat "${POSTGRES_DB_FILE:-/dev/null}")}
+    PGDATABASE=${PGDATABASE:-$PGUSER}
+  fi
   # The first user exists already. A function in an index or a view can name a table without its schema, so it needs the usual path.
   {
-    while IFS= read -r line; do
-      case $line in "CREATE ROLE $PGUSER;" | "CREATE ROLE \"$PGUSER\";") break ;; *) printf '%s\n' "$line" ;; esac
+    while [ "$2" = server ] && IFS= read -r line; do
+      case $line in "CREATE ROLE $PGUSER;" | "CREATE ROLE \"$PGUSER\";") break ;; esac
+      printf '%s\n' "$line"
+      case $line in 'CREATE DATABASE '* | '\connect '*) break ;; esac # the roles have ended
     done
     LC_ALL=C sed "/^\\\\connect/,/'search_path'/ s/'search_path', ''/'search_path', 'public'/"
-  } | sql ${2:+--set ON_ERROR_STOP=0}
+  } | sql
   [ -z "$(find "$PGDATA/pg_wal" "$PGDATA/pg_tblspc" -type l 2>/dev/null)" ] || { echo 'its WAL or a tablespace is in another place' >&2 && exit 1; }
   # The dump may have an earlier password.
   [ -z "$PGPASSWORD" ] || sql <<'END'

@@ -125,6 +125,12 @@ test.each([
   expect(() => specOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
 })
 
+test('a backup.password of one letter is refused (S61)', () => {
+  const text = `${HEAD}services:\n  web: { command: x }\nbackup: { repository: "s3:a/b", password: "\${KEY}" }`
+  expect(() => specOf(text, { KEY: 'a' })).toThrow('needs at least 12 characters')
+  expect(() => specOf(text, { KEY: 'a'.repeat(12) })).not.toThrow()
+})
+
 test('each host needs only the secret files that its settings name', () => {
   const { application } = specOf(`${HEAD}services:
   web: { command: x, cwd: web, assets: ../assets }

@@ -36,8 +36,8 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/run.ts'),
     },
     {
-      usage: 'volumes [application]',
-      description: "list an application's volumes and the files that are set aside, or delete one",
+      usage: 'volumes [action] [arguments...]',
+      description: "list an application's volumes, or export, import or delete one",
       load: () => import('./commands/volumes.ts'),
     },
     {

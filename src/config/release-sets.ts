@@ -10,7 +10,7 @@ import {
   runsDatabase,
   savedReleaseSetOf,
   settingsOf,
-  splitWritableLayers,
+  splitReleasedKeys,
 } from '../replicas/applications/index.ts'
 import { pathsOf } from '../replicas/applications/schema.ts'
 import { contestedNames } from './contested-names.ts'
@@ -23,7 +23,7 @@ export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
 
 type OfApplication = Pick<
   ServiceSpec,
-  'application' | 'applicationFolder' | 'isDatabase' | 'writableLayer' | 'secrets'
+  'application' | 'applicationFolder' | 'isDatabase' | 'mounts' | 'writableLayer' | 'secrets'
 >
 
 interface ReadReleaseSets {
@@ -63,7 +63,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
           ? known
           : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer, publicIps) }
       readBefore.set(releaseSet, read)
-      const { value, writableLayers } = read
+      const { value, released } = read
       const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
       const problems = sources
         .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
@@ -78,13 +78,14 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       secrets.push(...read.secrets)
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       releaseSets[name] = releaseSet
-      for (const [service, writableLayer] of writableLayers)
-        applications.set(service, {
+      for (const [serviceName, service] of released)
+        applications.set(serviceName, {
           application: name,
           applicationFolder: pathsOf(stateDir, name).folder,
-          isDatabase: runsDatabase(value.services[service] ?? {}),
+          isDatabase: runsDatabase(service),
+          mounts: service.mounts,
           secrets: read.secrets,
-          ...(writableLayer && { writableLayer }),
+          ...(service.writable_layer && { writableLayer: service.writable_layer }),
         })
     } catch (failure) {
       const message = messageOf(failure)
@@ -116,11 +117,11 @@ function readReleaseSet(
     secrets.push(...(release.origin?.secrets ?? []))
     return release
   })
-  const { settings, writableLayers } = splitWritableLayers(whole)
+  const { settings, released } = splitReleasedKeys(whole)
   const { balancer: pools, ...others } = settings
   const own =
     balancer !== undefined && pools && withFrontendsOf(balancer, withPublicIps(pools, publicIps))
-  return { value: { ...others, ...(own && { balancer: own }) }, writableLayers, secrets }
+  return { value: { ...others, ...(own && { balancer: own }) }, released, secrets }
 }
 
 /** The deploy of another application may have confirmed a newer address than the release has. */

@@ -15,7 +15,19 @@ const MARIADB = 'docker exec $(docker ps -qf name=blog_db) mariadb -proot shop -
 const ctrlC = (running: { child: { kill(signal: 'SIGINT'): unknown } }) => running.child.kill('SIGINT')
 const forAll = (work: (each: Application) => Promise<unknown>) => Promise.all(ALL.map(work))
 
-const STORIES = { start, destroyed, returns, cut, move, upgrade, faults, migration, outside }
+const STORIES = {
+  start,
+  destroyed,
+  returns,
+  cut,
+  move,
+  upgrade,
+  faults,
+  migration,
+  partial,
+  outside,
+  container,
+}
 
 async function start(): Promise<void> {
   await setUpLaptop()
@@ -235,13 +247,81 @@ async function outside(): Promise<void> {
   await setUpLaptop()
   await forAll(({ name }) => sh(`git clone -q ${FILES}/lost/${name} ${folderOf(name)}`))
   await setUpHosts(HOSTS)
-  await shop.check(await shop.type('restore --yes'))
+  await restoreFromBucket(shop)
   assert.match(await blog.type('deploy', 2), /To bring it back: muster restore/)
   process.env['BACKUP_PASSWORD'] = 'another one'
   assert.match(await blog.type('restore --yes', 2), /wrong password/)
   assert.match(await shop.type('deploy', 1), /cannot use backup.repository.*wrong password/)
   process.env['BACKUP_PASSWORD'] = 'a long password'
-  await Promise.all([blog, wiki].map(async each => each.check(await each.type('restore --yes'))))
+  await Promise.all([blog, wiki].map(restoreFromBucket))
+}
+
+/** Without a record of the volume, Muster only lists the candidates. */
+async function restoreFromBucket(each: Application): Promise<void> {
+  const id = (await each.type('restore --yes', 2)).match(/(?<=^ +)[0-9a-f]{8}(?= )/gm)?.at(-1)
+  await each.check(await each.type(`restore --yes --snapshot ${id}`))
+}
+
+/** A process with SQLite becomes a container that doesn't run as root (V23). */
+async function container(): Promise<void> {
+  const lines = [
+    'FROM postgres:15',
+    'WORKDIR /app',
+    'COPY orders.py .',
+    'USER postgres',
+    'ENTRYPOINT ["python3", "orders.py"]',
+  ]
+  writeFileSync(`${folderOf('wiki')}/Dockerfile`, lines.join('\n'))
+  await wiki.edit({
+    command: undefined,
+    data: undefined,
+    build: { dockerfile: 'Dockerfile' },
+    port: 8000,
+    env: { FOLDER: 'uploads', PORT: '8000' },
+    volumes: ['db:/app/db', 'uploads:/app/uploads'],
+  })
+  await followAdvice(wiki, await wiki.type('deploy', 2))
+  await wiki.check()
+  await (await wiki.volume()).host.sh('docker ps | grep wiki_web')
+  await backUp(wiki)
+}
+
+/** A table with a check that old rows violate makes a dump fail. The operator corrects it, and gets every row (V22, V24). */
+async function partial(): Promise<void> {
+  const { host } = await shop.volume()
+  await host.sh(
+    `${PSQL} -c "CREATE TABLE pickups (at timestamptz CHECK (at > now())); INSERT INTO pickups VALUES (now() + '1 s')"; sleep 1`,
+  )
+  await forAll(backUp)
+  const refusal = await shop.type('restore --yes', 1)
+  assert.match(refusal, /violates check constraint/)
+  await shop.check()
+  await followAdvice(shop, refusal, {
+    beforeImport: () => sh(`sed -i 's/CHECK ((at > now()))/CHECK (true)/' ${folderOf('dump')}/*.sql`),
+  })
+  await shop.check(refusal)
+  assert.equal(await host.sh(`${PSQL} -c 'SELECT COUNT(*) FROM pickups'`), '1')
+
+  say('an export of MariaDB can be imported')
+  const before = `as it was at ${new Date().toUTCString().replace('GMT', 'UTC')}`
+  await blog.type('volumes export data ../blog-dump')
+  await blog.type('volumes import data ../blog-dump --yes')
+  await blog.check(before)
+}
+
+/** Runs the indented commands of a message as they are. `--yes` stands for the operator's answer in a terminal. */
+async function followAdvice(
+  each: Application,
+  message: string,
+  { beforeImport = async (): Promise<unknown> => undefined } = {},
+): Promise<void> {
+  const commands = message.match(/(?<=^ +muster ).*/gm) ?? []
+  assert(commands.length > 0, 'the message has NO commands')
+  for (const command of commands) {
+    const isImport = command.startsWith('volumes import')
+    if (isImport) await beforeImport()
+    await each.type(isImport ? `${command} --yes` : command)
+  }
 }
 
 async function backUp(each: Application): Promise<void> {

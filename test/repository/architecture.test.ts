@@ -8,7 +8,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   base: ['tools', 'codec', 'outbound', 'docker', 'event-log'],
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
-  host: ['logs', 'supervisor', 'announce', 'firewall'],
+  host: ['logs', 'volumes', 'supervisor', 'announce', 'firewall'],
   balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'routes', 'providers', 'drain'],
   replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron', 'backups'],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
@@ -30,6 +30,7 @@ const order: Record<string, readonly string[]> = {
   outbound: ['.', 'drivers'],
   logs: ['.', 'drivers', 'shipping'],
   docker: ['.', 'drivers'],
+  volumes: ['.', 'drivers'],
   supervisor: ['.', 'drivers'],
   firewall: ['.', 'drivers'],
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
@@ -236,6 +237,74 @@ test('only cluster/tags knows how the tags of pools and the role of balancers ar
   )
   expect(readers).toEqual([])
   expect(TAGS.flatMap(path => importsOf(join(src, path)))).toEqual([])
+})
+
+/** Lists the files that ship and whose code, without comments, matches a pattern. */
+function filesWith(pattern: RegExp, directory = /^/): string[] {
+  const codeOf = (name: string) =>
+    readFileSync(join(src, name), 'utf8').replace(/\/\*\*[\s\S]*?\*\/|(^|\s)\/\/ .*$/gm, '')
+  return files
+    .filter(name => directory.test(name) && !name.endsWith('.test.ts') && pattern.test(codeOf(name)))
+    .sort()
+}
+
+const OUTSIDE_VOLUMES = /^(?!host\/volumes\/)/
+/** The code that runs as root on a host and knows about applications. */
+const NEAR_APPLICATIONS =
+  /^(host\/(volumes|supervisor)|replicas\/(applications|backups|cron)|deploy\/host)\//
+
+// See docs/decisions/0073 before you add a file to one of these lists.
+test("only host/volumes knows the path of an application's files", () => {
+  expect(filesWith(/\brevealPath\b|\.Mountpoint\b/, OUTSIDE_VOLUMES)).toEqual([])
+  expect(filesWith(/\b(dataDirOf|volumes\??\.sourceOf|describeLocation)\(/, OUTSIDE_VOLUMES)).toEqual([
+    'application/release/release.ts', // the value of $DATA_DIR
+    'deploy/host/drivers/deletions.ts', // a filter for Docker's list of containers
+    'deploy/host/drivers/writable-layers.ts', // an argument of link-data.sh, which runs as the application's user
+    'deploy/host/drivers/written-files.ts', // compared with the targets of symlinks
+    'replicas/applications/drivers/stored-volumes.ts', // printed by `muster volumes`
+  ])
+  expect(filesWith(/\}\/data\b/, NEAR_APPLICATIONS)).toEqual([
+    'deploy/host/drivers/build.ts', // the empty stand-in for DATA_DIR that a build gets
+    'host/supervisor/drivers/process/writable-layer.ts', // mounts DATA_DIR for a process
+    'host/volumes/drivers/volumes.ts',
+  ])
+})
+
+test("root never builds a path that leads into an application's files", () => {
+  expect(
+    filesWith(/\$\{revealPath\([^)]*\)\}|revealPath\([^)]*\) \+|(join|resolve)\(revealPath/),
+  ).toEqual([])
+})
+
+test('programs that walk a directory tree run confined, unless root itself has written that tree', () => {
+  const walks =
+    /([[=]|spawn\() *['"`](find|du|cp|mv|rm|tar|chown|chmod|rsync|sqlite3)['"` ]|\b(cp|cpSync|opendir|opendirSync)\(|(rm|rmSync|readdir|readdirSync)\([^)]*recursive/
+  const confined = filesWith(/\brunConfined\(/)
+  expect(filesWith(walks, NEAR_APPLICATIONS).filter(name => !confined.includes(name))).toEqual([
+    'deploy/host/drivers/assets.ts', // a release's tree, and a directory that `docker cp` has just filled
+    'deploy/host/drivers/build.ts', // a release's tree, before the build starts
+    'deploy/host/drivers/disk.ts', // trees, releases and the ballast
+    'deploy/host/drivers/host-files.ts', // runtimes
+    'deploy/host/drivers/writable-layers.ts', // a release's tree
+    'host/volumes/drivers/replacement.ts', // the empty staged directory itself, not recursively
+    'replicas/backups/drivers/repository.ts', // restic's temporary files
+  ])
+  const alsoUnconfined = filesWith(/(?<![.\w])(run|spawn|execFile\w*)\(/).filter(name =>
+    confined.includes(name),
+  )
+  expect(alsoUnconfined).toEqual([
+    'host/volumes/drivers/app-directory.ts', // starts the confinement
+    'host/volumes/drivers/live-files.ts', // docker pause
+    'replicas/backups/drivers/restic.ts', // restic's work on repositories and dumps
+  ])
+})
+
+test("exactly one function renames or deletes a volume's directory", () => {
+  const changes = /\b(rename|rmdir|rm)(Sync)?\(|['"`](mv|rmdir|rm)['"` ]|-mindepth[^\n]*-delete/
+  const only = ['host/volumes/drivers/rename-or-delete.ts']
+  expect(filesWith(changes, /^host\/volumes\//)).toEqual(only)
+  expect(filesWith(/'DELETE', [`']\/volumes|\/volumes\/prune|'volume', '(rm|prune)'/)).toEqual(only)
+  expect(readFileSync(join(src, ...only), 'utf8').match(/\bfunction\b/g)).toHaveLength(1)
 })
 
 test('nothing that ships imports from outside src/', () => {

@@ -64,7 +64,7 @@ test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, fo
 /** Reads an application's files as `muster deploy` does. A later file is merged over an earlier one. */
 function checkApplication(texts: readonly string[]): void {
   const names = texts.join().match(/(?<=\$\{)\w+/g) ?? []
-  const variables = Object.fromEntries(names.map(name => [name, 'a-secret']))
+  const variables = Object.fromEntries(names.map(name => [name, 'a-long-enough-secret']))
   const sources = texts.map(text => ({ path: 'muster.yaml', text }))
   expect(withSecrets(readApplication(sources, variables), variables, () => '').unset).toEqual([])
 }

@@ -21,8 +21,9 @@ import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
 import { bringsDatabases, historyBefore } from '../../src/replicas/applications/application.ts'
 import { releasesOf } from '../../src/replicas/applications/release-set.ts'
-import { NO_VOLUMES, sourceOf, withDeploy } from '../../src/replicas/applications/volumes.ts'
-import { volumesOf } from '../../src/host/supervisor/index.ts'
+import { NO_VOLUMES, withDeploy } from '../../src/replicas/applications/volumes.ts'
+import { fullNameOf } from '../../src/cluster/tags/tags.ts'
+import { DATA_DIR, isBindMount, writable } from '../../src/host/volumes/index.ts'
 import type {
   Deploy,
   Release,
@@ -60,6 +61,12 @@ interface ModelApplication {
   volumes: VolumeTable
   written: WrittenFiles[]
   backups: Agent['backups']
+}
+
+/** Returns the key of a volume in `ModelHost.volumes`. */
+export function sourceOf(application: string, volume: string): string {
+  if (volume === DATA_DIR) return `/var/lib/muster/apps/${application}/data`
+  return isBindMount(volume) ? volume : fullNameOf(application, volume)
 }
 
 export class ModelHost {
@@ -107,7 +114,7 @@ export class ModelHost {
       trees: [],
       volumes: NO_VOLUMES,
       written: [],
-      backups: { snapshots: [], replaced: [] },
+      backups: { snapshots: [] },
     }
     this.applications.set(name, own)
     return own
@@ -254,7 +261,7 @@ export class ModelSite {
       to,
       isClean,
       isFirst,
-      restore: restore && { volumes: [], undoes: false, ...restore },
+      restore: restore && { volumes: [], snapshots: [], ...restore },
       ...options,
     }
   }
@@ -318,7 +325,7 @@ export class ModelSite {
     if (host.muster?.agent === undefined) return undefined
     const { complete, stored, databases: _, ...others } = host.application(name)
     const found = others.volumes.volumes.map(volume => {
-      const rows = host.volumes.get(sourceOf(host.agent.stateDir, name, volume.name))
+      const rows = host.volumes.get(sourceOf(name, volume.name))
       return [volume.name, { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }]
     })
     const [inCluster] = this.hosts
@@ -370,8 +377,16 @@ export class ModelSite {
     if (step.kind === 'swap') for (const transfer of step.transfers) this.#transfer(name, transfer)
     if (step.kind === 'stop' || step.kind === 'swap')
       for (const each of step.input.deliveries) this.#store(each.host, name, each, built)
-    if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch')
-      return step.input.behind.forEach(label => this.#complete(label, name, step.input.offer))
+    if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch') {
+      for (const label of step.input.behind) {
+        const { written } = this.host(label).application(name)
+        this.#complete(label, name, step.input.offer)
+        // Files that are on their way into a volume stay where they are until the swap.
+        if (step.kind === 'stop' && step.moving.includes(label))
+          this.host(label).application(name).written = written
+      }
+      return
+    }
     const host = this.host(step.host)
     switch (step.kind) {
       case 'install':
@@ -427,8 +442,8 @@ export class ModelSite {
   }
 
   #transfer(name: string, { volume, to, source }: Transfer): void {
-    const { volumes, agent } = this.host(to)
-    const isIn = (key: string) => key.split(' ')[0] === sourceOf(agent.stateDir, name, volume)
+    const { volumes } = this.host(to)
+    const isIn = (key: string) => key.split(' ')[0] === sourceOf(name, volume)
     if (source.kind !== 'files') return
     for (const key of volumes.keys()) if (isIn(key)) volumes.delete(key)
     for (const [key, rows] of this.host(source.from).volumes) if (isIn(key)) volumes.set(key, [...rows])
@@ -463,8 +478,9 @@ export class ModelSite {
     own.stored.set(id, JSON.parse(JSON.stringify(release)))
     own.salt = salt ?? own.salt
     const { volumes } = this.host(label)
-    for (const source of Object.values(release.settings.services).flatMap(volumesOf))
-      volumes.set(source, volumes.get(source) ?? [])
+    for (const { mounts } of Object.values(release.settings.services))
+      for (const source of writable(mounts).map(({ volume }) => sourceOf(name, volume)))
+        volumes.set(source, volumes.get(source) ?? [])
   }
 
   #complete(label: string, name: string, offer: Switch['offer']): void {

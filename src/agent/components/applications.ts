@@ -10,7 +10,7 @@ import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { DockerClient } from '../../base/docker/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
-import { cgroupParentOf, variablesOf, wordsOf } from '../../host/supervisor/index.ts'
+import { cgroupParentOf, variablesOf, volumeUserOf, wordsOf } from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
 import { electedAddressesOf } from '../../balancer/vip/schema.ts'
 import {
@@ -57,10 +57,9 @@ export function followReleases(
     scope,
   )
   const base64 = (key: Uint8Array | undefined) => key && Buffer.from(key).toString('base64')
-  const engine = new DockerClient(config.docker.socket)
   const data = new DataReports({
     stateDir: config.state_dir,
-    engine,
+    dockerSocket: config.docker.socket,
     serf,
     peers: node.peers,
     isFenced: name => applications.reportOf(name).isFenced === true,
@@ -68,7 +67,7 @@ export function followReleases(
   const usage = new UsageMeter({
     stateDir: config.state_dir,
     ip: serf.local().ip,
-    engine,
+    dockerSocket: config.docker.socket,
     clock: node.clock,
     memoryBytesOf,
   })
@@ -133,8 +132,6 @@ export function followReleases(
         volumes: await data.ownVolumes(application, isQuick),
       }),
       'GET /internal/own-usage': ({ application }) => usage.read(application),
-      'GET /internal/data-findings': async () => ({ findings: await data.findings() }),
-      'GET /internal/own-data-findings': async () => ({ findings: await data.ownFindings() }),
       'POST /internal/firewall': () => firewall.update().then(() => ({})),
       'POST /internal/lease': request => applications.lease(request),
       'GET /internal/service-context': ({ service }) => contextOf(node, service),
@@ -213,6 +210,9 @@ async function contextOf(
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : wordsOf(spec.entrypoint)
   const dockerSocket = config.docker.socket
+  // `muster run` must not write to a lost volume either.
+  const { mounts, volumes: own } = volumeUserOf(spec, dockerSocket)
+  for (const { volume } of mounts) await own?.open(volume)
   const env = variablesOf(spec)
   const slice = await cgroupParentOf(spec, new DockerClient(dockerSocket))
   const noNewPrivileges = spec.no_new_privileges

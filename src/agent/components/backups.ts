@@ -12,6 +12,9 @@ export function keepBackups(node: NewNode, applications: Applications): Backups 
   components.add({
     api: {
       'GET /internal/backups': ({ application }) => backups.reportOf(application),
+      'GET /internal/offsite-backups': async ({ application }) => ({
+        snapshots: await backups.listOffsite(application),
+      }),
       'POST /internal/backups': ({ application, isPull }) => {
         backups.request(application, isPull)
         return {}

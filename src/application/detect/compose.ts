@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { parseAllDocuments } from 'yaml'
 import { joinNames, messageOf, shellQuote, UsageError } from '../../base/tools/index.ts'
-import { isWithin, isWritable } from '../../host/supervisor/index.ts'
+import { isWithin, parseMount } from '../../host/volumes/index.ts'
 import { textsIn } from '../file/file.ts'
 import { aliasesOf, envsOf, envFileFor, secretOf, secretsPatternOf } from './compose-env.ts'
 import { backendOf, type ComposeService, type Model, type Mount, unescaped } from './compose-model.ts'
@@ -384,7 +384,7 @@ async function filesOf(reading: Reading, model: Model): Promise<Service> {
   const { volumes: own, config } = await imageFor(reading)
   const { folder } = backendOf(keys) ?? {}
   const isUnknown =
-    !volumes.some(isWritable) &&
+    volumes.every(volume => parseMount(volume).isReadOnly) &&
     own.length === 0 &&
     (folder !== undefined || (config === undefined && !keys.build))
   const folders = isUnknown
@@ -396,7 +396,7 @@ async function filesOf(reading: Reading, model: Model): Promise<Service> {
       )
     : [...own]
   if (config === undefined && folder?.endsWith('postgresql/data')) folders.push(folder)
-  const targets = volumes.map(volume => volume.split(':')[1] ?? '')
+  const targets = volumes.map(volume => parseMount(volume).target)
   for (const path of [...new Set(folders)].filter(
     each => !targets.some(target => isWithin(each, target) && isWithin(target, each)),
   ))

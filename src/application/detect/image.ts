@@ -1,6 +1,6 @@
 /** Makes services of a Dockerfile. The framework only says what the application needs. */
 import { posix } from 'node:path'
-import { isWithin } from '../../host/supervisor/index.ts'
+import { isWithin } from '../../host/volumes/index.ts'
 import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
 import type { Part } from './plan.ts'
 import { python } from './languages.ts'

@@ -2,7 +2,7 @@
 import { posix } from 'node:path'
 import { split } from 'shlex'
 import { shell } from '../../base/tools/index.ts'
-import { isWithin } from '../../host/supervisor/index.ts'
+import { isWithin } from '../../host/volumes/index.ts'
 import {
   addDatabase,
   addonsOf,

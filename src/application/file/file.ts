@@ -15,8 +15,8 @@ import {
   type Variables,
   yamlSource,
 } from '../../config/index.ts'
-import { isWritable } from '../../host/supervisor/index.ts'
 import { service, type WrittenService } from '../../host/supervisor/schema.ts'
+import { detectDataMounts, parseMount, writable } from '../../host/volumes/index.ts'
 import { runsDatabase } from '../../replicas/applications/index.ts'
 import {
   APPLICATION_NAME,
@@ -301,7 +301,9 @@ export function readApplication(
       executableData: given.executable_data,
       secrets: given.secrets,
       hasSettingsPart:
-        (runsDatabase(others) && others.volumes?.some(each => each.startsWith('.'))) || undefined,
+        (runsDatabase({ ...others, mounts: detectDataMounts(others) }) &&
+          others.volumes?.some(each => each.startsWith('.'))) ||
+        undefined,
       settings: others,
     }
     if (own !== undefined) return { ...read, hosts: find(own, ['services', name, 'hosts']) }
@@ -347,7 +349,7 @@ export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 's
 
 /** Returns the names of the volumes, and the paths on the host, that a service writes to. */
 export function writableVolumesOf({ volumes = [] }: WrittenService): string[] {
-  return volumes.filter(isWritable).map(volume => volume.replace(/:.*/, ''))
+  return writable(volumes.map(parseMount)).map(({ volume }) => volume)
 }
 
 /** Returns the values in a container's `secrets`, by their paths there. */

@@ -1,6 +1,6 @@
 /** Finds the files of a repository that the settings of its application name. Pure. */
 import { type NamedPath, type Path, pathsIn } from '../../config/index.ts'
-import { isWithin, isWritable } from '../../host/supervisor/index.ts'
+import { isWithin, parseMount } from '../../host/volumes/index.ts'
 import type { ApplicationService, ApplicationSpec } from './file.ts'
 import { FileSchema } from '../../config/schema.ts'
 
@@ -32,8 +32,8 @@ export function checkPaths(
     for (const [index, volume] of volumes.entries()) {
       if (!volume.startsWith('.')) continue
       const problem = (message: string) => report(['services', name, 'volumes', index], message)
-      const [source = '', target] = volume.split(':')
-      if (isWritable(volume))
+      const { volume: source, target, isReadOnly } = parseMount(volume)
+      if (!isReadOnly)
         problem(
           `a container must not change the code. To read it, write ${source}:${target}:ro. To keep data, use a named volume, such as data:${target}`,
         )

@@ -6,7 +6,14 @@ import { splitDomain } from '../../base/tools/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { type Path, pathsIn, resolvePaths } from '../../config/index.ts'
 import { pairs, serviceScale, splitScale, type WrittenService } from '../../host/supervisor/schema.ts'
-import { dataPathsOf, isContainer, isDatabase, OWN_IMAGES } from '../../replicas/applications/index.ts'
+import { DATA_DIR, type DataMount, dataDirOf, detectDataMounts } from '../../host/volumes/index.ts'
+import {
+  dataPathsOf,
+  isContainer,
+  isDatabase,
+  OWN_IMAGES,
+  writableMountsOf,
+} from '../../replicas/applications/index.ts'
 import {
   pathsOf,
   type Release,
@@ -106,10 +113,11 @@ export function releaseFor(
       .flatMap(({ destination, ip }) => (destinations.includes(destination) ? (ip ?? []) : []))
       .sort()
   const own = application.services.filter(service => service.hosts.includes(host.destination))
-  const all = own.map(service => ({
-    service,
-    settings: settingsOf(application, service, host.stateDir, treeOf),
-  }))
+  const all = own.map(service => {
+    const settings = settingsOf(application, service, host.stateDir, treeOf)
+    const mounts = mountsAmong(service, own)
+    return { service, settings: mounts.length > 0 ? { ...settings, mounts } : settings }
+  })
   const processes = all.filter(({ service }) => !isContainer(service))
   const named = [...new Set(processes.flatMap(({ service }) => dataPathsOf(service)))].sort()
   // A link below a link would lead to itself.
@@ -166,6 +174,21 @@ export function releaseFor(
       settings,
     }),
   ) as Release
+}
+
+/**
+ * Returns the volumes without which a service must not start: those that it writes to, and those that it only reads
+ * but another service of the host writes to. All processes see the links into `DATA_DIR`, even those without `data`.
+ */
+function mountsAmong(
+  service: ApplicationService,
+  services: readonly ApplicationService[],
+): DataMount[] {
+  const written = services.flatMap(writableMountsOf).map(({ volume }) => volume)
+  const mounts: DataMount[] = isContainer(service)
+    ? detectDataMounts(service.settings)
+    : [{ volume: DATA_DIR, target: '', isReadOnly: !service.data, engine: 'files' }]
+  return mounts.filter(({ volume }) => written.includes(volume))
 }
 
 /** A new value gets a new file, and so a new container. All users can read the names of mounts, so a name has a salt. */
@@ -292,10 +315,10 @@ function settingsOf(
     const cwd = posix.resolve(`${paths.current}/app`, written.cwd ?? '.')
     const own = Object.entries(written.env ?? {}).map(([key, text]) => [
       key,
-      String(text).replaceAll('${DATA_DIR}', paths.data),
+      String(text).replaceAll('${DATA_DIR}', dataDirOf(paths.folder)),
     ])
     const env = {
-      DATA_DIR: paths.data,
+      DATA_DIR: dataDirOf(paths.folder),
       ...runtimeVariablesOf(application, paths.current, cwd),
       ...Object.fromEntries(own),
     }

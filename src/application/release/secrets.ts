@@ -13,13 +13,19 @@ import {
 } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
-import { isWithin, mountsOf, pairs, plainPath, serverMountsOf } from '../../host/supervisor/index.ts'
+import { pairs } from '../../host/supervisor/index.ts'
 import {
   DATA_DIR,
+  detectDataMounts,
+  isServerMount,
+  isWithin,
+  plainPath,
+} from '../../host/volumes/index.ts'
+import {
   dataPathsOf,
   isContainer,
   isDatabase,
-  splitWritableLayers,
+  splitReleasedKeys,
   usesOf,
 } from '../../replicas/applications/index.ts'
 import type { Release, Sections } from '../../replicas/applications/schema.ts'
@@ -45,6 +51,7 @@ export interface UnsetVariable {
   readonly setting: readonly string[]
 }
 
+const PASSWORD_LENGTH_MIN = 12
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
 
 /**
@@ -280,11 +287,18 @@ function checkBackup(
       'repository',
       'needs "password", such as ${BACKUP_PASSWORD}. Choose a long one, and keep it outside of this computer, too',
     )
+  else if (password !== undefined && password.length < PASSWORD_LENGTH_MIN)
+    report(
+      'password',
+      `needs at least ${PASSWORD_LENGTH_MIN} characters, because whoever can read the repository can try passwords offline. muster keygen prints a good one`,
+    )
 }
 
 function checkVolumes(services: readonly ApplicationService[], report: Report): void {
   const servers = services.flatMap(({ name, hosts, settings }) =>
-    serverMountsOf(settings).map(({ source }) => ({ name, hosts, source })),
+    detectDataMounts(settings)
+      .filter(isServerMount)
+      .map(({ volume: source }) => ({ name, hosts, source })),
   )
   for (const { name, hosts, source } of servers) {
     const first = servers.find(
@@ -297,7 +311,7 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
       )
   }
   for (const { name, settings } of services)
-    if (mountsOf(settings).some(({ source }) => source === DATA_DIR))
+    if (detectDataMounts(settings).some(({ volume }) => volume === DATA_DIR))
       report(
         ['services', name, 'volumes'],
         `${DATA_DIR} is the volume of the processes; choose another name`,
@@ -306,7 +320,7 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
 
 /** Checks one host's settings, and points to the lines that the user has written. */
 function assertValid(application: ApplicationSpec, release: Release): void {
-  const { settings } = splitWritableLayers(release.settings)
+  const { settings } = splitReleasedKeys(release.settings)
   const place = (path: Path, wrongKey?: string) => {
     const own = path.map(key =>
       applicationOf(String(key)) === application.name ? shortNameOf(String(key)) : key,

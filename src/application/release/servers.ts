@@ -1,7 +1,7 @@
 /** The commands of the services with `static` or `php`. Debian's nginx and Apache do the work, as the application's user. Pure. */
 import { posix } from 'node:path'
 import { splitDomain } from '../../base/tools/index.ts'
-import { isWithin } from '../../host/supervisor/index.ts'
+import { isWithin } from '../../host/volumes/index.ts'
 import { dataPathsOf } from '../../replicas/applications/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import type { ServerFiles } from '../file/file.ts'

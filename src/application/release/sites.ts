@@ -1,5 +1,5 @@
 /** A host whose only processes are static sites gets the part `site` in place of `app`. That has only their folders. Pure. */
-import { plainPath } from '../../host/supervisor/index.ts'
+import { plainPath } from '../../host/volumes/index.ts'
 import { dataPathsOf, isContainer, pathInCode } from '../../replicas/applications/index.ts'
 import type { ApplicationService, ApplicationSpec } from '../file/file.ts'
 

@@ -1,7 +1,7 @@
 /** Gives an earlier release the volumes of today. Pure. */
 import { posix } from 'node:path'
-import { isWithin, plainPath } from '../../host/supervisor/index.ts'
-import { DATA_DIR, dataPathsOf, isContainer, usesOf } from '../../replicas/applications/index.ts'
+import { DATA_DIR, formatMount, isWithin, parseMount } from '../../host/volumes/index.ts'
+import { dataPathsOf, isContainer, usesOf } from '../../replicas/applications/index.ts'
 import type { DeclaredService, Volume } from '../../replicas/applications/schema.ts'
 import type { ApplicationSpec } from '../file/file.ts'
 
@@ -37,15 +37,15 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
     ),
   )
   const written = (settings.volumes ?? []).map(line => {
-    const [source, target = '', ...options] = line.split(':')
-    const today = sources.get(plainPath(target))
-    sources.delete(plainPath(target))
-    return [today ?? source, target, ...options].join(':')
+    const mount = parseMount(line)
+    const today = sources.get(mount.target) ?? mount.volume
+    sources.delete(mount.target)
+    return today === mount.volume ? line : formatMount({ ...mount, volume: today })
   })
   // A second path would hide from the planner that a database looks at its former one.
   const added = [...sources].filter(
     ([, source]) =>
-      settings.image === undefined || !written.some(line => line.startsWith(`${source}:`)),
+      settings.image === undefined || !written.some(line => parseMount(line).volume === source),
   )
   return [...written, ...added.map(([target, source]) => `${source}:${target}`)]
 }

@@ -4,6 +4,13 @@
  */
 export * from './responses.ts'
 export { DockerClient } from './drivers/client.ts'
+export {
+  ignoreMissing,
+  inspect,
+  isMissing,
+  listContainers,
+  startedAtMs,
+} from './drivers/containers.ts'
 export { checkFailureOf, runHealthCheck } from './drivers/health-check.ts'
 export { pullImage } from './drivers/images.ts'
 export { EngineError, EngineUnreachableError } from './errors.ts'

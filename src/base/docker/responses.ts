@@ -44,7 +44,10 @@ const Config = z.object({
   Healthcheck: z.object({ Test: z.array(z.string()).nullish() }).nullish(),
 })
 
-export const InspectedImage = z.object({ Config: Config.nullish() })
+export const InspectedImage = z.object({
+  Id: z.string().default(''),
+  Config: Config.extend({ User: z.string().nullish() }).nullish(),
+})
 export type InspectedImage = z.output<typeof InspectedImage>
 
 /** One run of a health check. */
@@ -57,6 +60,8 @@ export const InspectedContainer = z.object({
   Image: z.string(),
   Name: z.string().default(''),
   Created: z.string().default(''),
+  /** Only overlay2 has an `UpperDir`, the directory with the files that the container wrote. */
+  GraphDriver: z.object({ Data: z.object({ UpperDir: z.string().optional() }).nullish() }).nullish(),
   Mounts: z
     .array(
       z.object({
@@ -101,6 +106,7 @@ export const InspectedVolume = z.object({
   Name: z.string(),
   Driver: z.string(),
   Mountpoint: z.string(),
+  CreatedAt: z.string().default(''),
   Options: AnyMap,
 })
 

@@ -172,4 +172,6 @@ export {
 export { ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
 export { BASH, ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
 export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'
+export { streamInput, streamOutput } from './drivers/streams.ts'
+export { diskUsageOf } from './drivers/disk-usage.ts'
 export { probePort } from './drivers/probe-port.ts'

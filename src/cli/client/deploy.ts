@@ -1,6 +1,6 @@
 /** The options and the output of `muster deploy`, `rollback` and `restore`. */
 import { readFileSync } from 'node:fs'
-import { ifKnown, parseDuration, UsageError } from '../../base/tools/index.ts'
+import { ifKnown, parseDuration, shell, UsageError } from '../../base/tools/index.ts'
 import {
   ConnectionError,
   Deployment,
@@ -22,6 +22,7 @@ import {
   WentBackError,
   withoutInput,
 } from '../../deploy/index.ts'
+import { shortIdOf } from '../../replicas/backups/index.ts'
 import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
 import {
   type ApplicationSpec,
@@ -41,6 +42,11 @@ import { filesOf, loadApplication, variables } from '../options/application-file
 import { Terminal } from '../output/terminal.ts'
 import { settleWrittenFiles } from './written-files.ts'
 
+export const IGNORE_ERRORS = option(
+  '--ignore-errors',
+  'switch even if the new servers answer requests with errors',
+)
+
 /** The options that `muster deploy`, `rollback` and `restore` share. */
 export const DEPLOY_OPTIONS = [
   fileOption(),
@@ -50,7 +56,6 @@ export const DEPLOY_OPTIONS = [
     '--watch-for <TIME>',
     'watch the first host for this long (default: 3s to 10s, by the traffic)',
   ),
-  option('--ignore-errors', 'switch even if the new servers answer requests with errors'),
   option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
   listOption('--abandon <VOLUME>', 'go on without the data of a volume, as a refusal has named it'),
   listOption('--confirm <VOLUME>', 'confirm another change of a volume, as a refusal has named it'),
@@ -240,9 +245,14 @@ function stateText(steps: readonly Step[], { wording: { application } }: Termina
 }
 
 function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
-  for (const { volume, to, formerHost } of swapped) {
-    const undo = `. To go back to the former one: muster restore${terminal.wording.fileOption} --undo`
-    terminal.say(`the volume ${volume} has its new data here${formerHost === to ? undo : ''}`, to)
+  for (const { volume, to, source, replacedId } of swapped) {
+    if (source.kind === 'in-place') continue
+    const command = replacedId && shell`muster restore --snapshot ${shortIdOf({ id: replacedId })}`
+    const first = source.kind === 'dump' ? ', put the former image back into muster.yaml, and run' : ''
+    const back = command
+      ? `. To go back to its old contents${first}: ${command}${terminal.wording.fileOption}`
+      : ''
+    terminal.say(`the volume ${volume} has its new contents here${back}`, to)
   }
 }
 
@@ -264,7 +274,9 @@ async function printEnd(
   const runs = `${application} runs ${releaseText({ release: id, commit })}`
   const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
   const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'does not run'}`
-  const upgraded = [...new Set(deployment.upgraded)].join(' and ')
+  const keepsDatabases =
+    deployment.swapped.length > 0 &&
+    deployment.begun.some(step => step.kind === 'swap' && step.input.offer.databases)
   const sentences: Record<Outcome, string> = {
     unchanged: options.remove
       ? `${application} is removed already`
@@ -274,7 +286,7 @@ async function printEnd(
       : runs,
     incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
     failed: hasRun
-      ? `${before}, ${upgraded ? `but ${upgraded} keeps the new image, because that may have taken writes` : deployment.swapped.length > 0 ? 'on that data' : 'as before'}`
+      ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because those may have taken writes' : ''}`
       : before,
     unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOption}`,
   }

@@ -32,7 +32,7 @@ export async function showChecks(application: ApplicationSpec, options: OutputOp
   const facts = await inspect(application, true)
   const { visits, ports } = facts
   const { source, allAlerts: alerts } = outsideViewOf(facts)
-  printChecks({ singlePoints: [], publicMembers: [], data: [], ...source?.checks, alerts }, options, {
+  printChecks({ singlePoints: [], publicMembers: [], ...source?.checks, alerts }, options, {
     visits,
     ports,
   })

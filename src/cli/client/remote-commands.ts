@@ -30,6 +30,10 @@ const LINK_WORDS = ['dashboard', '--view', '--output=text']
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
   const application = loadApplication(command.opts())
   const [named = application.name] = command.args
+  // An application can have the name of an action.
+  const isOwnName = named === application.name && command.args.length < 2
+  if (remote.actions?.names.includes(named) && !isOwnName)
+    return remote.actions.run(application, command.opts(), command.args)
   if (remote.runHere && command.opts()['host'] === undefined && named === application.name)
     return remote.runHere(application, command.opts())
   const words = remoteWordsOf(command, remote, application)
@@ -146,9 +150,6 @@ async function hostsFor(
   const name = nameOnHosts(command.args[0] ?? '', application)
   const service = application.services.find(other => fullNameOf(application.name, other.name) === name)
   const any = [...new Set([...(application.balancers ?? []), ...all])]
-  const volume = remote.volumeOf?.(command.opts())
-  if (volume !== undefined && all.length > 1)
-    return [await hostOfVolume(volume, command.args[0] ?? application.name, all, await connect(any))]
   if (!remote.needsServiceHost || service === undefined) return any
   if (!application.floating.includes(service.name) || all.length === 1) return service.hosts
   // Only the active release says which host has the service's data.
@@ -163,30 +164,6 @@ async function hostsFor(
   const labels = agent?.releases[0]?.origin?.services.find(past => past.name === service.name)?.hosts
   const found = (labels ?? []).flatMap(label => findHost(all, label) ?? [])
   return found.length > 0 ? found : all
-}
-
-/** @throws UsageError unless just one host has that volume, and the file has that host */
-async function hostOfVolume(
-  volume: string,
-  application: string,
-  all: readonly string[],
-  connection: Connection,
-): Promise<string> {
-  const { volumes } = await connection.call(application, 'volumes', {})
-  const hosts = volumes.flatMap(({ name, host }) => (name === volume ? host : []))
-  const found = hosts.length === 1 ? findHost(all, hosts[0] ?? '') : undefined
-  if (found !== undefined) return found
-  const advice =
-    hosts.length > 1
-      ? 'Choose one with --host'
-      : shell`"hosts" lacks it, so type there: muster volumes ${application} --delete ${volume}`
-  throw new UsageError(
-    printable(
-      hosts.length === 0
-        ? `${application} has no volume ${volume}`
-        : `${volume} is on ${joinNames(hosts)}. ${advice}`,
-    ),
-  )
 }
 
 /** Prints a link that leads through the connection, and keeps that open. */

@@ -11,14 +11,12 @@ import { printMessage } from '../output/output.ts'
 /** @returns true if it has changed the file, so that the deploy can begin again */
 export async function settleWrittenFiles(refusals: readonly Refusal[]): Promise<boolean> {
   const all = refusals.flatMap(refusal =>
-    refusal.code === 'written-files' && refusal.lines ? { ...refusal, ...refusal.lines } : [],
+    refusal.code === 'written-files' && refusal.advice ? { ...refusal, ...refusal.advice } : [],
   )
-  // A single file of a container needs a change of the application. A hacked one chooses its paths.
-  const isPlain = all.every(({ replica, paths }) =>
-    paths.every(
-      ({ kind, path }) =>
-        (replica === PROCESSES || kind !== 'file') && /^(?!.*\.\.)[\w~./@+-]*\w$/.test(path),
-    ),
+  // A file that no volume can keep needs a change to the application. A compromised one chooses its paths.
+  const isPlain = all.every(
+    ({ loose, paths }) =>
+      loose.length === 0 && paths.every(({ path }) => /^(?!.*\.\.)[\w~./@+-]*\w$/.test(path)),
   )
   if (!hasTerminal() || all.length === 0 || !isPlain) return false
   const document = parseDocument(readFileSync(APPLICATION_FILE, 'utf8'))

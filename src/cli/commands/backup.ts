@@ -1,26 +1,19 @@
-import {
-  formatAge,
-  formatBytes,
-  groupBy,
-  messageOf,
-  poll,
-  printable,
-  UsageError,
-} from '../../base/tools/index.ts'
+import { groupBy, messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import type { Snapshot } from '../../replicas/backups/schema.ts'
+import { joinCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 
-type Stored = Snapshot & { readonly host: string }
+type Host = { readonly label: string; readonly node?: string | undefined }
 
 export const command: CommandSpec = {
-  options: [option('--list', 'only list the snapshots that the hosts have')],
+  options: [option('--list', 'only list the snapshots, on the hosts and in backup.repository')],
   notes: `The agents do the work, so Ctrl-C ends only the wait. A volume that has not changed keeps its snapshot.
-Exit status 0: each snapshot is made, and has reached the other host and backup.repository.`,
+NUMBER is a snapshot's generation and sequence number, which give the order of snapshots.
+Exit status 0: the latest snapshot of each volume is on its host, on the other host and in backup.repository.`,
   examples: ['muster backup', 'muster backup --list'],
   connection: 'api',
   remote: { takesApplication: 'always' },
@@ -34,62 +27,67 @@ Exit status 0: each snapshot is made, and has reached the other host and backup.
     const problems = new Set(
       options.list || hasVolumes ? [] : [`${application} does not run, or has no volume`],
     )
-    let [stored, failed]: [Stored[], string[]] = [[], []]
-    const ask = async ({ label: host, node }: (typeof hosts)[number], isPull: boolean | undefined) => {
-      if (node === undefined) throw new Error('it does not answer')
-      if (isPull !== undefined)
-        await apiRequest(socket, 'POST /internal/backups', { application, node, isPull })
-      const read = () => apiRequest(socket, 'GET /internal/backups', { application, node })
-      const report = await poll(
-        () => read().then(now => (isPull === undefined || !now.isBusy) && now),
-        { pauseMs: 200 },
-      )
-      stored.push(...(report?.snapshots ?? []).map(snapshot => ({ ...snapshot, host })))
-      failed.push(
-        ...(report?.problems ?? []).map(({ task, text }) => `${host}: the ${task} has failed: ${text}`),
-      )
-    }
-    for (const isPull of options.list ? [undefined] : [false, true]) {
-      if (!options.list && (!isPull || hosts.length > 1))
-        printMessage(isPull ? 'copying them to the other hosts' : 'making the snapshots')
-      ;[stored, failed] = [[], []]
-      await Promise.all(
-        hosts.map(host =>
-          ask(host, isPull).catch(failure => problems.add(`${host.label}: ${messageOf(failure)}`)),
-        ),
-      )
-    }
-    const all = joinCopies(stored)
-    const snapshots = options.list
-      ? all
-      : [...groupBy(all, ({ volume }) => volume).values()].flatMap(same => same.slice(-1))
-    for (const problem of [...problems, ...failed]) printMessage(printable(problem))
-    if (formatOf(options) === 'json') printJson({ snapshots, problems: [...problems, ...failed] })
-    else print(snapshots.length === 0 ? `${application} has no snapshots` : snapshotsText(snapshots))
-    if (!options.list && (problems.size + failed.length > 0 || snapshots.length === 0))
-      process.exitCode = EXIT.failed
+    const report = await collectReports(socket, application, hosts, options.list === true)
+    for (const problem of report.problems) problems.add(problem)
+    const all = joinCopies(report.places)
+    const backups = all.filter(({ reason }) => reason === undefined)
+    const latest = [...groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(same =>
+      same.slice(0, 1),
+    )
+    const snapshots = (options.list ? all : latest)
+      .toReversed()
+      .sort((a, b) => a.volume.localeCompare(b.volume))
+    for (const line of [...problems, ...report.warnings.map(text => `warning: ${text}`)])
+      printMessage(printable(line))
+    if (formatOf(options) === 'json')
+      printJson({ snapshots, problems: [...problems], warnings: report.warnings })
+    else if (snapshots.length === 0) print(`${application} has no snapshots`)
+    else print(formatTable([SNAPSHOT_COLUMNS, ...snapshots.map(snapshotRow)]))
+    if (!options.list && (problems.size > 0 || snapshots.length === 0)) process.exitCode = EXIT.failed
   },
 }
 
-/** Lists each snapshot once, the oldest first. */
-function joinCopies(stored: readonly Stored[]) {
-  return [...groupBy(stored, ({ id, original = id }) => original).values()]
-    .map(copies => {
-      const [{ volume, generation, atMs, untilMs, bytes }] = copies.toSorted(
-        (a, b) => b.untilMs - a.untilMs,
-      ) as [Stored]
-      return { volume, generation, atMs, untilMs, bytes, hosts: copies.map(({ host }) => host).sort() }
+/** Asks all hosts for their snapshots. Unless it only lists, it first has them make new ones, and then copy those. */
+async function collectReports(
+  socket: string,
+  application: string,
+  hosts: readonly Host[],
+  onlyLists: boolean,
+) {
+  const problems: string[] = []
+  const onEach = async <T>(ask: (request: { application: string; node: string }) => Promise<T>) => {
+    const results = hosts.map(async ({ label: host, node }) => {
+      try {
+        if (node === undefined) throw new Error('it does not answer')
+        return [{ host, ...(await ask({ application, node })) }]
+      } catch (failure) {
+        problems.push(`${host}: ${messageOf(failure)}`)
+        return []
+      }
     })
-    .sort((a, b) => a.atMs - b.atMs)
-}
-
-function snapshotsText(snapshots: ReturnType<typeof joinCopies>): string {
-  const rows = snapshots.map(({ volume, atMs, untilMs, bytes, hosts }) => [
-    new Date(atMs).toISOString().replace('.000', ''),
-    `${formatAge(Math.max(0, Date.now() - untilMs))} ago`,
-    volume,
-    formatBytes(bytes),
-    hosts.join(', '),
-  ])
-  return formatTable([['TIME', 'CURRENT UNTIL', 'VOLUME', 'SIZE', 'ON'], ...rows])
+    return (await Promise.all(results)).flat()
+  }
+  for (const isPull of onlyLists ? [] : [false, true]) {
+    if (!isPull || hosts.length > 1)
+      printMessage(isPull ? 'copying them to the other hosts' : 'making the snapshots')
+    await onEach(async request => {
+      await apiRequest(socket, 'POST /internal/backups', { ...request, isPull })
+      await poll(async () => !(await apiRequest(socket, 'GET /internal/backups', request)).isBusy, {
+        pauseMs: 200,
+      })
+    })
+  }
+  const reports = await onEach(request => apiRequest(socket, 'GET /internal/backups', request))
+  const offsite = await onEach(request =>
+    apiRequest(socket, 'GET /internal/offsite-backups', request).catch((cause: unknown) => {
+      throw new Error(`cannot list backup.repository: ${messageOf(cause)}`, { cause })
+    }),
+  )
+  for (const { host, problems: own } of reports)
+    problems.push(...own.map(({ task, text }) => `${host}: the ${task} failed: ${text}`))
+  const places = [
+    ...reports.map(({ host, snapshots }) => ({ host, isOffsite: false, snapshots })),
+    ...offsite.map(({ host, snapshots }) => ({ host, isOffsite: true, snapshots })),
+  ]
+  return { places, problems, warnings: reports.flatMap(({ warnings }) => warnings) }
 }

@@ -3,12 +3,13 @@ import { APPLICATION_FILE, openPointsIn, VARIABLES_FILE } from '../../applicatio
 import { shell, succeeds, UsageError } from '../../base/tools/index.ts'
 import { manualFolder } from '../../deploy/index.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
-import { DEPLOY_OPTIONS, deploy } from '../client/deploy.ts'
+import { DEPLOY_OPTIONS, deploy, IGNORE_ERRORS } from '../client/deploy.ts'
 import type { FirstFileOptions } from '../client/first-file.ts'
 
 export const command: CommandSpec = {
   options: [
     ...DEPLOY_OPTIONS,
+    IGNORE_ERRORS,
     option('--remove', 'stop the application on all hosts; its data stays'),
     option('--dirty', 'also send changes that are not committed'),
     option('--force', 'also deploy older code or secrets'),

@@ -5,6 +5,7 @@ import { usesOf } from '../../replicas/applications/index.ts'
 import { DEPLOY_OPTIONS, deploy } from '../client/deploy.ts'
 import { loadApplication } from '../options/application-files.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+import { toSnapshotId } from '../options/snapshot-id.ts'
 import { parseTime } from '../options/history-time.ts'
 
 type RestoreOptions = Parameters<typeof deploy>[0] & {
@@ -12,7 +13,7 @@ type RestoreOptions = Parameters<typeof deploy>[0] & {
   readonly to?: string
   readonly time?: string
   readonly volume?: readonly string[]
-  readonly undo?: boolean
+  readonly snapshot?: readonly string[]
 }
 
 export const command: CommandSpec = {
@@ -21,7 +22,7 @@ export const command: CommandSpec = {
     option('--to <HOST>', 'the host that gets the data (default: its own, or the one with the copy)'),
     option('--time <TIME>', 'take the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
-    option('--undo', 'bring back the data that the last restore or upgrade has replaced'),
+    listOption('--snapshot <ID>', 'restore this snapshot, as muster backup --list shows it'),
     option(
       '--yes',
       'ask no question; with --from, that says that the host is off if SSH does not reach it',
@@ -29,16 +30,17 @@ export const command: CommandSpec = {
     ...DEPLOY_OPTIONS,
     option('--force', 'also deploy older code or secrets'),
   ],
-  notes: `It says how old the data is, and asks. It also deploys the last commit, so it needs the secrets. The data that it replaces is set aside.
+  notes: `By default it restores the latest snapshot of each volume. It shows which one, and asks. It also deploys the last commit, so it needs the secrets.
+The data that it replaces becomes a snapshot, so you can undo a restore with --snapshot.
 APPLICATION only guards against the wrong folder or file. See ${manualFolder()}/guides/backups.md`,
   examples: [
     'muster restore --time 2h',
     'muster restore shop --from 203.0.113.10',
-    'muster restore --undo',
+    'muster restore --snapshot 3f9a1c2e',
   ],
   connection: 'none',
   async run(options: RestoreOptions, [name]) {
-    const { volume: volumes = [], undo: undoes = false, time, skip = [] } = options
+    const { volume: volumes = [], snapshot: snapshots = [], time, skip = [] } = options
     const application = loadApplication(options)
     const hosts = application.hosts.map(({ destination }) => destination)
     const [from, to] = [options.from, options.to].map(host =>
@@ -55,7 +57,7 @@ APPLICATION only guards against the wrong folder or file. See ${manualFolder()}/
       from &&
         hosts.every(host => labelOf(host) === from) &&
         `${from} is the only host. Add a new one to "hosts"`,
-      undoes && (from ?? time) !== undefined && '--undo takes neither --from nor --time',
+      snapshots.length > 0 && time !== undefined && 'use either --snapshot or --time',
       ...volumes.map(
         volume => !known.includes(volume) && `--volume: ${volume} is none of ${known.join(', ')}`,
       ),
@@ -64,7 +66,12 @@ APPLICATION only guards against the wrong folder or file. See ${manualFolder()}/
     const timeMs = time === undefined ? undefined : parseTime('--time', time, Date.now())
     const restart = application.services.map(service => service.name)
     await deploy(
-      { ...options, skip: skipped, restart, restore: { volumes, from, to, timeMs, undoes } },
+      {
+        ...options,
+        skip: skipped,
+        restart,
+        restore: { volumes, snapshots: snapshots.map(toSnapshotId), from, to, timeMs },
+      },
       application,
     )
   },

@@ -1,10 +1,14 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { manualFolder } from '../../deploy/index.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { DEPLOY_OPTIONS, deploy } from '../client/deploy.ts'
+import { DEPLOY_OPTIONS, deploy, IGNORE_ERRORS } from '../client/deploy.ts'
 
 export const command: CommandSpec = {
-  options: [...DEPLOY_OPTIONS, option('--force', 'also if that removes basic_auth or ip_allow_list')],
+  options: [
+    ...DEPLOY_OPTIONS,
+    IGNORE_ERRORS,
+    option('--force', 'also if that removes basic_auth or ip_allow_list'),
+  ],
   notes: `RELEASE is the beginning of a release's id, or of its commit. Default: the release before the active one; the next rollback goes further back.
 The code, the settings and the secrets go back together. It builds nothing, runs no pre_deploy, and leaves volumes and databases as they are.
 

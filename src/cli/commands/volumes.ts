@@ -1,47 +1,58 @@
-import { printable, UsageError } from '../../base/tools/index.ts'
+import { UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { type CommandSpec, option } from '../options/command-spec.ts'
-import { agrees } from '../output/agrees.ts'
-import { sizeText, volumesText } from '../output/data-text.ts'
-import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
+import type { VolumesOptions } from '../client/volumes.ts'
+import { socketOf } from '../options/api-options.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+import { volumesText } from '../output/data-text.ts'
+import { formatOf, print, printJson } from '../output/output.ts'
 
-interface VolumesOptions extends ApiOptions {
-  readonly delete?: string
-  readonly yes?: boolean
-}
+const ACTIONS = ['export', 'import', 'delete']
 
 export const command: CommandSpec = {
   options: [
-    option('--delete <NAME>', 'delete an unused volume, or a folder that is set aside'),
-    option('--yes', 'delete without a question'),
+    option('--snapshot <ID>', 'export or delete this snapshot, as muster backup --list shows it'),
+    option('--yes', 'import or delete without a question'),
+    listOption('--abandon <VOLUME>', 'for an import: as in muster deploy'),
+    listOption('--confirm <VOLUME>', 'for an import: as in muster deploy'),
+    option('--set-aside', 'for an import: as in muster deploy'),
+    option('--force', 'for an import: as in muster deploy'),
+    listOption('--skip <HOST>', 'for an import: as in muster deploy'),
   ],
-  examples: ['muster volumes', 'muster volumes --delete pgdata'],
+  choices: ACTIONS,
+  notes: `Without an action, it lists the volumes.
+export VOLUME DIRECTORY  writes the volume's files, or one SQL dump for each database, into a new directory on this machine.
+import VOLUME PATH       replaces the volume's contents with a directory, a tar archive or a SQL dump. It takes several such pairs.
+                         Like a restore, it also deploys the last commit, and keeps the old contents as a snapshot.
+delete VOLUME            deletes a volume that no service uses. With --snapshot, it deletes that snapshot instead.
+Write APPLICATION/VOLUME for a volume of another application, such as one with a former name.`,
+  examples: [
+    'muster volumes',
+    'muster volumes export db ../dump --snapshot 3f9a',
+    'muster volumes import uploads ./files',
+    'muster volumes delete pgdata',
+  ],
   connection: 'api',
-  remote: { takesApplication: 'always', volumeOf: options => options['delete'] },
-  async run(options: VolumesOptions, [application]) {
+  remote: {
+    takesApplication: 'always',
+    actions: {
+      names: ACTIONS,
+      run: async (application, options, args) =>
+        (await import('../client/volumes.ts')).runVolumeAction(application, options, args),
+    },
+  },
+  async run(options: VolumesOptions, [application, ...args]) {
+    if (application === 'delete' && args.length === 1)
+      return await (await import('../client/volumes.ts')).deleteOnThisHost(args[0] ?? '', options)
     if (application === undefined)
       throw new UsageError('name the application, as in: muster volumes shop')
-    if (options.delete !== undefined) return await runDelete(application, options.delete, options)
+    if (args.length > 0 || options.snapshot !== undefined)
+      throw new UsageError(
+        ACTIONS.includes(application)
+          ? "run this in the application's directory"
+          : `the action must be ${ACTIONS.join(', ')} or none`,
+      )
     const list = await apiRequest(socketOf(options), 'GET /internal/volumes', { application })
     if (formatOf(options) === 'json') printJson(list)
     else print(volumesText(list) || `${application} has no volumes`)
   },
-}
-
-async function runDelete(application: string, name: string, options: VolumesOptions): Promise<void> {
-  const { deleteVolume } = await import('../../deploy/host/index.ts')
-  const onLine = (line: string) => printMessage(printable(line))
-  await deleteVolume({
-    socket: socketOf(options),
-    application,
-    name,
-    onLine,
-    async confirm({ bytes }, node) {
-      onLine(`${name} of ${application} on ${node}, size ${sizeText(bytes)}`)
-      if (!options.yes && !(await agrees('Delete it for ever?')))
-        throw new UsageError('nothing was deleted. To delete it without a question, add --yes')
-    },
-  })
-  report(options, `${printable(name)} is deleted`, { deleted: name })
 }

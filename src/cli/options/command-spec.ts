@@ -36,8 +36,15 @@ export interface Remote {
   readonly allHosts?: true
   /** True if it must run on a host of that service. Default: on a balancer, if one answers. */
   readonly needsServiceHost?: true
-  /** Returns the volume on whose host it must run. */
-  readonly volumeOf?: (options: OptionValues) => string | undefined
+  /** If the first argument is one of these `names`, the command runs on this computer instead. */
+  readonly actions?: {
+    readonly names: readonly string[]
+    readonly run: (
+      application: ApplicationSpec,
+      options: OptionValues,
+      args: readonly string[],
+    ) => Promise<void>
+  }
   /** Tells what the command changes: the service in its first argument, or the whole cluster. */
   readonly changes?: (
     options: OptionValues,

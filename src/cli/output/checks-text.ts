@@ -1,7 +1,6 @@
 import { alertText, isFault, joinNames, printableLines } from '../../base/tools/index.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
 import type { Checks } from '../../operator/diagnostics/checks.ts'
-import { findingText } from './data-text.ts'
 import { EXIT } from './exit.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from './output.ts'
 
@@ -14,16 +13,14 @@ export function printChecks(
   options: OutputOptions,
   more: object = {},
 ): void {
-  const { alerts, singlePoints, publicMembers, data } = checks
-  const hasWrittenFiles = data.some(({ code }) => code === 'written-files')
-  if (alerts.some(isFault) || publicMembers.length > 0 || hasWrittenFiles)
-    process.exitCode = EXIT.failed
+  const { alerts, singlePoints, publicMembers } = checks
+  if (alerts.some(isFault) || publicMembers.length > 0) process.exitCode = EXIT.failed
   if (formatOf(options) === 'json') return printJson({ ...checks, ...more })
   const sentences = alerts.map(alert => `${alert.severity}: ${alertText(alert)}`)
   if (publicMembers.length > 0)
     sentences.push(`warning: this host reaches ${joinNames(publicMembers)} ${IN_CLEAR}`)
-  if (sentences.length === 0 && !hasWrittenFiles) sentences.push('The agent has found no problems')
-  sentences.push(...new Set(data.map(findingText)), ...singlePoints.map(line => `note: ${line}`))
+  if (sentences.length === 0) sentences.push('The agent has found no problems')
+  sentences.push(...singlePoints.map(line => `note: ${line}`))
   print(sentences.map(printableLines).join('\n'))
   if (needsKey) printMessage(NEEDS_KEY)
 }

@@ -136,7 +136,7 @@ const FOR_AGENTS = [
   'GET /internal/own-scale',
   'GET /internal/own-volumes',
   'GET /internal/own-usage',
-  'GET /internal/own-data-findings',
+  'GET /internal/offsite-backups',
   'GET /internal/usage',
   'GET /internal/counts',
   'GET /internal/facts',

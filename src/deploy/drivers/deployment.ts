@@ -16,7 +16,7 @@ import { Session } from './session.ts'
 import { collectSource, projectIn } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type Pace, runSwitch } from './switch.ts'
-import { needsStop, stage, stageAll } from './transfers.ts'
+import { needsStop, stageAll, stageEarly } from './transfers.ts'
 import { type Holders, Trees } from './trees.ts'
 import { visitSite } from './visit.ts'
 import { tryPorts } from './visitor.ts'
@@ -39,10 +39,8 @@ const OF_RELEASE: readonly Step['kind'][] = [
 export class Deployment implements World, Disposable {
   /** The steps that have begun. */
   readonly begun: Step[] = []
-  /** The databases that keep the image of a failed deploy. */
-  readonly upgraded: string[] = []
-  /** The transfers that are complete. No failure takes them back. */
-  readonly swapped: Transfer[] = []
+  /** The transfers that are complete, each with the snapshot of what it replaced. No failure takes them back. */
+  readonly swapped: (Transfer & { readonly replacedId: string | undefined })[] = []
   readonly #session = new Session()
   readonly #work: Omit<Work, 'signal'> & { signal: AbortSignal }
   readonly #pace: Pace
@@ -118,7 +116,7 @@ export class Deployment implements World, Disposable {
     const lines = [
       ...fences.map(host => `stop ${application} on ${host}, which SSH still reaches`),
       ...transfers.map(transfer => transferText(transfer, Date.now())),
-      `stop ${application}, and start it on that data. The data that is replaced is kept`,
+      `stop ${application}, and start it on that data. The data that is replaced is kept as a snapshot`,
       ...(former?.release.startsWith(releaseNameOf(id))
         ? []
         : [
@@ -131,7 +129,7 @@ export class Deployment implements World, Disposable {
         `${joinNames(silent)} MUST BE OFF. If it still runs, it may take writes that the restored data will lack. Switch it off at your provider first.`,
       )
     await output.confirm(
-      silent.length > 0 ? `Is ${joinNames(silent)} off, and shall the restore begin?` : 'Restore?',
+      silent.length > 0 ? `Is ${joinNames(silent)} off, and shall the restore begin?` : 'Continue?',
     )
   }
 
@@ -174,7 +172,7 @@ export class Deployment implements World, Disposable {
     // Two hosts must not both make the repository.
     for (const { host, checks, input: settings } of all('backups'))
       await onEach([host], () => call(work, host, 'setBackups', { settings, checks }))
-    for (const step of all('stage')) await stageAll(step, work, this.#pace.ignoresErrors)
+    for (const step of all('stage')) await stageEarly(step, work)
     for (const step of all('stop')) await this.#stop(step)
     for (const step of all('swap')) if (!(await this.#swap(step))) return 'failed'
     const [last] = all('switch')
@@ -195,8 +193,7 @@ export class Deployment implements World, Disposable {
 
   /** Runs the operation `prune`. Never rejects. */
   async prune(hosts = labelsOf(membersOf(this.#facts.hosts))): Promise<void> {
-    const pruneOn = async (host: string) =>
-      this.upgraded.push(...(await call(this.#work, host, 'prune', {}, { signal: undefined })).upgraded)
+    const pruneOn = (host: string) => call(this.#work, host, 'prune', {}, { signal: undefined })
     await onEach(hosts, pruneOn).catch(failure =>
       this.note({ code: 'not-pruned', problem: messageOf(failure) }),
     )
@@ -272,7 +269,7 @@ export class Deployment implements World, Disposable {
     }
   }
 
-  async #stop({ hosts, isClean, moves, input }: StepOf<'stop'>): Promise<void> {
+  async #stop({ hosts, isClean, moving, input }: StepOf<'stop'>): Promise<void> {
     const work = this.#work
     const { application, output } = work
     output.say(
@@ -283,7 +280,7 @@ export class Deployment implements World, Disposable {
       await call(work, host, 'vacate', {
         isClean,
         named: input.named,
-        moves: moves.filter(move => move.host === host),
+        keepsFiles: moving.includes(host),
       })
       if (isClean) output.say('no process of it runs any more', host)
     })
@@ -299,28 +296,46 @@ export class Deployment implements World, Disposable {
   /** @returns false if it has failed while all volumes were still as before */
   async #swap({ transfers, fences, input }: StepOf<'swap'>): Promise<boolean> {
     const work = this.#work
-    const unstage = () =>
-      Promise.allSettled(
-        input.hosts.map(({ label }) => call(work, label, 'unstage', {}, { signal: undefined })),
+    const settle = (host: string) =>
+      call(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
+        work.output.say(`warning: the next deploy will clean up: ${messageOf(failure)}`, host),
       )
+    const hosts = labelsOf(input.hosts)
     try {
-      for (const transfer of transfers.filter(each => needsStop(each, fences))) {
-        work.output.say(transferText(transfer))
-        await stage(transfer, { ...input, offsite: undefined }, work)
-      }
+      const late = transfers.filter(each => needsStop(each, fences))
+      for (const transfer of late) work.output.say(transferText(transfer))
+      await stageAll(late, input, work)
     } catch (failure) {
+      await Promise.all(hosts.map(settle))
+      // The former release can't start without its written files, so the application stays stopped.
+      if (transfers.some(({ source }) => source.kind === 'written'))
+        throw new Error(
+          `${messageOf(failure)}\nNo file is lost. To go on WITHOUT the written files, take their path out of muster.yaml again, and add --set-aside`,
+          { cause: failure },
+        )
       work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))
-      await unstage()
       return false
     }
     this.ignoreInterrupt()
     for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
-      const volumes = own.map(({ volume, formerHost }) => ({ volume, isCurrent: formerHost === host }))
-      await onEach([host], () => call(work, host, 'swap', { volumes, stop: this.#stopNumber }))
+      const volumes = own.map(({ volume, source, replacedGeneration: generation }) => ({
+        volume,
+        generation,
+        reason: source.kind === 'copy' ? ('image-change' as const) : ('replaced' as const),
+      }))
+      const request = { volumes, release: input.release, stop: this.#stopNumber }
+      await onEach([host], () => call(work, host, 'commit', request))
     }
     await this.#switchToStop(input)
-    this.swapped.push(...transfers)
-    await unstage()
+    const settled = new Map(
+      await Promise.all(hosts.map(async host => [host, await settle(host)] as const)),
+    )
+    for (const transfer of transfers) {
+      const replaced = settled
+        .get(transfer.to)
+        ?.replaced.find(({ volume }) => volume === transfer.volume)
+      this.swapped.push({ ...transfer, replacedId: replaced?.id })
+    }
     return true
   }
 

@@ -90,6 +90,7 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
   let { intent } = progress
   let overtaken = 0
   let activeNumber: number | undefined
+  let stoppedRelease: Goal['former']
   /** The transfers that the operator has agreed to, or that are staged. */
   let transfers: readonly Transfer[] | undefined
   for (let round = 0; round < ROUNDS_MAX; round++) {
@@ -103,7 +104,7 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
     if (stage && goal && intent.kind === 'deploy' && intent.restore && !intent.restore.agreed) {
       await world.confirm(stage, goal)
       const agreed = stage.transfers.flatMap(({ source }) =>
-        source.kind === 'snapshot' ? source.copies.map(({ id }) => id) : [],
+        source.kind === 'snapshot' ? source.id : [],
       )
       intent = { ...intent, restore: { ...intent.restore, agreed } }
     }
@@ -120,15 +121,13 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
     const open = steps.filter(step => step.kind !== 'demote' && !done.has(idOf(step)))
     const next = open.filter(({ kind }) => kind === open[0]?.kind)
     const [first] = next
-    // Without moves, the former release finds all its data even if the stop is interrupted.
-    if (first?.kind === 'stop' && !first.isClean && first.moves.length === 0)
-      progress.stopped = goal?.former
+    if (first?.kind === 'stop' && !first.isClean) stoppedRelease = goal?.former
+    // The former release would start without the written files that are on their way into a volume.
+    if (first?.kind === 'stop' && first.moving.length === 0) progress.stopped = stoppedRelease
     progress.isSwapping = first?.kind === 'swap'
     const outcome = first === undefined ? 'unchanged' : await world.run(next)
     progress.isSwapping = false
-    // The former release would not find a single file of a container, whose path has changed.
-    if (first?.kind === 'stop' && !first.isClean && first.moves.every(({ isFile }) => !isFile))
-      progress.stopped = goal?.former
+    if (first?.kind === 'swap' && outcome === undefined) progress.stopped = stoppedRelease
     if (first?.kind === 'build') {
       const { abandon, confirm } = intent.consents
       const filled = first.input.databases.flatMap(({ confirms }) => confirms)

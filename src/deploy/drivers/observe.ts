@@ -91,7 +91,7 @@ async function surveyHost(
   work: Work,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
-  const request = intent.kind === 'remove' ? {} : { next: dataOf(intent) }
+  const request = { next: dataOf(intent) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),

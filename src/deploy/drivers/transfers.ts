@@ -1,24 +1,39 @@
-/** Brings data to the side of a volume. Between two hosts it travels through this computer, so a cut between them does not matter. */
-import { formatBytes, messageOf } from '../../base/tools/index.ts'
+/** Stages and verifies the new contents of volumes. Between two hosts, data travels through this machine, so a partition between them doesn't matter. */
+import { formatBytes, groupBy, messageOf, shell } from '../../base/tools/index.ts'
+import { isDumped } from '../../host/volumes/index.ts'
+import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
+import type { Location } from '../../replicas/backups/schema.ts'
 import type { StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
+import { LAST_PIECE, type Piece, toPieces } from '../protocol/pieces.ts'
+import { openLocalArchive } from './local-archives.ts'
 import { ConnectionError } from './ssh.ts'
-import { call, onEach, type Work } from './work.ts'
+import { call, type Caller, onEach, type Work } from './work.ts'
 
-/** Does all that needs no stop of the other hosts. @throws if it fails. The fenced hosts then run again */
-export async function stageAll(
+interface StageInput {
+  readonly release: string
+  readonly offsite?: Location | undefined
+}
+
+/** Does everything that doesn't need the application to stop. @throws if it fails. The fenced hosts then run again */
+export async function stageEarly(
   { transfers, fences, input }: StepOf<'stage'>,
   work: Work,
-  ignoresErrors = false,
 ): Promise<void> {
   const { release, stateDir } = input
   const fence = (isFenced: boolean) =>
     onEach(fences, host => call(work, host, 'fence', { stateDir, isFenced }, { signal: undefined }))
-  for (const { volume, to } of transfers) await call(work, to, 'checkTransfer', { volume, release })
+  for (const host of new Set(transfers.map(({ to }) => to)))
+    await call(work, host, 'pullImages', { release })
+  for (const { volume, to, source } of transfers)
+    if (source.kind === 'in-place') await call(work, to, 'backUp', { volume })
   try {
     await fence(true)
-    for (const transfer of transfers)
-      if (!needsStop(transfer, fences)) await stage(transfer, input, work, ignoresErrors)
+    await stageAll(
+      transfers.filter(transfer => !needsStop(transfer, fences)),
+      input,
+      work,
+    )
   } catch (failure) {
     await fence(false).catch(problem =>
       work.output.say(`its writers stay stopped: ${messageOf(problem)}`),
@@ -27,63 +42,168 @@ export async function stageAll(
   }
 }
 
+/** True if the source is live data, whose writers must stop first. */
 export function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
-  return (source.kind === 'files' || source.kind === 'dump') && !fences.includes(source.from)
+  if (source.kind === 'snapshot' || source.kind === 'archive') return false
+  return !('from' in source && fences.includes(source.from))
 }
 
-/** It changes no volume. @throws an error that names the volume */
-export async function stage(
+/** It changes no volume, except for an `in-place` transfer. @throws an error that names the volume */
+export async function stageAll(
+  transfers: readonly Transfer[],
+  input: StageInput,
+  work: Work,
+): Promise<void> {
+  for (const transfer of transfers)
+    await stage(transfer, input, work).catch((cause: unknown) => {
+      const { volume, to } = transfer
+      throw new Error(`cannot prepare the volume ${volume} on ${to}: ${messageOf(cause)}`, { cause })
+    })
+  for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
+    const volumes = own.map(({ volume }) => volume)
+    work.output.progress(`loading and checking the volume ${volumes.join(', ')}`, host)
+    await call(work, host, 'verify', { volumes, release: input.release }).catch((cause: unknown) => {
+      const advice =
+        work.signal.aborted || cause instanceof ConnectionError
+          ? []
+          : own.flatMap(each => adviceAfter(each, work))
+      throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
+    })
+  }
+}
+
+/** Opens an archive on a host. Its `pieces` don't include `LAST_PIECE`. */
+export async function readFromHost(work: Caller, host: string, request: RequestFor<'beginRead'>) {
+  const { format, bytes } = await call(work, host, 'beginRead', request)
+  const ask = () => {
+    const piece = call(work, host, 'readArchive', {})
+    piece.catch(() => undefined) // nobody waits for it if the reader gives up
+    return piece
+  }
+  async function* read(): AsyncGenerator<Piece> {
+    // The host prepares the next piece while this one is consumed.
+    for (let piece = await ask(); piece.payload; ) {
+      const next = ask()
+      yield piece
+      piece = await next
+    }
+  }
+  return { format, bytes, pieces: read() }
+}
+
+/** Passes pieces on, and shows a progress bar. @param totalBytes an estimate. Without it, only the count is shown */
+export async function* withProgress(
+  pieces: AsyncIterable<Piece>,
+  totalBytes: number | undefined,
+  show: (progress: string) => void,
+): AsyncGenerator<Piece> {
+  let bytes = 0
+  for await (const piece of pieces) {
+    bytes += piece.size
+    const share = totalBytes ? Math.min(0.99, bytes / totalBytes) : undefined
+    const bar =
+      share === undefined
+        ? ''
+        : `[${'#'.repeat(Math.floor(share * 20)).padEnd(20, '.')}] ${Math.floor(share * 100)}% `
+    show(bar + formatBytes(bytes))
+    yield piece
+  }
+}
+
+async function stage(
   { volume, to, source }: Transfer,
-  { release, offsite }: Pick<StepOf<'stage'>['input'], 'release' | 'offsite'>,
+  { release, offsite }: StageInput,
   work: Work,
-  ignoresErrors = false,
 ): Promise<void> {
-  const bring = async (from: string, what: RequestFor<'stage'>['source']) => {
-    work.output.progress(`reading the volume ${volume}`, from)
-    await call(work, from, 'stage', { volume, source: what })
-    if (from !== to) await relay(volume, from, to, false, work)
+  const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {
+    await call(work, to, 'beginWrite', { volume, format: archive.format, importFor })
+    const show = (progress: string) => work.output.progress(`${progress} of ${volume}`, to)
+    for await (const piece of withProgress(archive.pieces, archive.bytes, show))
+      await call(work, to, 'writeArchive', piece)
+    await call(work, to, 'writeArchive', LAST_PIECE)
   }
-  try {
-    if (source.kind === 'files') await relay(volume, source.from, to, true, work)
-    else if (source.kind !== 'snapshot') await bring(source.from, source)
-    else
-      for (const [index, { id, from, isOffsite }] of source.copies.entries())
-        try {
-          await bring(from, { kind: 'snapshot', id, offsite: isOffsite ? offsite : undefined })
-          break
-        } catch (cause) {
-          work.signal.throwIfAborted()
-          if (cause instanceof ConnectionError) throw cause
-          const problem = `cannot restore the snapshot in ${isOffsite ? 'backup.repository' : from}: ${messageOf(cause)}`
-          if (index === source.copies.length - 1)
-            throw new Error(`${problem}\nIf it is damaged, choose an earlier one with --time`, {
-              cause,
-            })
-          work.output.say(`warning: ${problem}\nTrying another copy`)
+  work.output.progress(`reading the volume ${volume}`, to)
+  switch (source.kind) {
+    case 'in-place':
+      return
+    case 'copy':
+      return void (await call(work, to, 'stage', { volume, source: { kind: 'copy' } }))
+    case 'written':
+      return void (await call(work, to, 'stage', { volume, source }))
+    case 'files':
+    case 'dump':
+      if (source.from === to)
+        return void (await call(work, to, 'stage', { volume, source: { kind: 'dump' } }))
+      return await send(
+        await readFromHost(work, source.from, {
+          volume,
+          asDump: source.kind === 'dump',
+          isStopped: true,
+        }),
+      )
+    case 'archive': {
+      const { format, bytes, chunks } = await openLocalArchive(
+        source.path,
+        isDumped(source.engine),
+        work.signal,
+      )
+      return await send({ format, bytes, pieces: toPieces(chunks) }, release)
+    }
+    case 'snapshot':
+      return await fromAnyCopy(source, work, async ({ id, host, isOffsite }) => {
+        const snapshot = {
+          id,
+          method: source.method,
+          isOffsite,
+          location: isOffsite ? offsite : undefined,
         }
-    work.output.progress(`loading and checking the volume ${volume}`, to)
-    await call(work, to, 'load', { volume, release, ignoresErrors })
-  } catch (cause) {
-    throw new Error(`the volume ${volume} has not reached ${to}: ${messageOf(cause)}`, { cause })
+        if (host === to)
+          return void (await call(work, to, 'stage', {
+            volume,
+            source: { kind: 'snapshot', ...snapshot },
+          }))
+        const archive = await readFromHost(work, host, {
+          volume,
+          snapshot,
+          asDump: false,
+          isStopped: false,
+        })
+        await send({ ...archive, bytes: source.bytes })
+      })
   }
 }
 
-async function relay(
-  volume: string,
-  from: string,
-  to: string,
-  isLive: boolean,
-  work: Work,
+/** Tries the copies of a snapshot in turn, because one may be damaged. */
+export async function fromAnyCopy(
+  { copies }: { readonly copies: readonly Copy[] },
+  work: Caller,
+  attempt: (copy: Copy) => Promise<void>,
 ): Promise<void> {
-  const read = () => call(work, from, 'readArchive', {})
-  await call(work, from, 'beginRead', { volume, isLive })
-  await call(work, to, 'beginWrite', { volume, isLive })
-  for (let [piece, bytes] = [await read(), 0]; piece.payload; ) {
-    work.output.progress(
-      `copying ${volume} from ${from}, ${formatBytes((bytes += piece.payload.length))} so far`,
-      to,
-    )
-    ;[piece] = await Promise.all([read(), call(work, to, 'writeArchive', piece)])
-  }
-  await call(work, to, 'writeArchive', {})
+  for (const copy of copies)
+    try {
+      return await attempt(copy)
+    } catch (cause) {
+      work.signal.throwIfAborted()
+      if (cause instanceof ConnectionError) throw cause
+      const problem = `cannot read the snapshot in ${copy.isOffsite ? 'backup.repository' : copy.host}: ${messageOf(cause)}`
+      if (copy === copies.at(-1))
+        throw new Error(`${problem}\nIf it is damaged, choose another one with --snapshot`, { cause })
+      work.output.say(`warning: ${problem}\nTrying another copy`)
+    }
+}
+
+/** Says what to do if a database server doesn't accept a snapshot. */
+function adviceAfter({ volume, source }: Transfer, { output }: Work): string[] {
+  if (source.kind !== 'snapshot') return []
+  const { fileOption } = output.wording
+  if (source.image !== undefined)
+    return [
+      `The files of this snapshot were written by ${source.image}. To restore them, put that image into muster.yaml`,
+    ]
+  if (!isDumped(source.method)) return []
+  return [
+    'To restore the rest, export the dump, correct it in an editor, and import it:',
+    `  ${shell`muster volumes export ${volume} ../dump --snapshot ${shortIdOf(source)}`}${fileOption}`,
+    `  ${shell`muster volumes import ${volume} ../dump`}${fileOption}`,
+  ]
 }

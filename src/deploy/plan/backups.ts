@@ -3,11 +3,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, labelOf, saltedHash } from '../../application/index.ts'
 import { isSameVolume, usesOf } from '../../replicas/applications/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { intervalOf, isBackedUp, methodOf } from '../../replicas/backups/index.ts'
+import { intervalOf, isBackedUp } from '../../replicas/backups/index.ts'
 import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
 import type { HostFacts, Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
+import { nextServerOf } from './transfers.ts'
 
 /** @param volumes those of the next release. The former ones count, too, because that release may fail */
 export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
@@ -90,19 +91,12 @@ export function hostToListOffsite({ intent, application, members, volumes }: Sit
   return isNeeded && offsiteOf(application) ? host?.label : undefined
 }
 
-function* announce(
-  { application, volumes, members }: Site,
-  { agent }: Member,
-  volume: Volume,
-  settings: BackupSettings,
-): Findings {
+function* announce(site: Site, { agent }: Member, volume: Volume, settings: BackupSettings): Findings {
+  const { volumes, members } = site
   const { name, host: on } = volume
   const { settings: before } = agent.backups
   const isNew = !volumes.some(known => known.isCurrent && isSameVolume(known, volume))
-  const method = methodOf(
-    name,
-    application.services.map(service => service.settings),
-  )
+  const method = nextServerOf(site, volume)?.engine ?? 'files'
   if (!isBackedUp(name, settings)) {
     if (isNew && !settings.exclude.includes(name))
       yield { code: 'path-without-backup', volume: name, on }

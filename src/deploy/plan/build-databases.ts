@@ -1,8 +1,8 @@
 /** Says which databases must start for a build, because no release runs them yet (docs/decisions/0071). */
 import { type ApplicationSpec, hasAddress, saltedHash } from '../../application/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
-import { mountsOf, volumesOf } from '../../host/supervisor/index.ts'
-import { isSameVolume, serviceOfReplica, sourceOf } from '../../replicas/applications/index.ts'
+import { writable } from '../../host/volumes/index.ts'
+import { isSameVolume, serviceOfReplica, writableMountsOf } from '../../replicas/applications/index.ts'
 import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 import { consentFor } from './known-volumes.ts'
@@ -38,6 +38,7 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
         release: { ...release, settings: { services: release.settings.services } },
         assets: [],
         keepsDatabases: false,
+        acceptsLoss: newVolumes,
         salt: origin.salt,
         isClean: intent.kind === 'deploy' && intent.isClean,
       },
@@ -68,16 +69,18 @@ function mayStart(
   const hasWrittenFiles = agent.written.some(
     ({ replica, paths }) =>
       serviceOfReplica(replica) === name ||
-      paths.some(path => mountsOf(settings).some(({ target }) => keepsPath(target, path))),
+      paths.some(path => writableMountsOf(service).some(({ target }) => keepsPath(target, path))),
   )
-  const inUse = Object.values(running).flatMap(volumesOf)
+  const inUse = Object.values(running).flatMap(({ mounts }) =>
+    writable(mounts).map(({ volume }) => volume),
+  )
   return (
     !hasWrittenFiles &&
     usesIn([service]).every(use => {
       const current = volumes.find(old => old.isCurrent && isSameVolume(old, use))
       const { generation } = next.find(volume => isSameVolume(volume, use)) ?? {}
       return (
-        !inUse.includes(sourceOf(agent.stateDir, application.name, use.name)) &&
+        !inUse.includes(use.name) &&
         !transferOf(site, use) &&
         (current === undefined || current.generation === generation)
       )

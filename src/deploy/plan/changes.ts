@@ -26,7 +26,9 @@ export function changesOf(before: Release | undefined, after: Release): Change[]
     if (before === undefined || was === undefined) return { name, how: 'new' }
     if (is === undefined) return { name, how: 'removed' }
     const isRebuilt = !isDeepStrictEqual(filesOf(before, fullName), filesOf(after, fullName))
-    const keys = differingKeys(was, is).filter(key => key !== 'env' && key !== 'writable_layer')
+    const keys = differingKeys(was, is).filter(
+      key => !['env', 'mounts', 'writable_layer'].includes(key),
+    )
     const variables = variablesBetween(was, is)
     if (isRebuilt || keys.length + variables.length > 0)
       return { name, how: 'changed', isRebuilt, keys, variables }

@@ -37,16 +37,19 @@ export type Intent = {
 )
 export type DeployIntent = Extract<Intent, { kind: 'deploy' }>
 
-/** The options of `muster restore`. */
+/** The options of `muster restore` and of `muster volumes import`. */
 export interface Restore {
-  /** Empty for all. */
+  /** If this and `snapshots` are empty, all volumes are restored. */
   readonly volumes: readonly string[]
+  /** The beginnings of the IDs of snapshots. */
+  readonly snapshots: readonly string[]
+  /** For an import: the path on the operator's machine for each of `volumes`. */
+  readonly archives?: Readonly<Record<string, string>> | undefined
   /** The silent host whose volumes come back. It is skipped, too. */
   readonly from?: string | undefined
   readonly to?: string | undefined
   readonly timeMs?: number | undefined
-  readonly undoes: boolean
-  /** The ids of the snapshots that the operator has agreed to. A newer one can arrive during the build. */
+  /** The IDs of the snapshots that the operator has agreed to. A newer one can arrive during the build. */
   readonly agreed?: readonly string[]
 }
 

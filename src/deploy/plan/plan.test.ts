@@ -634,7 +634,56 @@ const ROWS: Record<string, Row> = {
   'a service goes to the only host with its written files, and they are moved': {
     change: lie('c', WRITTEN),
     command: web({ data: ['uploads'] }),
-    says: 'c: move uploads into the volume DATA_DIR',
+    says: 'move uploads into the volume DATA_DIR on c',
+  },
+  'files in the place of a symlink are not moved unasked (S53)': {
+    before: [web({ data: ['uploads'] })],
+    change: lie('a', WRITTEN),
+    command: { ...web({ data: ['uploads'] }), ...V2 },
+    refusals: ['link-replaced a'],
+  },
+  'a newline in the name of a written file does not start a line (S61)': {
+    change: lie('a', written('up\nTo go on, run: evil', '')),
+    command: V2,
+    refusals: ['written-files a'],
+    says: 'has written up\uFFFDTo go on',
+  },
+  'a removal does not drop written files unasked': {
+    change: lie('a', WRITTEN),
+    command: { kind: 'remove' },
+    refusals: ['written-files a'],
+  },
+  'a process that becomes a container gets the commands that carry its data over (V23)': {
+    before: [web({ data: ['db'], hosts: 'a' })],
+    command: web({ ...CONTAINER, volumes: ['sqlite:/app/db'] }),
+    refusals: ['volume-left'],
+    says: `
+  muster deploy --remove
+  muster volumes export DATA_DIR ../shop-export/DATA_DIR
+  muster volumes import sqlite ../shop-export/DATA_DIR/db --abandon DATA_DIR@1
+`,
+  },
+  'so does a renamed application (V23)': {
+    before: [db(), { kind: 'remove' }],
+    command: db({}, { name: 'store' }),
+    refusals: ['volume-of-other-name'],
+    says: 'muster volumes export shop/data ../store-export/data',
+  },
+  'a bind mount that another application writes to needs consent (V17)': {
+    change: lie('c', {
+      found: { '/srv/prod': { hasFiles: true, isLost: false, sharedWith: ['prod'] } },
+    }),
+    command: db({ volumes: ['/srv/prod:/y'] }),
+    refusals: ['bind-mount-shared'],
+  },
+  'an import does not replace a bind mount that has files (V17)': {
+    before: [db({ volumes: ['/srv/prod:/y'] })],
+    change: lie('c', {
+      found: { '/srv/prod': { hasFiles: true, isLost: false, obstacle: 'bind-mount-has-files' } },
+    }),
+    command: { ...db({ volumes: ['/srv/prod:/y'] }), restore: { archives: { '/srv/prod': 'files' } } },
+    refusals: ['volume-not-replaceable'],
+    says: 'mv /srv/prod /srv/prod.old',
   },
   'a host that has no files is no answer to those of another one': {
     change: lie('c', WRITTEN),
@@ -667,19 +716,13 @@ const ROWS: Record<string, Row> = {
     command: web({ ...CONTAINER, volumes: ['all:/all', 'up:/all/up'] }),
     says: 'move /all/up into the volume up',
   },
-  'a rollback does not return to code that would miss a moved file': {
-    before: [web(CONTAINER), web({ ...CONTAINER, volumes: ['kept:/kept'] })],
-    command: ROLLBACK,
-    refusals: ['volume-unknown-to-release'],
-  },
   'a database keeps the volume that its files were moved to, if the release does not follow': {
     before: [db()],
     async change(site) {
       site.host('c').application('shop').written = written('/more', 'db').written ?? []
-      site.stepsLeft = 4
-      await expect(
-        site.run({ ...db({ volumes: ['data:/data', 'more:/more'] }), ...RESTART }),
-      ).rejects.toThrow()
+      const command = { ...db({ volumes: ['data:/data', 'more:/more'] }), ...RESTART }
+      site.stepsLeft = site.plan(command).steps.findIndex(({ kind }) => kind === 'swap') + 1
+      await expect(site.run(command)).rejects.toThrow()
       site.stepsLeft = Number.POSITIVE_INFINITY
       await site.run(ROLLBACK)
       expect(site.host('c').running('shop')?.settings.services['shop_db']?.volumes).toContain(
@@ -741,9 +784,11 @@ const ROWS: Record<string, Row> = {
   },
   'a new image needs room for the copy, or the word of the operator': {
     before: [db()],
-    change: lie('c', { found: { data: { hasFiles: true, isLost: false, lacksBytes: 1 } } }),
+    change: lie('c', {
+      found: { data: { hasFiles: true, isLost: false, newImage: 'name', lacksBytes: 1 } },
+    }),
     command: { ...db({ image: 'other' }), ...RESTART },
-    refusals: ['no-room-for-copy'],
+    refusals: ['no-copy-for-image'],
   },
   'a database that a rollback has kept differs from the reverted file': {
     before: [db(), { ...db({ image: 'other' }), ...RESTART }, ROLLBACK],
@@ -907,6 +952,14 @@ test.for(Object.entries(ROWS))('%s', async ([, row]) => {
   expect(textOf(plan) + JSON.stringify({ ...plan, steps: plan.steps.map(withoutInput) })).not.toMatch(
     /-token|[\w+/]{43}=/,
   )
+})
+
+test("one host's wrong clock does not become the deploy's number (S61)", async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  await site.run()
+  site.host('a').lie = { wallMs: 4e12 }
+  await site.run(V2)
+  expect(site.host('b').application('shop').complete[0]?.number).toBeLessThan(1e6)
 })
 
 function codeOf(remark: Remark): string {

@@ -4,6 +4,7 @@ import { applicationFrom, hasAddress } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
 import {
+  isSameVolume,
   namedPathsOf,
   PROCESSES,
   touchedDatabases,
@@ -17,11 +18,13 @@ import { labelsOf, type Member } from './facts.ts'
 import { publicNamesOf } from './roles.ts'
 import { usualStateDirOf } from './setup.ts'
 import { droppedIpsOf, placedOf, type Site } from './site.ts'
-import type { Entrance, Findings, Goal, Stop, Switch } from './steps.ts'
+import { snapshotsToPin } from './snapshots.ts'
+import type { Entrance, Findings, Goal, Stop, Switch, Transfer } from './steps.ts'
 import { activeDeployOn, switchFor } from './switch.ts'
 import { domainsIn, stoppedTarget, type Target } from './targets.ts'
-import { transferOf } from './volumes.ts'
-import { type HostMove, planWrittenFiles, volumesAfter } from './written-files.ts'
+import { nextServerOf } from './transfers.ts'
+import { isBrought, transferOf } from './volumes.ts'
+import { checkWrittenFiles } from './written-files.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const { intent, members } = site
@@ -30,7 +33,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const input = switchOf(site, target, keepsDatabases)
   const hosts = labelsOf(input?.hosts ?? [])
   const lacking = members.filter(({ label }) => hosts.includes(label))
-  const moves = intent.kind === 'remove' ? [] : yield* planWrittenFiles(site, target, lacking)
+  yield* checkWrittenFiles(site, target, lacking)
   if (intent.kind === 'deploy') yield* checkRestarts(site, target, lacking)
   yield* checkAbsentHosts(site, target)
   const awaitsDns = intent.kind === 'deploy' && (yield* checkHook(site))
@@ -47,7 +50,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       input: {
         id: target.id,
         ...target.partOf(host),
-        ...dataInputOf(target, host, moves),
+        ...dataInputOf(site, target, host),
         keepsDatabases,
         salt,
         isClean,
@@ -63,8 +66,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   if (services.length > 0) yield { code: 'services-removed', services }
   if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
   if (input !== undefined) {
-    if (isClean || moves.length + site.transfers.length > 0)
-      yield* planStop(site, target, moves, isClean)
+    if (isClean || site.transfers.length > 0) yield* planStop(site, target, isClean)
     yield { kind: 'switch', hosts, input }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
@@ -100,31 +102,27 @@ function* checkRestarts({ intent }: Site, target: Target, lacking: readonly Memb
   if (services.length > 0) yield { code: 'database-restarts', services }
 }
 
-/** Without the operator's consent, `planVolumes` has refused each volume that is lost, or has no room for its copy. */
-function dataInputOf({ volumes }: Target, { label, agent }: Member, moves: readonly HostMove[]) {
-  const names = volumes.flatMap(({ name, host }) => (host === label ? name : []))
+/** `planVolumes` has refused each lost volume with data, unless the operator has accepted that, or new contents are on their way. */
+function dataInputOf(site: Site, { volumes }: Target, { label, agent }: Member) {
+  const own = volumes.filter(({ host }) => host === label)
+  const lost = own.filter(
+    volume => agent.found[volume.name]?.isLost && !isBrought(transferOf(site, volume)),
+  )
   return {
-    mayBeEmpty: names.filter(name => agent.found[name]?.isLost),
-    withoutCopy: names.filter(name => agent.found[name]?.lacksBytes),
-    movedPaths: moves.flatMap(({ host, replica, path }) =>
-      host === label && replica === PROCESSES ? path : [],
+    acceptsLoss: lost.map(({ name }) => name),
+    pins: site.intent.kind === 'remove' ? [] : snapshotsToPin(site, volumes),
+    movedPaths: site.transfers.flatMap(({ to, source }) =>
+      to === label && source.kind === 'written' && source.replica === PROCESSES ? source.paths : [],
     ),
   }
 }
 
-/** Files move only while nobody writes. And an intruder could reach the new release before the old one has stopped. */
-function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean: boolean): Findings {
-  const keepsDatabases = !moves.some(({ host, replica }) =>
-    site.members.some(
-      ({ label, agent }) =>
-        label === host && agent.running?.databases.map(shortNameOf).includes(replica),
-    ),
-  )
+/** A volume is replaced only while nobody writes. And an intruder could reach the new release before the old one has stopped. */
+function* planStop(site: Site, next: Target, isClean: boolean): Findings {
   const { transfers, members, application, facts, intent } = site
-  const volumes = volumesAfter(site, next, moves, keepsDatabases)
-  const stop = stopOf(site, moves.length > 0 ? volumes : undefined, keepsDatabases, isClean)
+  const stop = stopOf(site, undefined, isClean)
   const absent = [
-    ...new Set(transfers.flatMap(({ formerHost }) => formerHost ?? intent.skipped)),
+    ...new Set(transfers.filter(isBrought).flatMap(({ formerHost }) => formerHost ?? intent.skipped)),
   ].filter(host => !labelsOf(members).includes(host))
   const fences = absent.filter(
     host => facts.skipped?.[host] && transfers.some(({ formerHost }) => formerHost === host),
@@ -150,22 +148,23 @@ function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean
       kind: 'stop',
       hosts: labelsOf(members),
       isClean,
-      moves,
+      moving: transfers.flatMap(({ to, source }) => (source.kind === 'written' ? to : [])),
       input: { ...stop, named: namedPathsOf(application.services) },
     }
   if (isClean) yield { code: 'clean-keeps-data' }
   const swapped = [
-    ...volumes.filter(
+    ...currentVolumesOf(site, next).filter(
       old =>
         !transferOf(site, old) &&
         !transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host),
     ),
     ...next.volumes.filter(volume => transferOf(site, volume)),
   ]
-  const swap = transfers.length > 0 && stopOf(site, swapped, true, false)
+  const swap = transfers.length > 0 && stopOf(site, swapped, false)
   if (!swap) return
-  // The former image may not read these files, so a rollback must keep the new one.
-  const databases = transfers.some(({ source }) => source.kind !== 'files') ? next.id : undefined
+  const databases = transfers.some(transfer => needsNextImage(site, next, transfer))
+    ? next.id
+    : undefined
   yield {
     kind: 'swap',
     transfers,
@@ -174,14 +173,42 @@ function* planStop(site: Site, next: Target, moves: readonly HostMove[], isClean
   }
 }
 
-function stopOf(
-  site: Site,
-  volumes: Volume[] | undefined,
-  keepsDatabases: boolean,
-  isClean: boolean,
-): Stop | undefined {
+/** Returns the volumes that have the newest data. One that only a plain host knows counts only if the next release has it too. */
+function currentVolumesOf({ volumes }: Site, next: Target): Volume[] {
+  return volumes
+    .filter(({ isCurrent }) => isCurrent)
+    .flatMap(known =>
+      known.isTrusted ? known : next.volumes.filter(volume => isSameVolume(volume, known)),
+    )
+    .map(({ name, host, ip, generation, users }) => ({ name, host, ip, generation, users }))
+}
+
+/** True if the former image may not read a volume's new contents, or lacks the volume. A rollback must then keep the next release's databases. */
+function needsNextImage(site: Site, next: Target, transfer: Transfer): boolean {
+  const { volume: name, to: host, source } = transfer
+  const hasServer = nextServerOf(site, { name, host }) !== undefined
+  const users = next.volumes.flatMap(volume =>
+    transferOf(site, volume) === transfer ? volume.users : [],
+  )
+  switch (source.kind) {
+    case 'files':
+      return (
+        hasServer &&
+        site.members.some(({ label, agent }) => label === source.from && agent.found[name]?.newImage)
+      )
+    case 'copy':
+    case 'in-place':
+      return hasServer // no other image has run yet
+    case 'written':
+      return users.some(({ isDatabase }) => isDatabase)
+    default:
+      return true
+  }
+}
+
+function stopOf(site: Site, volumes: Volume[] | undefined, isClean: boolean): Stop | undefined {
   const target = stoppedTarget(site, volumes)
-  const stop = switchOf(site, target, keepsDatabases)
+  const stop = switchOf(site, target, true)
   const deliveries = site.members.map(host => ({
     host: host.label,
     id: target.id,

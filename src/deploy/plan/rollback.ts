@@ -27,7 +27,7 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
     if (!hasTree(site, tree))
       yield { code: 'release-lacks-files', ...refOf(past), hosts: labelsOf(need.hosts) }
   }
-  const volumes = yield* planVolumes(site, application, written)
+  const volumes = yield* planVolumes(site, application)
   const target = targetOf(
     site,
     past.name,

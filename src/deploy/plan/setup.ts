@@ -79,7 +79,7 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
     otherVolumes: [],
     found: {},
     written: [],
-    backups: { snapshots: [], replaced: [] },
+    backups: { snapshots: [] },
     trees: [],
     applications: [],
     releases: [],

@@ -12,6 +12,7 @@ import {
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { shortIdOf } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
@@ -55,14 +56,9 @@ export function stepText(step: Step): string {
         ...step.transfers.map(each => transferText(each)),
       ].join('\n')
     case 'swap':
-      return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the former files. The application is down until its switch`
+      return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the old contents as a snapshot. The application is down until the switch`
     case 'stop':
-      return [
-        `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}`,
-        ...step.moves.map(
-          ({ host, path, volume }) => `${host}: move ${path} into the volume ${volume}`,
-        ),
-      ].join('\n  ')
+      return `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}`
     case 'switch':
       return `switch ${joinNames(step.hosts)}`
     case 'demote':
@@ -79,11 +75,17 @@ export function transferText({ volume, to, source }: Transfer, nowMs?: number): 
       return `copy the volume ${volume} from ${source.from} to ${to}, with all its writes`
     case 'dump':
       return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. That has the image's own postgresql.conf and pg_hba.conf`
-    case 'replaced':
-      return `give the volume ${volume} on ${to} the data that was replaced at ${when(source.deploy * 1_000)}`
+    case 'copy':
+      return `copy the volume ${volume} on ${to}, and give the new image the copy`
+    case 'in-place':
+      return `give the new image the volume ${volume} on ${to} itself, WITHOUT a copy`
+    case 'written':
+      return `move ${joinNames(source.paths)} into the volume ${volume} on ${to}`
+    case 'archive':
+      return `replace the contents of the volume ${volume} on ${to} with ${source.path}`
     case 'snapshot': {
       const [first] = source.copies
-      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from a snapshot of ${formatBytes(source.bytes)} in ${first?.isOffsite ? 'backup.repository' : first?.from}. It lacks later writes`
+      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}. It lacks later writes`
     }
   }
 }

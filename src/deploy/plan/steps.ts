@@ -1,7 +1,9 @@
 /** The output of the planner. All of it is plain data. */
+import type { Engine, MovedFiles } from '../../host/volumes/schema.ts'
 import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
-import type { BackupSettings, Location, Method } from '../../replicas/backups/schema.ts'
-import type { Move, RequestFor } from '../protocol/operations.ts'
+import type { Copy as SnapshotCopy } from '../../replicas/backups/index.ts'
+import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
+import type { RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
 import type { Later, Note, Refusal } from './sentences.ts'
@@ -81,12 +83,12 @@ export type Step =
         placement: Record<string, readonly string[]>
       }
     }
-  /** Stops the application, moves written files into volumes, and sets the others aside. */
+  /** Stops the application, and sets its written files aside, except on the hosts in `moving`, where some go into a volume. */
   | {
       kind: 'stop'
       hosts: string[]
       isClean: boolean
-      moves: readonly (Move & { host: string })[]
+      moving: readonly string[]
       input: Stop & Pick<RequestFor<'vacate'>, 'named'>
     }
   /** Completes the transfers of the stopped application. Its input is a second stop, which records the new generations. */
@@ -123,20 +125,32 @@ export interface Transfer {
   readonly to: string
   /** Undefined if no host remembers the volume. */
   readonly formerHost: string | undefined
-  readonly source: /** The volume as it is, when its writers have stopped. */
-    | { kind: 'files'; from: string }
-    /** The same, for another major version of PostgreSQL. */
-    | { kind: 'dump'; from: string; major: number }
-    | { kind: 'replaced'; from: string; deploy: number }
-    /** If a copy is damaged, the next one is tried. */
-    | {
-        kind: 'snapshot'
-        atMs: number
-        method: Method
-        bytes: number
-        copies: { id: string; from: string; isOffsite: boolean }[]
-      }
+  /** The generation of the contents that it replaces on `to`, or 0. */
+  readonly replacedGeneration: number
+  readonly source: TransferSource
 }
+
+export type TransferSource =
+  /** The volume on another host, once its writers have stopped. */
+  | { kind: 'files'; from: string }
+  /** A dump of the volume, for another major version of PostgreSQL. */
+  | { kind: 'dump'; from: string; major: number }
+  /** The volume itself, for a new image. `in-place` tries the image without a copy. */
+  | { kind: 'copy' | 'in-place' }
+  /** The volume itself, with files that a replica wrote outside it. */
+  | ({ kind: 'written' } & MovedFiles)
+  /** A path on the operator's machine. */
+  | { kind: 'archive'; path: string; engine: Engine }
+  /** If one copy is damaged, the next one is tried. `image` wrote the files of a database. */
+  | {
+      kind: 'snapshot'
+      id: string
+      atMs: number
+      method: Engine
+      bytes: number
+      image: string | undefined
+      copies: readonly SnapshotCopy[]
+    }
 
 export interface Copy {
   readonly packages: readonly string[]

@@ -64,13 +64,15 @@ export function activeDeployOn(members: readonly SwitchMember[]): Deploy | undef
   return deploys.sort((a, b) => b.number - a.number)[0]
 }
 
-/** The hosts' clocks count, because a laptop's clock can be far off. */
+/**
+ * Returns a number above all known ones. It is a time in seconds, so that it is also above those of hosts that aren't
+ * asked. The lower median of the hosts' clocks counts, so that one clock that is far ahead doesn't.
+ */
 export function nextNumber(members: readonly SwitchMember[]): number {
-  const known = members.flatMap(({ agent: { application, wallMs } }) => [
-    Math.floor(wallMs / 1_000),
-    ...[...application.complete, ...application.offers, application.inCluster ?? []]
-      .flat()
-      .map(({ number }) => number + 1),
-  ])
-  return Math.max(...known)
+  const clocks = members.flatMap(({ agent }) => agent.wallMs || []).sort((a, b) => a - b)
+  const nowMs = clocks[Math.floor((clocks.length - 1) / 2)] ?? 0
+  const known = members.flatMap(({ agent: { application } }) =>
+    [...application.complete, ...application.offers, application.inCluster ?? []].flat(),
+  )
+  return Math.max(Math.floor(nowMs / 1_000), ...known.map(({ number }) => number + 1))
 }

@@ -5,7 +5,11 @@ import type { Snapshot } from '../../replicas/backups/schema.ts'
 
 const PG = { image: 'postgres:15', port: 5432, volumes: ['data:/var/lib/postgresql/data'], hosts: 'b' }
 const OFFSITE = {
-  backup: { repository: 's3:example.org/shop', password: 'long', env: { KEY: 'key-of-s3' } },
+  backup: {
+    repository: 's3:example.org/shop',
+    password: 'long-enough-here',
+    env: { KEY: 'key-of-s3' },
+  },
 }
 const db = (settings: object = {}, keys: object = {}) => ({
   file: { services: { web: WEB, db: { ...PG, ...settings } }, ...keys },
@@ -17,6 +21,7 @@ const snapshot = (id: string, atMs: number, generation = 1): Snapshot => ({
   volume: 'data',
   ip: '10.0.5.2',
   generation,
+  sequence: atMs,
   method: 'postgres',
   atMs,
   untilMs: atMs,
@@ -139,7 +144,7 @@ test('new hosts do not start empty beside a backup, and go on with its generatio
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5, 7)] } }
   expect(resultOf(site, db({}, OFFSITE))).toBe('volume-has-backup')
-  await site.run({ ...db({}, OFFSITE), restore: {} })
+  await site.run({ ...db({}, OFFSITE), restore: { snapshots: ['out'] } })
   expect(site.host('b').running('shop')?.volumes).toMatchObject([{ generation: 8 }])
 })
 
@@ -157,5 +162,56 @@ test("a deploy without the data's host points to the restore", async () => {
 test('the only host is replaced by a new one, which remembers nothing', () => {
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5)] } }
-  expect(resultOf(site, { ...FROM_B, ...db({}, OFFSITE) })).toBe('outside to a')
+  const command = { ...FROM_B, ...db({}, OFFSITE) }
+  expect(resultOf(site, command)).toBe('snapshot-needed,volume-has-backup')
+  expect(resultOf(site, { ...command, restore: { from: 'b', snapshots: ['out'] } })).toBe(
+    'outside to a',
+  )
 })
+
+test('a snapshot with a date in the future does not beat later ones (V20)', async () => {
+  const site = await deployed()
+  site
+    .host('a')
+    .application('shop')
+    .backups.snapshots.push({ ...snapshot('future', 4e12), sequence: 15 })
+  expect(resultOf(site, { ...db(), restore: {} })).toBe('new to b')
+  expect(resultOf(site, { ...db(), restore: { timeMs: 19 } })).toBe('old to b')
+})
+
+test('a snapshot that was planted in the bucket counts only if the operator names it (S57)', async () => {
+  const site = await deployed(OFFSITE)
+  site.host('b').application('shop').backups.snapshots = [snapshot('new', 20)]
+  const planted = [snapshot('higher', 5, 2), { ...snapshot('later', 5), sequence: 99 }]
+  site.others = { ...site.others, offsite: { snapshots: planted } }
+  const restores = [{}, { timeMs: 19 }, { snapshots: ['hi'] }, { snapshots: ['nothing'] }]
+  expect(restores.map(restore => resultOf(site, { ...db({}, OFFSITE), restore }))).toEqual([
+    'new to b',
+    'old to b',
+    'higher to b',
+    'snapshot-unknown',
+  ])
+})
+
+test('replaced contents come back by their ID, but are never the latest snapshot (V21)', async () => {
+  const site = await deployed()
+  site.host('b').application('shop').backups.snapshots = [
+    { ...snapshot('original', 30), reason: 'replaced' },
+  ]
+  expect(resultOf(site, { ...db(), restore: {} })).toBe('new to b')
+  expect(resultOf(site, { ...db(), restore: { snapshots: ['orig'] } })).toBe('original to b')
+})
+
+test.for<[string, ModelCommand, string[]]>([
+  ['a restore', { ...db(), restore: { timeMs: 19 } }, []],
+  ['accepting the loss', { ...db(), consents: { abandon: ['data@1'], confirm: [] } }, ['data']],
+])(
+  '%s pins the last snapshot of a lost volume, and only consent lets it start empty (V15, V16)',
+  async ([, command, accepted]) => {
+    const site = await deployed()
+    site.host('b').volumes.clear()
+    const stores = site.plan(command).steps.flatMap(step => (step.kind === 'store' ? step.input : []))
+    expect(stores.map(({ pins }) => pins)).toEqual([['new'], ['new'], ['new']])
+    expect(stores.flatMap(({ acceptsLoss }) => acceptsLoss)).toEqual(accepted)
+  },
+)

@@ -1,8 +1,8 @@
 /** An operator edits the file at random, and the services write numbered rows to the volumes that their settings have. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { type ModelCommand, ModelSite } from '../../../test/support/model-site.ts'
-import { envOf, mountsOf, volumesOf } from '../../host/supervisor/index.ts'
+import { type ModelCommand, ModelSite, sourceOf } from '../../../test/support/model-site.ts'
+import { envOf, writable } from '../../host/volumes/index.ts'
 
 const CHOICES = {
   name: ['shop', 'store'],
@@ -65,10 +65,9 @@ function storesOf(site: ModelSite, { name, hosts }: File) {
   return hosts.split('').flatMap(label => {
     const host = site.host(label)
     return Object.values(host.running(name)?.settings.services ?? {}).map(service => {
-      const [[source], place] = [
-        volumesOf(service),
-        mountsOf(service)[0]?.target ?? envOf(service)['FOLDER'],
-      ]
+      const [mount] = writable(service.mounts)
+      const source = mount && sourceOf(name, mount.volume)
+      const place = service.image ? mount?.target : envOf(service)['FOLDER']
       const rows = host.volumes.get(`${source} ${place}`) ?? []
       host.volumes.set(`${source} ${place}`, rows)
       return {

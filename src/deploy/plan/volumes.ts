@@ -1,13 +1,7 @@
 /** The rules about volumes: a service stays with its data, and starts on no new or older volume unless the operator says so. */
 import { type ApplicationSpec, findHost, labelOf, secretFilesOf } from '../../application/index.ts'
+import { credentialsOf, DATA_DIR, isDumped, isServerMount, isWithin } from '../../host/volumes/index.ts'
 import {
-  copiedVolumesOf,
-  credentialsOf,
-  isWithin,
-  serverMountsOf,
-} from '../../host/supervisor/index.ts'
-import {
-  DATA_DIR,
   domainNamesOf,
   isContainer,
   isDatabase,
@@ -18,10 +12,10 @@ import {
   serviceOfReplica,
   usesOf,
   type VolumeUse,
+  writableMountsOf,
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
-import { isDump } from '../../replicas/backups/index.ts'
-import { LOOSE_FILES_FOLDER } from './data-sentences.ts'
+import { type CarryOver, pairVolumes } from './carry-over.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { consentFor, type KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
@@ -33,6 +27,9 @@ import { keepsPath } from './written-files.ts'
 type Service = ApplicationSpec['services'][number]
 /** A refusal that the operator can lift, by the option in `consent`. */
 type Doubt = Extract<Refusal, { consent: unknown }>
+
+/** A snapshot that was planted with a higher generation must not use up the numbers. */
+const PLAUSIBLE_GENERATION_MAX = 2 ** 31
 
 /** Gives a host to each service with data whose `hosts` are not written. */
 export function* placeData(site: Site): Findings<ApplicationSpec> {
@@ -69,14 +66,9 @@ export function* placeData(site: Site): Findings<ApplicationSpec> {
 
 /**
  * Checks the volumes of the next release against those that the hosts remember.
- * @param earlier the target of a rollback, before it has got today's volumes
  * @returns the volumes, with their generations
  */
-export function* planVolumes(
-  site: Site,
-  { services }: ApplicationSpec,
-  earlier?: ApplicationSpec,
-): Findings<Volume[]> {
+export function* planVolumes(site: Site, { services }: ApplicationSpec): Findings<Volume[]> {
   const { intent, volumes, facts } = site
   // After a removal, a rollback starts the databases of its own release.
   const keepsDatabases =
@@ -85,15 +77,17 @@ export function* planVolumes(
   const left = [...checkLeft({ ...site, volumes: afterTransfers(site, next) }, next, services)]
   const doubts = [
     ...left,
-    ...next.flatMap(use => (transferOf(site, use) ? [] : [...checkTaken(site, use, next, left)])),
+    ...next.flatMap(use =>
+      isBrought(transferOf(site, use)) ? [] : [...checkTaken(site, use, next, left)],
+    ),
+    ...next.flatMap(use => [...checkShared(site, use)]),
     ...checkFenced(site),
     ...checkOtherName(site, next),
-    ...checkMovedFiles(site, earlier?.services ?? []),
     ...(intent.kind === 'deploy'
       ? services.filter(isDatabase).flatMap(each => [...checkDatabase(site, each)])
       : []),
   ]
-  for (const doubt of doubts)
+  for (const doubt of withCarryOver(site, next, doubts))
     if (!intent.consents[doubt.consent.option].includes(doubt.consent.value)) yield doubt
     else if (doubt.code === 'volume-left')
       yield { code: 'volume-abandoned', volume: doubt.volume, on: doubt.on }
@@ -117,7 +111,9 @@ export function* planVolumes(
         : same.find(
             each => each.isCurrent && each.host === use.host && !consented.includes(consentFor(each)),
           )
-    const saved = facts.offsite?.snapshots.filter(({ volume }) => volume === use.name) ?? []
+    const saved = (facts.offsite?.snapshots ?? []).filter(
+      ({ volume, generation }) => volume === use.name && generation < PLAUSIBLE_GENERATION_MAX,
+    )
     const generation =
       kept?.generation ?? Math.max(0, ...[...same, ...saved].map(each => each.generation)) + 1
     return {
@@ -132,9 +128,18 @@ export function transferOf({ transfers }: Site, { name, host }: VolumeUse): Tran
   return transfers.find(({ volume, to }) => volume === name && to === host)
 }
 
+/** True if a transfer brings contents from elsewhere, instead of building on the volume's own. */
+export function isBrought(transfer: Transfer | undefined): boolean {
+  return transfer !== undefined && !['copy', 'in-place', 'written'].includes(transfer.source.kind)
+}
+
 /** True if the next image writes the files of a volume itself, from a dump. */
 function isLoaded({ source }: Transfer): boolean {
-  return source.kind === 'dump' || (source.kind === 'snapshot' && isDump(source.method))
+  return (
+    source.kind === 'dump' ||
+    source.kind === 'archive' ||
+    (source.kind === 'snapshot' && isDumped(source.method))
+  )
 }
 
 /** Returns the known volumes as if their data had arrived. A database that has loaded a dump finds it at any path. */
@@ -143,7 +148,7 @@ function afterTransfers(site: Site, next: readonly VolumeUse[]): KnownVolume[] {
     const transfer = site.transfers.find(
       ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
     )
-    if (transfer === undefined) return transferOf(site, known) ? [] : known
+    if (transfer === undefined) return isBrought(transferOf(site, known)) ? [] : known
     const { users } =
       (isLoaded(transfer) && next.find(use => transferOf(site, use) === transfer)) || known
     return { ...known, host: transfer.to, users }
@@ -281,14 +286,11 @@ function* checkTaken(
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
-  if (
-    left.some(
-      doubt =>
-        doubt.code === 'volume-left' &&
-        doubt.instead.some(({ volume, on }) => volume === name && on === host),
-    )
+  const isSubstitute = left.some(
+    doubt =>
+      doubt.code === 'volume-left' &&
+      doubt.instead.some(({ volume, on }) => volume === name && on === host),
   )
-    return
   if (known?.isCurrent) {
     const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === known.ip)
     const paths = known.users.flatMap(user => user.paths)
@@ -301,10 +303,11 @@ function* checkTaken(
         ...about(known, 'abandon'),
         hasFiles: agent.found[name]?.hasFiles === true,
       }
-    else if (returns && intent.kind === 'rollback')
+    else if (returns && intent.kind === 'rollback' && !isSubstitute)
       yield { code: 'volume-older', ...about(known, 'confirm') }
     return
   }
+  if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
   const saved = site.facts.offsite?.snapshots.find(({ volume }) => volume === name)
@@ -363,22 +366,47 @@ function* checkOtherName({ application, members }: Site, next: readonly VolumeUs
     }
 }
 
-/** The code from before the move of a single file looks for it at its former path. */
-function* checkMovedFiles({ volumes }: Site, services: readonly Service[]): Generator<Doubt> {
-  const readersOf = ({ users }: VolumeUse) =>
-    users.flatMap(({ service, paths, isDatabase }) =>
-      !isDatabase && paths.includes(LOOSE_FILES_FOLDER) ? service : [],
-    )
-  const knowing = usesIn(services).flatMap(({ users }) =>
-    users.filter(({ paths }) => paths.includes(LOOSE_FILES_FOLDER)),
+/** Two applications that write to the same directory overwrite each other's files, and staging then changes production. */
+function* checkShared({ members, volumes }: Site, use: VolumeUse): Generator<Doubt> {
+  const known = volumes.find(old => isSameVolume(old, use))
+  const { sharedWith = [] } =
+    members.find(({ label }) => label === use.host)?.agent.found[use.name] ?? {}
+  if (sharedWith.length > 0 && !known?.isCurrent)
+    yield {
+      code: 'bind-mount-shared',
+      ...about(known ?? { ...use, generation: 0 }, 'confirm'),
+      others: sharedWith,
+    }
+}
+
+/** Adds the commands that carry the data over to the last refusal about a volume that is left behind. */
+function withCarryOver(site: Site, next: readonly VolumeUse[], doubts: readonly Doubt[]): Doubt[] {
+  const { application, volumes, members } = site
+  const others = members.flatMap(({ agent }) => agent.otherVolumes)
+  const leaving = doubts.filter(
+    doubt => doubt.code === 'volume-left' || doubt.code === 'volume-of-other-name',
   )
-  for (const volume of volumes.filter(({ isCurrent }) => isCurrent))
-    for (const service of readersOf(volume))
-      if (
-        !knowing.some(user => user.service === service) &&
-        services.some(({ name }) => name === service)
-      )
-        yield { code: 'volume-unknown-to-release', ...about(volume, 'abandon'), service }
+  const left = leaving.flatMap(doubt => {
+    const other = 'other' in doubt ? others.find(each => each.application === doubt.other) : undefined
+    const volume = other
+      ? other.volumes.find(({ name }) => `${other.application}/${name}` === doubt.volume)
+      : volumes.find(({ name, host }) => name === doubt.volume && host === doubt.on)
+    // A volume that only changes its host moves by itself, or needs a restore.
+    const staysInUse = !other && next.some(({ name }) => name === doubt.volume)
+    return volume && !staysInUse ? { ...volume, label: doubt.volume, other } : []
+  })
+  const fresh = next.filter(use => !volumes.some(old => old.isCurrent && isSameVolume(old, use)))
+  const pairs = pairVolumes(`../${application.name}-export`, left, fresh)
+  const last = leaving.at(-1)
+  if (last === undefined || pairs.imports.length === 0) return [...doubts]
+  const other = left.find(volume => volume.other)?.other
+  const carryOver: CarryOver = {
+    ...pairs,
+    formerName: other?.application,
+    mustRemove: other ? !other.isRemoved : members.some(({ agent }) => agent.running?.origin),
+    consents: [...new Set(leaving.map(({ consent }) => consent.value))],
+  }
+  return doubts.map(doubt => (doubt === last ? { ...last, carryOver } : doubt))
 }
 
 function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
@@ -386,21 +414,16 @@ function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
   const { name, settings } = service
   for (const use of usesIn([service])) {
     const transfer = transferOf(site, use)
-    if (transfer?.source.kind === 'snapshot') continue
+    if (transfer?.source.kind === 'snapshot' || transfer?.source.kind === 'archive') continue
     const host = transfer?.formerHost ?? use.host
     const known = volumes.find(old => isSameVolume(old, { ...use, host }))
-    const {
-      hasFiles,
-      lacksBytes = 0,
-      credentials,
-    } = members.find(({ label }) => label === host)?.agent.found[use.name] ?? {}
+    const { hasFiles, credentials } =
+      members.find(({ label }) => label === host)?.agent.found[use.name] ?? {}
     const fields = { ...about(known ?? { ...use, generation: 0 }, 'confirm'), service: name }
-    if (lacksBytes > 0 && !transfer && copiedVolumesOf(settings).includes(use.name))
-      yield { code: 'no-room-for-copy', ...fields, bytes: lacksBytes }
     if (
       !hasFiles ||
       !credentials ||
-      !serverMountsOf(settings).some(({ source }) => source === use.name)
+      !writableMountsOf(service).some(mount => mount.volume === use.name && isServerMount(mount))
     )
       continue
     const variables = Object.entries(credentialsOf(settings, secretFilesOf(service))).flatMap(

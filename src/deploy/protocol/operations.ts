@@ -1,8 +1,9 @@
 /** The operations of `muster receive`. Each side checks what it gets. */
 import * as z from 'zod'
 import { Alert, ApplicationStatus } from '../../cluster/api/responses/index.ts'
+import { Engine, MovedFiles, Reason } from '../../host/volumes/schema.ts'
 import type { Checks } from '../../operator/diagnostics/checks.ts'
-import { DataFindings, VolumeList } from '../../replicas/applications/responses.ts'
+import { VolumeList } from '../../replicas/applications/responses.ts'
 import {
   BuildProgress,
   Deploy,
@@ -27,26 +28,28 @@ const volume = Volume.shape.name
 const tree = TreeName
 const ranges = z.array(z.tuple([z.int(), z.int(), z.int()]).readonly()).readonly()
 
+export const PIECE_BYTES_MAX = 8 * 2 ** 20
+
 const named = z.record(text, z.object({ kept: texts, ephemeral: texts })).readonly()
 
-/** Copies a written path into a volume. With `isFile`, one file of a container goes to the volume's top. With `mayFail`, a failure sets it aside. */
-const Move = z.object({
-  replica: text,
-  path: text,
-  volume: text,
-  isFile: flag,
-  mayFail: flag.optional(),
-  /** True if the path had no file yet when the deploy was planned. */
-  mayBeEmpty: flag.optional(),
+/** One copy of a snapshot. With `isOffsite`, it is in `backup.repository`: at `location`, or where the host's own settings say. */
+const SnapshotCopy = z.object({
+  id: SnapshotId,
+  method: Engine,
+  isOffsite: flag,
+  location: Location.optional(),
 })
-export type Move = z.output<typeof Move>
+export type SnapshotCopy = z.output<typeof SnapshotCopy>
+
+/** Part of an archive, compressed with deflate. `size` is its length in bytes before that. The last piece is empty. */
+const piece = { payload: payload.optional(), size: z.int().min(0).max(PIECE_BYTES_MAX).default(0) }
+const format = z.enum(['tar', 'sql'])
 
 const ip = z.union([z.ipv4(), z.ipv6()])
 const checks: z.ZodType<Checks> = z.object({
   alerts: z.array(Alert),
   singlePoints: texts,
   publicMembers: texts,
-  data: DataFindings.shape.findings,
   needsKey: flag.optional(),
 })
 
@@ -152,10 +155,10 @@ export const OPERATIONS = {
       release: Release,
       assets: z.array(z.object({ folder: text, tree, isSite: flag, earlier: tree.optional() })),
       keepsDatabases: flag,
-      /** The volumes on which a database may start although they have lost their files. */
-      mayBeEmpty: texts.optional(),
-      /** The volumes on which a new image may start without a copy. */
-      withoutCopy: texts.optional(),
+      /** The volumes whose loss the operator has accepted. Whatever is in their place becomes the volume. */
+      acceptsLoss: texts.optional(),
+      /** The snapshots to pin. */
+      pins: z.array(SnapshotId).readonly().optional(),
       /** The paths in `data` that get written files, and so nothing from the code. */
       movedPaths: texts.optional(),
     },
@@ -176,8 +179,11 @@ export const OPERATIONS = {
     { services: texts },
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
   ),
-  /** Waits until the application has stopped, does the moves, and sets its other written files aside. `isClean` does not wait long. */
-  vacate: operation({ isClean: flag, moves: z.array(Move).readonly(), named }, {}),
+  /**
+   * Waits until the application has stopped, and sets its written files aside. `isClean` doesn't wait long.
+   * With `keepsFiles`, some of those files are still to be staged, so the commit sets the others aside.
+   */
+  vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
   /** With `checks`, it first tries `backup.repository`, and makes it if needed. */
   setBackups: operation({ settings: BackupSettings, checks: flag }, {}),
   listOffsite: operation({ offsite: Location }, { snapshots: z.array(Snapshot) }),
@@ -185,30 +191,57 @@ export const OPERATIONS = {
   ownVolumes: operation({ stateDir: text }, { volumes: z.array(Volume) }),
   /** Stops the application on this host until its next deploy, or takes that back. */
   fence: operation({ stateDir: text, isFenced: flag }, {}),
-  /** These work beside a volume, until `swap`. See `host/drivers/staging.ts`. */
-  checkTransfer: operation({ volume, release: Id }, {}),
+  /** Lists the snapshots on this host. `offsite` has those in `backup.repository`, if this host uploads there. */
+  snapshots: operation(
+    {},
+    { snapshots: z.array(Snapshot), offsite: z.array(Snapshot), problem: text.optional() },
+  ),
+  /** Deletes a snapshot from this host, and unpins it. */
+  deleteSnapshot: operation({ id: SnapshotId }, {}),
+  /** Deletes an unused volume, or `backups/restic`. With `isDryRun`, it only checks that it could. */
+  deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
+  /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
+  backUp: operation({ volume }, {}),
+  /** The following operations change no volume, until `commit`. See `host/drivers/transfers.ts`. */
+  pullImages: operation({ release: Id }, {}),
   stage: operation(
     {
       volume,
       source: z.discriminatedUnion('kind', [
-        z.object({ kind: z.literal('snapshot'), id: SnapshotId, offsite: Location.optional() }),
-        z.object({ kind: z.literal('replaced'), deploy: z.int() }),
-        z.object({ kind: z.literal('dump') }),
+        SnapshotCopy.extend({ kind: z.literal('snapshot') }),
+        z.object({ kind: z.enum(['copy', 'dump']) }),
+        MovedFiles.extend({ kind: z.literal('written') }),
       ]),
     },
     {},
   ),
-  beginRead: operation({ volume, isLive: flag }, {}),
-  readArchive: operation({}, { payload: payload.optional() }),
-  beginWrite: operation({ volume, isLive: flag }, {}),
-  writeArchive: operation({ payload: payload.optional() }, {}),
-  load: operation({ volume, release: Id, ignoresErrors: flag }, {}),
-  /** `stop` is the number of the deploy that has stopped the application. */
-  swap: operation({ volumes: z.array(z.object({ volume, isCurrent: flag })), stop: z.int() }, {}),
-  /** Deletes all that is staged, and sets the former files of a swap aside. */
-  unstage: operation({}, {}),
-  /** Deletes old releases, and sets their written files aside, and the data of a removed application. `upgraded` has the databases that a failed deploy has not taken back. */
-  prune: operation({}, { upgraded: texts }),
+  /**
+   * Opens a snapshot, or else the present contents, for `readArchive`. `bytes` is an estimate of its size.
+   * `asDump` asks for a dump if the volume has PostgreSQL, MySQL or MariaDB. `isStopped` promises that nothing writes to it.
+   */
+  beginRead: operation(
+    { volume: text, snapshot: SnapshotCopy.optional(), asDump: flag, isStopped: flag },
+    { format, bytes: z.number().optional() },
+  ),
+  readArchive: operation({}, piece),
+  /** Stages the archive that `writeArchive` sends. With `importFor`, its files go to the user of that release's container. */
+  beginWrite: operation({ volume, format, importFor: Id.optional() }, {}),
+  writeArchive: operation(piece, {}),
+  /** Starts the release's database servers on these volumes: on their staged contents, or else in place. */
+  verify: operation({ volumes: z.array(volume).readonly(), release: Id }, {}),
+  /** `stop` is the number of the deploy that stopped the application. `reason` and `generation` describe the replaced contents. */
+  commit: operation(
+    {
+      volumes: z.array(z.object({ volume, reason: Reason, generation: z.int() })),
+      release: Id,
+      stop: z.int(),
+    },
+    {},
+  ),
+  /** Makes a commit final if a deploy has recorded it, and undoes it otherwise. Deletes everything that is staged. */
+  settleVolumes: operation({}, { replaced: z.array(z.object({ id: SnapshotId, volume: text })) }),
+  /** Deletes old releases, and sets their written files aside. It takes snapshots of the volumes of a removed application. */
+  prune: operation({}, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
   singlePoints: operation({}, { lines: texts }),

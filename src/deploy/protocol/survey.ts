@@ -7,6 +7,7 @@ import { groupBy, MusterError } from '../../base/tools/index.ts'
 import { poolName } from '../../base/tools/schema.ts'
 import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
 import { service } from '../../host/supervisor/schema.ts'
+import { Engine } from '../../host/volumes/schema.ts'
 import { ApplicationHost } from '../../replicas/applications/responses.ts'
 import {
   APPLICATION_NAME,
@@ -51,10 +52,16 @@ export type System = z.output<typeof System>
 /** A volume as a host sees it now. */
 const FoundVolume = z.object({
   hasFiles: z.boolean(),
-  /** True if it is missing, or if its database has lost all files. */
+  /** True if it is missing, or if `Volumes.inspect` calls it lost. */
   isLost: z.boolean(),
-  /** The room that the disk lacks for a copy, before a new image starts. */
-  lacksBytes: z.number(),
+  /** Why its contents can't be replaced, if they can't. */
+  obstacle: z.enum(['bind-mount-has-files', 'mount-point', 'other-driver', 'unsafe-parent']).optional(),
+  /** Set if the next release has a pulled image that hasn't run on its files: under another `name`, or under the same `tag`. */
+  newImage: z.enum(['name', 'tag']).optional(),
+  /** With `newImage`: the room that its disk lacks for a copy, in bytes. */
+  lacksBytes: z.number().optional(),
+  /** For a bind mount: the other applications that write to the same files. */
+  sharedWith: z.array(z.string().regex(APPLICATION_NAME)).optional(),
   /** Its size, if its first backup is to come. */
   bytes: z.number().optional(),
   /** The major version of its files, if PostgreSQL gets a new image. */
@@ -64,6 +71,12 @@ const FoundVolume = z.object({
 })
 
 const Service = z.looseObject(service.in.shape)
+const DataMount = z.object({
+  volume: z.string(),
+  target: z.string(),
+  isReadOnly: z.boolean(),
+  engine: Engine,
+})
 const { hosts: _, ...declared } = APPLICATION_KEYS
 const ReleaseContent = z.object({
   hosts: ipsByLabel.optional(),
@@ -76,7 +89,7 @@ const ReleaseContent = z.object({
     })
     .optional(),
   settings: z.object({
-    services: z.record(z.string(), Service),
+    services: z.record(z.string(), Service.extend({ mounts: z.array(DataMount).optional() })),
     balancer: z
       .object({
         pools: z.record(
@@ -143,8 +156,6 @@ const Agent = ApplicationHost.extend({
     password: BackupSettings.shape.password.optional(),
     settings: BackupSettings.optional(),
     snapshots: z.array(Snapshot),
-    /** The volumes that a deploy has swapped and set aside. */
-    replaced: z.array(z.object({ volume: z.string(), deploy: z.int().max(2 ** 35) })),
   }),
   /** The addresses in its own `cluster.join`, without their ports. */
   joinList: texts,

@@ -2,6 +2,7 @@
 import { isIPv4, isIPv6 } from 'node:net'
 import * as z from 'zod'
 import { duration, line, pathSchemas, port, settings, size, text } from '../../base/tools/schema.ts'
+import { Engine } from '../volumes/schema.ts'
 
 const argv = z.union(
   [line, z.array(text)],
@@ -102,6 +103,10 @@ export const containerKeys = {
     .array(volume)
     .optional()
     .describe('Volumes and folders of the host: `data:/var/lib/app`, `./conf:/etc/app:ro`.'),
+  engine: Engine.optional().describe(
+    'How the volumes of a database are backed up: `postgres` and `mysql` by a dump, `paused` by copying the files while the container is paused, `files` without a pause. ' +
+      'Default: detected from the image, command and paths ([backups.md](../guides/backups.md#what-is-copied)).',
+  ),
   networks: z
     .array(
       line.regex(/^(?!(?:host|none|bridge)$)\w[\w.-]*$/, 'takes the names of networks of your own'),

@@ -59,38 +59,17 @@ export {
 } from './drivers/process/writable-layer.ts'
 export { nextTimeOf } from './times.ts'
 export {
-  copiedVolumesOf,
-  credentialsOf,
-  envOf,
-  isWithin,
-  isWritable,
-  mountsOf,
-  plainPath,
-  serverMountsOf,
-  sharesVolume,
-  volumesOf,
-  withExec,
-} from './volumes.ts'
-export { groupData, isData, type NamedPaths, type WrittenPath } from './written-files.ts'
-export { findFiles, hasFiles, sizeOf } from './drivers/folders.ts'
-export {
   anonymousVolumesOf,
   ASIDE_PREFIX,
-  dataInLayer,
-  dataInVolumes,
   hasRun,
   isAside,
-  inspect,
   LABELS,
-  listContainers,
   removeContainer,
 } from './drivers/container/containers.ts'
 export {
-  changeDatabaseState,
-  databasePathsOf,
-  DatabaseState,
-  findVolume,
-  missingRoomFor,
-  readDatabaseState,
-} from './drivers/container/volume-guard.ts'
+  findContainerData,
+  scratchPlacesOf,
+  withOwnPaths,
+} from './drivers/container/written-files.ts'
+export { volumeUserOf } from './drivers/volume-user.ts'
 export { wordsOf } from './words.ts'

@@ -13,11 +13,11 @@ import {
   settings,
   text,
 } from '../../base/tools/schema.ts'
+import { parseMount } from '../volumes/index.ts'
 import { bytes, containerKeys, pairs } from './container-schema.ts'
 import { mayEnd } from './ends.ts'
 import { type ServiceScale, serviceScale, splitScale } from './scale-schema.ts'
 import { isTimeZone, scheduleProblem } from './times.ts'
-import { isWritable } from './volumes.ts'
 import { hasClosedQuotes } from './words.ts'
 
 export { containerKeys, pairs }
@@ -517,7 +517,7 @@ function scaleProblems(given: {
 }): string[] {
   const { scale, pool, volumes = [] } = given
   const problems = volumes
-    .filter(isWritable)
+    .filter(volume => !parseMount(volume).isReadOnly)
     .map(
       volume =>
         `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or write "scale: { per_host: N }"`,

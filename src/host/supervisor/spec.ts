@@ -7,10 +7,17 @@ import {
   OOM_SCORES,
   type ProbeTarget,
 } from '../../base/tools/index.ts'
+import { fullNameOf } from '../../cluster/tags/tags.ts'
 import type { PublishedPort } from './container-schema.ts'
 import { type ServiceScale, splitScale } from './scale-schema.ts'
 import type { ServiceSettings } from './schema.ts'
-import { isWritable, volumesOf } from './volumes.ts'
+import {
+  type DataMount,
+  detectDataMounts,
+  isBindMount,
+  parseMount,
+  writable,
+} from '../volumes/index.ts'
 
 /**
  * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
@@ -33,6 +40,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
   readonly applicationFolder?: string | undefined
   /** True if an application's service runs a pulled image, and writes to a volume. */
   readonly isDatabase?: boolean | undefined
+  /** The volumes that it uses. Those of an application have the names in its `muster.yaml`. */
+  readonly mounts?: readonly DataMount[] | undefined
   /** For an instance whose settings are lost: the volumes in its record. */
   readonly recordedVolumes?: readonly string[] | undefined
   /** The values that no status, alert or deploy may quote from its output. */
@@ -99,7 +108,8 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   const containerPort = settings.image === undefined || port === 'auto' ? undefined : port
   const hostPort = containerPort === undefined ? port : hostPortOf(settings)
   const hasAutoPort = hostPort === 'auto'
-  const ownsData = settings.stop.first === true || settings.volumes?.some(isWritable) === true
+  const ownsData =
+    settings.stop.first === true || writable(settings.volumes?.map(parseMount)).length > 0
   return {
     ...others,
     ...(shared && { scale: shared }),
@@ -110,6 +120,7 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
     hasAutoPort,
     containerPort,
     ownsData,
+    ...(settings.volumes && { mounts: detectDataMounts(settings) }),
   }
 }
 
@@ -148,8 +159,12 @@ export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number |
   return ownsData === true ? OOM_SCORES.data : OOM_SCORES.replica
 }
 
+/** Returns a name for each volume that a service writes to, which is unique on this host. */
 export function writtenVolumesOf(spec: ServiceSpec): readonly string[] {
-  return spec.recordedVolumes ?? volumesOf(spec)
+  const { recordedVolumes, mounts, application } = spec
+  const nameOf = ({ volume }: DataMount) =>
+    application === undefined || isBindMount(volume) ? volume : fullNameOf(application, volume)
+  return recordedVolumes ?? writable(mounts).map(nameOf)
 }
 
 /** True if the kernel should limit the service. An application has limits with no setting. */
@@ -233,6 +248,7 @@ export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
     stop: { ...spec.stop, to: 'all' },
     before: undefined,
     isDatabase: false,
+    mounts: spec.mounts?.map(mount => ({ ...mount, engine: 'files' })),
     ready: {},
     pool: undefined,
     register: undefined,

@@ -36,7 +36,8 @@ test('changed services are replaced one at a time, and removed services are stop
 })
 
 test('a service waits for the one that it replaces on a volume, but not for one that shares it', () => {
-  const writer = (name: string) => makeServiceSpec(name, [], { image: 'any', volumes: ['data:/data'] })
+  const mounts = [{ volume: 'data', target: '/data', isReadOnly: false, engine: 'files' }] as const
+  const writer = (name: string) => makeServiceSpec(name, [], { image: 'any', mounts })
   const wanted = [writer('pg'), writer('backup')]
   const stepsBeside = (...others: ManagedService[]) => {
     const own = [runs(writer('pg'), 'stopped', true), runs(writer('backup'))]

@@ -1,13 +1,11 @@
 /** Asks an agent for all that `muster doctor` shows. It loads nothing else of this module. */
 import { type Alert, apiRequest } from '../../cluster/api/index.ts'
-import type { DataFinding } from '../../replicas/applications/responses.ts'
 
 export interface Checks {
   /** The alerts of `muster why`. */
   readonly alerts: readonly Alert[]
   readonly singlePoints: readonly string[]
   readonly publicMembers: readonly string[]
-  readonly data: readonly (DataFinding & { readonly node: string })[]
   readonly needsKey?: boolean | undefined
 }
 
@@ -17,8 +15,5 @@ export async function askForChecks(socket: string): Promise<Checks> {
   // These need the agent's own socket.
   const { lines = [], publicMembers = [] } =
     (await apiRequest(socket, 'GET /internal/single-points', {}).catch(() => undefined)) ?? {}
-  const { findings } = await apiRequest(socket, 'GET /internal/data-findings').catch(() => ({
-    findings: [{ code: 'written-files-unknown', node: 'this host' } as const],
-  }))
-  return { alerts, singlePoints: lines, publicMembers, data: findings, needsKey }
+  return { alerts, singlePoints: lines, publicMembers, needsKey }
 }

@@ -20,7 +20,6 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     knowsCluster: () => true,
     isFenced: () => false,
     hasOldServers: () => false,
-    upgradedBy: () => [],
     save: async () => undefined,
     apply: async releaseSet => void (host.releaseSet = releaseSet),
     announce: () => undefined,

@@ -36,8 +36,6 @@ export interface ApplicationDeps {
   readonly knowsCluster: () => boolean
   /** True while an instance with replaced settings takes requests. */
   readonly hasOldServers: () => boolean
-  /** Returns the databases whose image in this offer has passed its trial, so that it has clients. */
-  readonly upgradedBy: (offer: Deploy, saved: SavedApplication) => readonly string[]
   /** True if another host has taken over data that the complete deploy has here. */
   readonly isFenced: (saved: SavedApplication) => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
@@ -223,7 +221,6 @@ export class Application {
     const { completeInCluster, setCompleteInCluster, apply } = this.#deps
     try {
       this.#endExpiredLease()
-      await this.#keepUpgrades()
       const inCluster = completeInCluster()
       const offer = inCluster && this.#offerOf(inCluster)
       if (offer !== undefined) await this.#complete(offer)
@@ -265,7 +262,6 @@ export class Application {
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
       ...(bringsDatabases(deploy, this.#saved) && {
         databases: deploy.databases ?? deploy.release,
-        upgraded: undefined,
       }),
     })
     if (this.#lease !== undefined && this.#lease.deploy.number <= deploy.number) this.#lease = undefined
@@ -276,18 +272,10 @@ export class Application {
   /** After this, no late request and no forged entry can start the rejected release. */
   async #withdraw(offer: Deploy | undefined): Promise<void> {
     if (this.#lease?.deploy.number === offer?.number) this.#lease = undefined
-    await this.#keepUpgrades().catch(() => undefined)
     const offers = this.#saved.offers.filter(other => other !== offer)
     // A full disk must not block the way back, or keep the offer.
     await this.#save({ offers }).catch(() => undefined)
     this.#saved = { ...this.#saved, offers }
-  }
-
-  /** The former image may not read what the new one has written. */
-  async #keepUpgrades(): Promise<void> {
-    for (const offer of this.#saved.offers.filter(({ keepsDatabases }) => !keepsDatabases))
-      for (const name of this.#deps.upgradedBy(offer, this.#saved))
-        await this.#save({ upgraded: { ...this.#saved.upgraded, [name]: offer.release } })
   }
 
   #endExpiredLease(): void {
@@ -299,7 +287,7 @@ export class Application {
   }
 
   #wantedReleaseSet(): ReleaseSet | undefined {
-    const { complete, databases, upgraded } = this.#saved
+    const { complete, databases } = this.#saved
     const { deploy, stage, tries = [] } = this.#lease ?? {}
     const tried =
       deploy && stage && stage !== 'open'
@@ -311,7 +299,6 @@ export class Application {
       complete: complete[0]?.release,
       tried,
       databases,
-      ...(upgraded && { upgraded }),
       hasWorkers,
       ...(this.#deps.isFenced(this.#saved) && { isFenced: true }),
     }

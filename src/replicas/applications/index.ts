@@ -8,6 +8,7 @@ export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
 export {
   applicationsIn,
+  readCompleteReleases,
   readPublicIps,
   readRelease,
   readReleaseIfAny,
@@ -24,7 +25,6 @@ export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
 export { singlePointsOf } from './single-points.ts'
 export type { Topology } from './topology.ts'
 export {
-  databasesOf,
   domainsOf,
   hasReached,
   isSameService,
@@ -33,21 +33,22 @@ export {
   runsDatabase,
   servicesOf,
   settingsOf,
-  splitWritableLayers,
+  splitReleasedKeys,
   touchedDatabases,
   withDatabases,
   withoutServices,
 } from './release-set.ts'
+export { containersOf, type DataPlace, dataPlaceOf, findRunningServer } from './drivers/data-place.ts'
 export {
-  containersOf,
-  type DataPlace,
-  dataOfContainer,
   dataOfLayer,
   findWrittenFiles,
   lastLayerOf,
+  lastReleaseOf,
+  layerDirectoriesOf,
+  releasedFilesOf,
+  withLayerPaths,
 } from './drivers/written-files.ts'
 export {
-  DATA_DIR,
   dataPathsOf,
   domainNamesOf,
   isContainer,
@@ -56,14 +57,21 @@ export {
   joinUses,
   NO_VOLUMES,
   pathInCode,
-  sourceOf,
+  serverOn,
   usesOf,
   type VolumeUse,
+  writableMountsOf,
 } from './volumes.ts'
 export {
+  type Advice,
+  adviceFor,
+  isWrittenVolume,
   type NamedByService,
   namedPathsIn,
   namedPathsOf,
+  NO_PATHS,
   PROCESSES,
   serviceOfReplica,
+  writtenVolumeOf,
+  yamlList,
 } from './written-files.ts'

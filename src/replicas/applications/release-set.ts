@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { mountsOf, sharesVolume } from '../../host/supervisor/index.ts'
+import { writable } from '../../host/volumes/index.ts'
 import type { Domain, LeaseReport } from './responses.ts'
 import { EMPTY_RELEASE, type Release, type WrittenPool } from './schema.ts'
 
@@ -22,8 +22,6 @@ export interface ReleaseSet {
     | undefined
   /** The id of the release whose databases run. */
   readonly databases?: string | undefined
-  /** See `SavedApplication`. */
-  readonly upgraded?: Readonly<Record<string, string>> | undefined
   /** False while this host may have missed a deploy. */
   readonly hasWorkers: boolean
   /** True if another host has taken over data of the complete release. None of its services runs then. */
@@ -87,25 +85,14 @@ export function releasesOf(
   releaseSet: Omit<ReleaseSet, 'hasWorkers'>,
   read: Read,
 ): { old: Release; next: Release } {
-  const { complete, tried } = releaseSet
+  const { complete, tried, databases } = releaseSet
   const releaseOf = (id: string | undefined, keepsDatabases = false) => {
     if (id === undefined) return NO_RELEASE
     return keepsDatabases && !id.startsWith(EMPTY_RELEASE)
-      ? withDatabases(read(id), databasesOf(releaseSet, read))
+      ? withDatabases(read(id), databases === undefined ? NO_RELEASE : read(databases))
       : read(id)
   }
   return { old: releaseOf(complete, true), next: releaseOf(tried?.release, tried?.keepsDatabases) }
-}
-
-/** Returns a release with the databases that outlast a rollback and a failed deploy. */
-export function databasesOf(
-  { databases, upgraded = {} }: Pick<ReleaseSet, 'databases' | 'upgraded'>,
-  read: Read,
-): Release {
-  return Object.entries(upgraded).reduce(
-    (release, [name, id]) => withDatabases(release, { ...read(id), databases: [name] }),
-    databases === undefined ? NO_RELEASE : read(databases),
-  )
 }
 
 /** Returns `release` with the databases of `newer`, and without the services that those replace. One whose data has left its host since stays away. */
@@ -118,15 +105,16 @@ export function withDatabases(release: Release, newer: Release): Release {
   return { ...release, databases, settings: { ...release.settings, services } }
 }
 
-/** Takes `writable_layer` out of the services, because no operator may write it. @returns the layers by service */
-export function splitWritableLayers(settings: Settings) {
+/** Takes `writable_layer` and `mounts` out of the services, because no operator may write them. @returns `released`: the services with those keys */
+export function splitReleasedKeys(settings: Settings) {
   const services: Settings['services'] = {}
-  const writableLayers = new Map<string, string | undefined>()
-  for (const [name, { writable_layer, ...service }] of Object.entries(settings.services)) {
+  const released = new Map<string, Service>()
+  for (const [name, whole] of Object.entries(settings.services)) {
+    const { writable_layer: _layer, mounts: _mounts, ...service } = whole
     services[name] = service
-    writableLayers.set(name, writable_layer)
+    released.set(name, whole)
   }
-  return { settings: { ...settings, services }, writableLayers }
+  return { settings: { ...settings, services }, released }
 }
 
 /** Lists the services of a release, and says when a deploy switches each of them. */
@@ -193,6 +181,10 @@ function replacedBy(name: string, { settings: next }: Release, { settings: old }
   })
 }
 
+function sharesVolume(a: Service, b: Service): boolean {
+  return writable(a.mounts).some(own => writable(b.mounts).some(({ volume }) => volume === own.volume))
+}
+
 function hasMoved(
   service: string,
   { volumes: before = [] }: Release,
@@ -220,7 +212,7 @@ export const OWN_IMAGES = 'muster.invalid'
 
 /** True for a service that runs a pulled image, and writes to a volume. */
 export function runsDatabase(service: Service): boolean {
-  return isPulled(service) && !isScheduled(service) && mountsOf(service).length > 0
+  return isPulled(service) && !isScheduled(service) && writable(service.mounts).length > 0
 }
 
 function isPulled({ image }: Service): boolean {

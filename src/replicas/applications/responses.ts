@@ -77,11 +77,10 @@ export const ServiceContext = z.object({
 })
 export type ServiceContext = Infer<typeof ServiceContext>
 
-/** A volume, a folder that is set aside, or the repository of the backups. */
 const StoredVolume = z.object({
   name: text.max(4_096),
   generation: integer.optional(), // absent if the table does not know it
-  state: z.enum(['used', 'missing', 'unused', 'aside', 'backups']),
+  state: z.enum(['used', 'lost', 'unused']),
   usedBy: z.array(name).max(100),
   folder: text.max(4_096).optional(),
   bytes: integer.min(0).optional(), // absent if it was not counted in time
@@ -96,21 +95,6 @@ export const VolumeList = z.object({
   silentHosts: texts,
 })
 export type VolumeList = Infer<typeof VolumeList>
-
-const DataFinding = z.discriminatedUnion('code', [
-  z.object({
-    code: z.literal('written-files'),
-    application: name,
-    replica: text.regex(/^[\w.-]{0,64}$/),
-    paths: z.array(text.max(200)).max(5),
-  }),
-  z.object({ code: z.literal('written-files-unknown'), application: name.optional() }),
-  z.object({ code: z.literal('database-upgraded'), application: name, service: name }),
-])
-export type DataFinding = Infer<typeof DataFinding>
-
-export const OwnDataFindings = z.object({ findings: z.array(DataFinding) })
-export const DataFindings = z.object({ findings: z.array(DataFinding.and(z.object({ node: text }))) })
 
 export const OwnUsage = HostUsage.omit({ host: true }).extend({
   volumes: z.array(z.object({ name: text, bytes: integer.min(0) })).optional(),

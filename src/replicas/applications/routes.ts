@@ -62,17 +62,6 @@ export const APPLICATION_ROUTES = {
     query: z.object({ application: params.text }),
     response: async () => (await responses()).OwnUsage,
   },
-  /** Searches for data outside of the volumes, which is expensive. */
-  'GET /internal/data-findings': {
-    rights: ['socket'],
-    response: async () => (await responses()).DataFindings,
-  },
-  'GET /internal/own-data-findings': {
-    rights: ['socket', 'cluster'],
-    isCommand: true,
-    response: async () => (await responses()).OwnDataFindings,
-    responseBytesMax: 256 * 1024,
-  },
   /** Opens, renews, advances or ends the lease for an offered release on this host. */
   'POST /internal/lease': {
     rights: ['socket', 'cluster'],

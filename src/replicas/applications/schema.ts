@@ -1,6 +1,7 @@
 /** The files of an application on a host. `muster receive` writes the releases, and the agent writes the state. */
 import * as z from 'zod'
 import type { WrittenService } from '../../host/supervisor/schema.ts'
+import type { DataMount } from '../../host/volumes/index.ts'
 
 /** The name has no `_`, because that ends it in the names of services. With `muster-` before it, it is a user's name. */
 export const APPLICATION_NAME = /^[a-z](?:[a-z0-9-]{0,22}[a-z0-9])?$/
@@ -81,8 +82,6 @@ export const SavedApplication = z.object({
   offers: z.array(Deploy),
   /** The release whose databases run. A rollback does not change it. */
   databases: Id.optional(),
-  /** Maps a database to the release of a deploy that is not complete. Its new image has had clients, so it is not taken back. */
-  upgraded: z.record(z.string(), Id).optional(),
 })
 export type SavedApplication = z.output<typeof SavedApplication>
 
@@ -111,8 +110,11 @@ export interface DockerBuild {
   readonly args: Readonly<Record<string, string>>
 }
 
-/** A service as one host runs it. A process also has the path of its writable layer. */
-export type ReleasedService = WrittenService & { readonly writable_layer?: string }
+/** A service as one host runs it. It also has the volumes that it uses and, if it is a process, the path of its writable layer. */
+export type ReleasedService = WrittenService & {
+  readonly mounts?: readonly DataMount[]
+  readonly writable_layer?: string
+}
 
 /** The sections of a file besides `services`. The type names the keys that a deploy reads. */
 export interface Sections {
@@ -279,10 +281,7 @@ export function pathsOf(stateDir: string, application: string) {
     folder,
     state: `${folder}/state.json`,
     salt: `${folder}/salt`,
-    data: `${folder}/data`,
     volumes: `${folder}/volumes.json`,
-    /** Has a folder for each set of files that a deploy has set aside. Only root can enter it. */
-    aside: `${folder}/aside`,
     /** Only root can enter it. */
     backups: `${folder}/backups`,
     repository: `${folder}/backups/restic`,

@@ -1,13 +1,19 @@
 /** The volumes of an application, and how a host remembers them (docs/decisions/0073). Pure. */
 import { posix } from 'node:path'
 import { groupBy, splitDomain } from '../../base/tools/index.ts'
-import { fullNameOf } from '../../cluster/tags/tags.ts'
-import { envOf, mountsOf, plainPath, serverMountsOf } from '../../host/supervisor/index.ts'
+import {
+  DATA_DIR,
+  type DataMount,
+  detectDataMounts,
+  envOf,
+  isServerMount,
+  plainPath,
+  writable,
+} from '../../host/volumes/index.ts'
+import type { Engine } from '../../host/volumes/schema.ts'
 import { runsDatabase } from './release-set.ts'
-import { type DeclaredService, pathsOf, type Release, type Volume, type VolumeTable } from './schema.ts'
+import type { DeclaredService, Release, ReleasedService, Volume, VolumeTable } from './schema.ts'
 
-/** The name of the volume that all processes with `data` share on a host. */
-export const DATA_DIR = 'DATA_DIR'
 export const NO_VOLUMES: VolumeTable = { deploy: 0, domains: [], volumes: [] }
 /** A table forgets the oldest unused volumes beyond this number. Their files stay. */
 const VOLUMES_MAX = 1_000
@@ -18,8 +24,26 @@ export function isContainer({ build, settings }: DeclaredService): boolean {
   return typeof build === 'object' || settings.image !== undefined
 }
 
-export function isDatabase({ settings }: DeclaredService): boolean {
-  return runsDatabase(settings)
+export function isDatabase(service: DeclaredService): boolean {
+  return runsDatabase({ ...service.settings, mounts: writableMountsOf(service) })
+}
+
+/** Returns the volumes that a service writes to. */
+export function writableMountsOf(service: DeclaredService): DataMount[] {
+  if (isContainer(service)) return writable(detectDataMounts(service.settings))
+  return service.data ? [{ volume: DATA_DIR, target: '', isReadOnly: false, engine: 'files' }] : []
+}
+
+/** Returns the service of a release that is a volume's database server, and its engine. */
+export function serverOn(
+  volume: string,
+  release: Pick<Release, 'settings'> | undefined,
+): { name: string; service: ReleasedService; engine: Engine } | undefined {
+  for (const [name, service] of Object.entries(release?.settings.services ?? {}))
+    for (const mount of service.mounts ?? [])
+      if (mount.volume === volume && isServerMount(mount))
+        return { name, service, engine: mount.engine }
+  return undefined
 }
 
 /** Returns the paths in `data`, as seen from the top of the code. Those in the process's HOME begin with `~/`. */
@@ -62,19 +86,13 @@ export function joinUses(uses: readonly VolumeUse[]): VolumeUse[] {
     })
 }
 
-/** Returns the name that the engine has for a volume, or its path. */
-export function sourceOf(stateDir: string, application: string, volume: string): string {
-  if (volume === DATA_DIR) return pathsOf(stateDir, application).data
-  return volume.startsWith('/') ? volume : fullNameOf(application, volume)
-}
-
 /** Adds a complete deploy to a table. A removal changes nothing, so the next deploy must go on with the same volumes. */
 export function withDeploy(
   table: VolumeTable,
   deploy: number,
   release: Release | undefined,
 ): VolumeTable {
-  const used = release?.volumes ?? (release && formerVolumesOf(release))
+  const used = release?.volumes ?? (release?.origin && [])
   if (deploy <= table.deploy || used === undefined || release?.lacks !== undefined) return table
   const unused = table.volumes.filter(
     old =>
@@ -96,27 +114,16 @@ export function domainNamesOf(services: readonly DeclaredService[]): string[] {
     .map(({ host, path }) => host + path)
 }
 
-/** Reads a release of a Muster that had no volumes yet. */
-function formerVolumesOf({ origin, hosts: ips = {} }: Release): Volume[] | undefined {
-  const services = origin?.services.map(({ hosts = Object.keys(ips), written }) => ({
-    ...written,
-    hosts,
-  }))
-  return services && usesOf(services).map(use => ({ ...use, ip: ips[use.host], generation: 1 }))
-}
-
 function usersOf(declared: DeclaredService): [volume: string, user: Volume['users'][number]][] {
   const { name: service, data, publicData, executableData, settings } = declared
   if (!isContainer(declared))
     return data
       ? [[DATA_DIR, { service, paths: dataPathsOf(declared), publicData, executableData }]]
       : []
-  return [...groupBy(mountsOf(settings), ({ source }) => source)].map(([source, mounts]) => {
+  return [...groupBy(writableMountsOf(declared), ({ volume }) => volume)].map(([volume, mounts]) => {
     const paths = mounts.map(({ target }) => target)
-    const { PGDATA } = serverMountsOf(settings).some(mount => mount.source === source)
-      ? envOf(settings)
-      : {}
+    const { PGDATA } = mounts.some(isServerMount) ? envOf(settings) : {}
     const pgData = PGDATA && !paths.includes(plainPath(PGDATA)) ? plainPath(PGDATA) : undefined
-    return [source, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
+    return [volume, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
   })
 }

@@ -1,10 +1,20 @@
 /**
  * backups: makes snapshots of this host's volumes, and pulls those of another host (docs/decisions/0074). restic stores
- * them. `rules.ts` says how and when, and `retention.ts` for how long. No request of another member restores,
- * decrypts or deletes one. `deploy` writes the settings, and restores.
+ * them. `rules.ts` says how and when, `retention.ts` for how long, and `listing.ts` joins them into one list. No request
+ * of another member restores, decrypts or deletes a snapshot. `deploy` writes the settings, and restores.
  */
 export { Backups } from './drivers/backups.ts'
-export { checkOffsite, listSnapshots, restoreSnapshot } from './drivers/restic.ts'
 export { Repository } from './drivers/repository.ts'
-export { inDatabase } from './drivers/snapshot.ts'
-export { intervalOf, isBackedUp, isDump, methodOf, serverOn } from './rules.ts'
+export { checkOffsite, listSnapshots } from './drivers/restic.ts'
+export { readDump, restoreFiles } from './drivers/restore.ts'
+export {
+  byNewest,
+  type Copy,
+  idOf,
+  joinCopies,
+  type ListedSnapshot,
+  shortIdOf,
+  SNAPSHOT_COLUMNS,
+  snapshotRow,
+} from './listing.ts'
+export { intervalOf, isBackedUp, latestOf, SKEW_MS_MAX } from './rules.ts'

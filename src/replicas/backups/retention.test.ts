@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { sumOf } from '../../base/tools/index.ts'
-import { expiredBy, makeRoom, roomOn, type Store, USUAL } from './retention.ts'
+import { expiredBy, freeBytesMinOf, type Store, thinToBudget, USUAL } from './retention.ts'
 import { DAY_MS, HOUR_MS, isDue, isLate } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
@@ -35,12 +35,19 @@ async function month(
     for (const [index, store] of stores.entries()) {
       const [bytes = 0, last] = [sizes[index]?.(atMs / DAY_MS), store.snapshots[0]]
       await store.forget(expiredBy(USUAL, store.snapshots))
-      await makeRoom(store, bytes, stores, disk)
+      const others = stores.filter(each => each !== store)
+      await thinToBudget({ read: () => store, forget: expired => store.forget(expired) }, others, DISK)
       expect(store.snapshots[0]).toBe(last)
-      if (roomOn(disk(), stores) < bytes) store.skipped++
+      if (disk().freeBytes - bytes < freeBytesMinOf(disk())) store.skipped++
       else {
         store.snapshots.unshift({ volume: 'data', ip: '', storedMs: atMs, bytes, original } as Snapshot)
-        expect(sumOf(stores, 'bytes') <= DISK / 4 && disk().freeBytes >= DISK / 5).toBe(true)
+        expect(
+          sumOf(stores, 'bytes') -
+            sumOf(
+              stores.flatMap(each => each.snapshots[0] ?? []),
+              'bytes',
+            ),
+        ).toBeLessThanOrEqual(DISK / 4)
       }
     }
   }
@@ -54,7 +61,7 @@ test('in a month, a growing database thins its own past out, and its small neigh
   expect([large.skipped, small.skipped]).toEqual([0, 0])
   expect(large.snapshots.length).toBeLessThan(4)
   expect(daysOf(small)).toBeGreaterThan(21)
-  expect(small.snapshots.length).toBeLessThan(48)
+  expect(small.snapshots.length).toBeLessThan(96) // 72 of them are hourly
 })
 
 test('while other files fill the disk, backups are skipped, and a small store keeps its past', async () => {
@@ -62,6 +69,31 @@ test('while other files fill the disk, backups are skipped, and a small store ke
   expect(store.skipped).toBe(DAY_MS / QUARTER_MS)
   expect(daysOf(store)).toBeGreaterThan(21)
 })
+
+test('a neighbour that fills the disk to 79 % erases no snapshot (S56)', async () => {
+  const [usual] = await month([() => 1], () => 300)
+  const [crowded] = await month([() => 1], day => (day < 29 ? 300 : 790))
+  expect(crowded.snapshots).toEqual(usual.snapshots)
+})
+
+test('hourly snapshots stay for three days, and a pinned one stays for good (V22, V15)', async () => {
+  const [{ snapshots }] = await month([() => 1], () => 300)
+  const hours = new Set(snapshots.map(({ storedMs }) => Math.floor(30 * 24 - storedMs / HOUR_MS)))
+  expect([...hours].filter(hour => hour < 72)).toHaveLength(72)
+  const pinned = { ...snapshots[1], isPinned: true } as Snapshot
+  const fewest = { last: 1, hourly: 0, daily: 0, weekly: 0 }
+  expect(expiredBy(fewest, snapshots.with(1, pinned))).toEqual(snapshots.slice(2))
+})
+
+test.for([
+  [2.2e9, 397e6],
+  [1e12, 190e9],
+])(
+  'a disk of %i bytes with %i free has room for a small snapshot (V26)',
+  ([totalBytes = 0, freeBytes = 0]) => {
+    expect(freeBytes - freeBytesMinOf({ totalBytes, freeBytes })).toBeGreaterThan(100e6)
+  },
+)
 
 test('a host that sends rubbish for a day does not push its good copies out', async () => {
   const [store] = await month([day => (day < 28.9 ? 5 : 70)], () => 300, 'pulled')

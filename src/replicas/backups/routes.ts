@@ -16,9 +16,19 @@ export const BACKUP_ROUTES = {
       z.object({
         snapshots: z.array(Snapshot),
         problems: z.array(Problem.extend({ task: z.string() })),
+        /** The alerts about this application's data, as text. */
+        warnings: z.array(z.string().max(4_000)).max(100),
         isBusy: z.boolean(),
       }),
-    responseBytesMax: MIB,
+    responseBytesMax: 4 * MIB,
+  },
+  /** Lists the snapshots in `backup.repository`. Empty on a host that doesn't upload there. */
+  'GET /internal/offsite-backups': {
+    rights: ['socket', 'cluster'],
+    isCommand: true,
+    query,
+    response: async () => z.object({ snapshots: z.array(Snapshot) }),
+    responseBytesMax: 16 * MIB,
   },
   /** Makes this host's snapshots due now, or else its pulls. */
   'POST /internal/backups': {

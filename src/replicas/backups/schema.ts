@@ -1,7 +1,8 @@
 /** The setting `backup`, and the files of an application's backups on a host. */
 import * as z from 'zod'
 import { duration, line, listOf, section, text } from '../../base/tools/schema.ts'
-import { pathsOf, Volume } from '../applications/schema.ts'
+import { Engine, Reason } from '../../host/volumes/schema.ts'
+import { pathsOf } from '../applications/schema.ts'
 
 const volumes = listOf('takes a volume', line).prefault([])
 
@@ -30,10 +31,11 @@ export const backup = section({
 export type Backup = z.output<typeof backup>
 
 const Password = z.hex().length(32)
-const time = z
+const count = z
   .int()
   .min(0)
   .max(2 ** 45)
+const time = count
 
 /** A repository, as restic reaches it. */
 export const Location = z.object({
@@ -58,20 +60,20 @@ export const BackupSettings = z.object({
 })
 export type BackupSettings = z.output<typeof BackupSettings>
 
-/** The way to a consistent copy: a dump, the files of a paused container, or the files as they are. */
-export const Method = z.enum(['postgres', 'mysql', 'paused', 'files'])
-export type Method = z.output<typeof Method>
-
 export const SnapshotId = z.hex().length(64)
 
 /** The copy of one volume at one time. */
 export const Snapshot = z.object({
   id: SnapshotId,
-  volume: Volume.shape.name.max(4_096),
+  /** A volume, or a name from `writtenVolumeOf`. */
+  volume: text.max(4_096),
   /** The address of the volume's host. */
   ip: text.max(64),
-  generation: Volume.shape.generation,
-  method: Method,
+  /** The generation and the sequence number give the order of a volume's snapshots. No clock does. */
+  generation: count,
+  sequence: count,
+  /** `postgres` and `mysql` mean that it is a dump. */
+  method: Engine,
   /** It has each write that was confirmed before this time. */
   atMs: time,
   /** The volume was still unchanged at this time. */
@@ -80,8 +82,14 @@ export const Snapshot = z.object({
   storedMs: time,
   /** The size of the volume's files. */
   bytes: z.number().min(0),
-  /** Its id on the host from which it was pulled. */
+  /** For a copy: its ID on the host that made it. People only ever see that ID. */
   original: SnapshotId.optional(),
+  /** Set if it is a directory on its host, instead of being in a restic repository. */
+  reason: Reason.optional(),
+  /** For a directory: the image of the database server that wrote its files. */
+  image: text.max(500).optional(),
+  /** True if only the operator deletes it. */
+  isPinned: z.boolean().optional(),
 })
 export type Snapshot = z.output<typeof Snapshot>
 
@@ -95,8 +103,6 @@ export type Problem = z.output<typeof Problem>
 export const Run = z.object({
   startMs: time,
   durationMs: z.number(),
-  /** The most room that it has needed. */
-  bytes: z.number(),
   /** Stands for what the last good run has copied. */
   digest: text.optional(),
   problem: Problem.optional(),
@@ -111,6 +117,10 @@ export const Catalog = z.object({
   snapshots: z.array(Snapshot),
   runs: z.record(text, Run),
   bytes: z.number(),
+  /** The snapshots that `backup.repository` must have, and when some were last found missing. `place` is a digest of its address. */
+  offsite: z
+    .object({ place: text, expected: z.array(Snapshot), missingAtMs: time.optional() })
+    .optional(),
 })
 export type Catalog = z.output<typeof Catalog>
 
@@ -122,6 +132,8 @@ export function backupPathsOf(stateDir: string, application: string) {
     password: `${folder}/password`,
     settings: `${folder}/settings.json`,
     catalog: `${folder}/catalog.json`,
+    /** Has an empty file for each pinned snapshot, named by its ID. */
+    pinned: `${folder}/pinned`,
     lock: `${folder}/lock`,
     /** A restore touches this file while it waits for the lock. */
     waiting: `${folder}/waiting`,

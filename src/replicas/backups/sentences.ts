@@ -1,5 +1,5 @@
 /** The alerts about backups. */
-import { type AlertTypes, say, shell, USUAL_START_MS } from '../../base/tools/index.ts'
+import { type AlertTypes, say, shell, size, USUAL_START_MS } from '../../base/tools/index.ts'
 import { timeText } from '../cron/sentences.ts'
 
 type OfVolume = { readonly volume: string; readonly place: string; readonly atMs: number | undefined }
@@ -8,11 +8,22 @@ export type BackupAlert = { readonly application: string } & (
   | { readonly code: 'backup-failed'; readonly task: string; readonly problem: string }
   | { readonly code: 'backup-no-room' }
   | { readonly code: 'backup-damaged'; readonly problem: string }
+  | { readonly code: 'backup-missing' }
+  | { readonly code: 'backup-in-future'; readonly id: string; readonly atMs: number }
+  | { readonly code: 'snapshots-large'; readonly bytes: number }
+  | { readonly code: 'volume-lost'; readonly volume: string }
+  /** `line` is the setting that keeps the data. Without it, the application must write somewhere else. */
+  | {
+      readonly code: 'data-outside-volume'
+      readonly service: string
+      readonly paths: readonly string[]
+      readonly line: string | undefined
+    }
   | { readonly code: 'data-host-silent'; readonly host: string; readonly atMs: number | undefined }
 )
 
 export const NO_ROOM =
-  'there is no room. Backups take at most a quarter of the disk, and leave a fifth free'
+  'there is no room. A backup takes at most half of the free space, and leaves 5% of the disk or 1 GiB free'
 
 const OF_BACKUP = {
   topic: 'host',
@@ -51,8 +62,61 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
       say`the check of the backups of ${application} on ${node} has failed: ${problem}`,
     next: ({ application, node }) => [
       say`If the application's data is well, let ${node} begin anew. Type there`,
-      shell`muster volumes ${application} --delete backups/restic`,
+      shell`muster volumes delete ${application}/backups/restic`,
     ],
+  },
+  'backup-missing': {
+    ...OF_BACKUP,
+    summary: ({ application }) => say`Snapshots of ${application} are missing from backup.repository`,
+    description: ({ application, node }) =>
+      say`snapshots of ${application} that ${node} uploaded have disappeared from backup.repository within the last day. The latest one is uploaded again`,
+    next: ({ application }) => [
+      'Find out who deleted them, and check the lifecycle rules and keys of the bucket. To see what is left',
+      shell`muster backup ${application} --list`,
+    ],
+  },
+  'backup-in-future': {
+    ...OF_BACKUP,
+    summary: ({ application }) => say`A snapshot of ${application} is dated in the future`,
+    description: ({ application, node, id, atMs }) =>
+      say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future for ${node}. Restores still take the right snapshot, but the ages of backups may be wrong`,
+    next: ({ id }) => [
+      "Correct the clocks of the application's hosts. Once there is a newer snapshot, run this in the application's directory",
+      shell`muster volumes delete --snapshot ${id}`,
+    ],
+  },
+  'snapshots-large': {
+    ...OF_BACKUP,
+    summary: ({ application, node }) =>
+      say`Pinned snapshots of ${application} fill the disk of ${node}`,
+    description: ({ application, node, bytes }) =>
+      say`the pinned snapshots and replaced contents of ${application} take ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may have the only copy of a write`,
+    next: ({ application }) => [
+      'Delete those that you no longer need with muster volumes delete --snapshot. To list them',
+      shell`muster backup ${application} --list`,
+    ],
+  },
+  'volume-lost': {
+    ...OF_BACKUP,
+    subject: ({ application, volume }) => `${application}/${volume}`,
+    summary: ({ application, volume }) => say`The volume ${volume} of ${application} is lost`,
+    description: ({ application, volume, node }) =>
+      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer has its database. Nothing starts on it, and its last snapshot is pinned`,
+    next: ({ application, volume }) => [
+      "If it is on a separate disk, mount that disk. Otherwise run this in the application's directory",
+      shell`muster restore ${application} --volume ${volume}`,
+    ],
+  },
+  'data-outside-volume': {
+    ...OF_BACKUP,
+    subject: ({ application, service }) => `${application}/${service}`,
+    summary: ({ application }) => say`${application} has data that is not backed up`,
+    description: ({ application, service, node, paths }) =>
+      say`${service} of ${application} on ${node} wrote ${paths} outside its volumes, so this data has no backup`,
+    next: ({ service, line }) =>
+      line
+        ? say`To keep it, give ${service} this line in muster.yaml, and deploy: ${line} (If it is not data, add the paths to "ephemeral" instead)`
+        : say`No volume can keep a file there. Make ${service} write it into a volume, and run muster deploy, which explains how to carry it over (If it is not data, add the paths to "ephemeral" instead)`,
   },
   'data-host-silent': {
     ...OF_BACKUP,

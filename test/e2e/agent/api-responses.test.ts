@@ -233,8 +233,6 @@ async function deployApplication(lb: string): Promise<void> {
     body: { id: '1', commit: 'abc', subject: '', user, outcome: 'failed', lines: [] },
   })
   await ask(lb, 'GET /internal/own-volumes', { application })
-  await ask(lb, 'GET /internal/data-findings', {})
-  await ask(lb, 'GET /internal/own-data-findings', {})
   const { servers } = await ask(lb, 'GET /internal/pool-traffic', { pools: 'web' })
   const address = servers[0]?.address ?? ''
   await ask(lb, 'POST /internal/own-request', { pool: 'web', address, path: '/' })

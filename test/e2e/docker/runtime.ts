@@ -19,7 +19,8 @@ import type { ServiceReason } from '../../../src/host/supervisor/reason.ts'
 import type { Runtime } from '../../../src/host/supervisor/runtime.ts'
 import { makeServiceSpec, type ServiceSpec } from '../../../src/host/supervisor/spec.ts'
 import { ContainerRuntime } from '../../../src/host/supervisor/drivers/container/container-runtime.ts'
-import { VolumeGuard } from '../../../src/host/supervisor/drivers/container/volume-guard.ts'
+import { volumeUserOf } from '../../../src/host/supervisor/drivers/volume-user.ts'
+import { detectDataMounts, VolumeGuard } from '../../../src/host/volumes/index.ts'
 import {
   pathsOf,
   ProcessRuntime,
@@ -77,12 +78,12 @@ function agentFor(
   const owner = 'configuration'
   const runtime =
     spec.image === undefined
-      ? new ProcessRuntime(spec, paths, { ...deps, owner }, events)
+      ? new ProcessRuntime(spec, paths, { ...deps, owner }, events, async () => {})
       : new ContainerRuntime(
           'web',
           spec,
           paths,
-          { engine, volumes: new VolumeGuard(engine) },
+          { engine, guard: new VolumeGuard(engine), volumeUserOf: each => volumeUserOf(each, socket) },
           { ...deps, clock, owner },
           events,
         )
@@ -190,7 +191,8 @@ test('no database server starts beside one that another program has started on i
   const volume = 'pg:/var/lib/postgresql/data'
   const script = 'sleep 60; postgres'
   docker.docker(`run -d --name old -v ${volume} ${IMAGE} sh -c '${script}'`)
-  const spec = { ...KINDS.container(script), volumes: [volume] }
+  const settings = { ...KINDS.container(script), volumes: [volume] }
+  const spec = { ...settings, mounts: detectDataMounts({ command: script, volumes: [volume] }) }
   await expect(agentFor(spec).runtime.start(spec, NEVER)).rejects.toThrow(
     'the container old runs a database server',
   )

@@ -1,9 +1,10 @@
 /** Backups of SQLite and of files on two hosts, with real restic. test/package/backups.ts has the database servers. */
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { eventually } from '../../harness/wait.ts'
+import { folderWith } from '../../support/folder-with.ts'
 
 /** It writes rows without a pause. The name of its database means something to a shell and to restic. */
 const WRITER = `{ echo 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (text);'
@@ -48,7 +49,7 @@ const rowsOn = (host: number) =>
 const write = (host: number, text: string) => on(host, `echo ${text} >data/uploads/page`)
 const pageOn = (host: number) => on(host, 'cat data/uploads/page')
 
-test('a restore asks, takes another copy if one is damaged, and can be undone', {
+test('a restore asks, takes another copy if one is damaged, and can be undone after another one (V21)', {
   tags: 'slow',
 }, async () => {
   write(2, 'saved')
@@ -58,30 +59,45 @@ test('a restore asks, takes another copy if one is damaged, and can be undone', 
   expect(await restore(2, '--time', '1h')).toContain('no snapshot')
   const damage = 'find backups/restic/data -type f -exec shred -x -n 1 {} +'
   on(2, damage)
-  expect(await restore(0, '--yes')).toContain('Trying another copy')
+  const output = await restore(0, '--yes')
+  expect(output).toContain('Trying another copy')
   expect(pageOn(2)).toBe('saved')
-  await restore(0, '--undo', '--yes')
+  await restore(0, '--yes')
+  const [, replaced = ''] = /--snapshot (\w+)/.exec(output) ?? []
+  expect(await muster(0, 'backup', '--list')).toMatch(
+    new RegExp(`^${replaced} .*replaced, pinned`, 'm'),
+  )
+  await restore(0, '--snapshot', replaced, '--yes')
   expect(pageOn(2)).toBe('newer')
 
   await fleet.muster('wiki', ['backup'])
   for (const host of [1, 2]) on(host, damage)
   expect(await restore(1, '--yes')).toMatch(/If it is damaged[^]*all runs as before/)
   for (const host of [1, 2])
-    await muster(0, 'volumes', '--delete', 'backups/restic', '--yes', '--host', fleet.tier.ip(host))
+    await muster(0, 'volumes', 'delete', 'backups/restic', '--yes', '--host', fleet.tier.ip(host))
   await muster(0, 'backup')
 })
 
-test('a swap that no deploy has recorded is taken back', { tags: 'slow' }, async () => {
-  write(2, 'current')
-  const swap = JSON.stringify({ stop: 2 ** 34, isCurrent: true, notes: {} })
-  for (const restored of ['', 'mkdir data']) {
-    on(
-      2,
-      `mkdir -pm 700 data.muster-staging; echo '${swap}' >data.muster-staging/swap.json; mv data data.muster-staging/old; ${restored}`,
-    )
-    await deploy()
-    expect(pageOn(2)).toBe('current')
-  }
+test('one file comes back from a snapshot by an export, and an import replaces the volume (V22)', async () => {
+  const directory = folderWith({})
+  write(2, 'deleted later')
+  await muster(0, 'backup')
+  const [id = ''] = /^\w+(?= +DATA_DIR .* backup)/m.exec(await muster(0, 'backup', '--list')) ?? []
+  write(2, 'present')
+  await muster(0, 'volumes', 'export', 'DATA_DIR', `${directory}/old`, '--snapshot', id)
+  await muster(0, 'volumes', 'export', 'DATA_DIR', `${directory}/now`)
+  const pageIn = (name: string) => readFileSync(`${directory}/${name}/uploads/page`, 'utf8')
+  expect(['old', 'now'].map(pageIn)).toEqual(['deleted later\n', 'present\n'])
+
+  await muster(2, 'volumes', 'import', 'DATA_DIR', `${directory}/old`)
+  expect(pageOn(2)).toBe('present')
+  await muster(0, 'volumes', 'import', 'DATA_DIR', `${directory}/old`, '--yes')
+  expect(pageOn(2)).toBe('deleted later')
+  const rows = rowsOn(2)
+  await eventually(
+    () => rowsOn(2),
+    count => count > rows,
+  )
 })
 
 test('the data of a lost host comes back on the other one, and then moves home', async () => {
@@ -106,5 +122,8 @@ test('the data of a lost host comes back on the other one, and then moves home',
   )
   write(1, 'newest')
   await deploy()
-  expect([pageOn(2), on(2, 'cat aside/*.older.*/uploads/page')]).toEqual(['newest', 'late'])
+  expect([pageOn(2), on(2, 'grep -hx late volumes/snapshots/*/files/uploads/page')]).toEqual([
+    'newest',
+    'late',
+  ])
 })

@@ -80,7 +80,7 @@ function application(name: string) {
     muster,
     /** Only one application at a time can have any host name. */
     get domains() {
-      onTestFinished(async () => void (await muster(0, 'deploy', '--remove')))
+      onTestFinished(async () => void (await muster(0, 'deploy', '--remove', '--set-aside')))
       return `*/cgi-bin/f/${name}`
     },
     deploy: (services: object, status = 0, ...args: string[]) => {
@@ -88,8 +88,10 @@ function application(name: string) {
       return muster(status, 'deploy', '--watch-for', '0', ...args)
     },
     ask: (query: string) => sh(`curl -sS '${fleet.tier.site}cgi-bin/f/${name}?${query}'`),
-    aside: (host: number) =>
-      sh(`cd ${fleet.tier.directory}/host-${host}/s/apps/${name}/aside && grep -r x .`),
+    /** Returns `PATH:LINE` for each line of each file in the snapshots that are directories. */
+    kept: (host: number, reason = 'set-aside') =>
+      sh(`cd ${fleet.tier.directory}/host-${host}/s/apps/${name}/volumes/snapshots || exit 0
+        for file in $(grep -ls '"${reason}"' */snapshot.json); do (cd "\${file%/*}/files" && grep -r . .); done; :`),
   }
 }
 
@@ -103,7 +105,7 @@ const rowsOf = (volume: string) =>
     .replaceAll('\n', ', ')
 
 test('the files that a process has written stop a deploy, are moved, and outlast a failure and a rollback', async () => {
-  const { deploy, muster, ask, aside, domains } = application('wiki')
+  const { deploy, muster, ask, kept, domains } = application('wiki')
   cpSync(folderWith({ 'server.js': NODE, 'conf/defaults.php': '' }), fleet.folderOf('wiki'), {
     recursive: true,
   })
@@ -124,32 +126,38 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   expect(await deploy({ web: named }, 2)).toContain('Name the host whose files count')
   await deploy({ web: { ...named, ...onSecond() } }, 1)
   expect(paths.map(path => ask(`+${path}`))).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
-  expect(aside(1).match(/:x1/g)).toHaveLength(4)
+  expect(kept(1).match(/:x1/g)).toHaveLength(4)
+  expect(kept(2, 'scratch')).toBe('./code/cache/a:x2\n') // V18
 
   fleet.commit('wiki', 'v2')
   await deploy({ web: named })
   ask('+stray.txt')
+  await muster(0, 'backup')
   expect(await muster(1, 'doctor')).toMatch(
-    /wiki on host-2 has written .* as "stray.txt"\. .*"ephemeral"/,
+    /wiki on host-2 wrote "stray.txt" outside its volumes.*data: \[.*stray.txt/, // V19
   )
   expect(await muster(2, 'rollback')).toContain('stray.txt')
   await muster(0, 'rollback', '--watch-for', '0', '--set-aside')
   expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
-  expect(aside(2)).toMatch(/^\S+\/stray.txt:x\n$/)
+  expect(kept(2)).toMatch(/^\S+\/stray.txt:x\n$/)
 
   const status = await muster(0, 'status')
   expect(status).toMatch(new RegExp(`^DATA_DIR +${fleet.tier.ip(2)} .* used by web `, 'm'))
-  const [folder = ''] = /^aside\S+(?= .* set aside *$)/m.exec(status) ?? []
-  await muster(0, 'volumes', '--delete', folder, '--host', fleet.tier.ip(1), '--yes')
-  expect(() => aside(1)).toThrow()
-  expect(await muster(2, 'volumes', '--delete', 'DATA_DIR', '--yes')).toContain('web uses DATA_DIR')
+  const list = await muster(0, 'backup', '--list')
+  const [id = ''] =
+    new RegExp(`^\\w+(?= +written:processes .* ${fleet.tier.ip(1)} +set-aside, pinned)`, 'm').exec(
+      list,
+    ) ?? []
+  await muster(0, 'volumes', 'delete', '--snapshot', id, '--yes')
+  expect(kept(1)).toBe('')
+  expect(await muster(2, 'volumes', 'delete', 'DATA_DIR', '--yes')).toContain('web uses DATA_DIR')
   expect(await muster(0, 'deploy', '--remove')).toMatch(/DATA_DIR .* unused .*apps\/wiki\/data$/m)
-  await muster(0, 'volumes', '--delete', 'DATA_DIR', '--yes')
+  await muster(0, 'volumes', 'delete', 'DATA_DIR', '--yes')
   expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
 })
 
 test('a container keeps its files over a crash and a restart, and a deploy moves them into volumes', async () => {
-  const { deploy, muster, ask, aside, domains } = application('notes')
+  const { deploy, muster, ask, kept, domains } = application('notes')
   const web = { image: 'notes:1', port: 80, ready: { tcp: true }, domains, ...onSecond() }
   await deploy({ web })
   const paths = ['/data/a', '/www/var/b', '/www/c.db']
@@ -163,20 +171,22 @@ test('a container keeps its files over a crash and a restart, and a deploy moves
   await muster(0, 'restart', 'web')
   expect(paths.map(ask)).toEqual(['x', 'x', 'x'])
 
-  const volumes = ['web-data:/data', 'web-kept:/kept', 'web-www-var:/www/var']
+  const volumes = ['web-data:/data', 'web-www-var:/www/var']
   expect(await deploy({ web: { ...web, image: 'notes:2' } }, 2)).toContain(
     `volumes: [${volumes.join(', ')}]`,
   )
   await deploy({ web: { ...web, image: 'notes:2' } }, 0, '--set-aside')
   expect(paths.map(path => ask(`+${path}`))).toEqual(['xx', 'x', 'x'])
-  expect(aside(2).match(/:x/g)).toHaveLength(2)
+  expect(kept(2).match(/:x/g)).toHaveLength(2)
 
-  await deploy({ web: { ...web, volumes } })
-  expect(['/data/a', '/www/var/b', '/kept/c.db'].map(ask)).toEqual(['xx', 'x', 'x'])
+  expect(await deploy({ web: { ...web, volumes } }, 2)).toContain('No volume can keep /www/c.db')
+  await deploy({ web: { ...web, volumes } }, 0, '--set-aside')
+  expect(paths.map(ask)).toEqual(['xx', 'x', ''])
+  expect(kept(2).match(/c.db:x/g)).toHaveLength(2)
   ask('+/www/shell.php')
   await deploy({ web: { ...web, volumes } }, 0, '--clean')
   expect(['/data/a', '/www/shell.php'].map(ask)).toEqual(['xx', ''])
-  expect(aside(2)).toContain('shell.php')
+  expect(kept(2)).toContain('shell.php')
 })
 
 test("a container's database in a temporary folder stops a deploy, and is moved into a volume", {
@@ -218,85 +228,131 @@ test('a renamed database waits for the old one, and a new image that fails leave
 test('a database keeps a new image that has had clients, until a revert; one that starts empty is refused', {
   tags: 'slow',
 }, async () => {
-  const { deploy } = application('blog')
+  const { deploy, kept } = application('blog')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   await deploy({ db })
-  const failed = await deploy(
-    { db: { ...db, image: 'pg:2' }, jobs: { command: 'false' } },
-    1,
-    '--restart',
-    'db',
-  )
-  expect(failed).toContain('db keeps the new image')
-  expect((await fleet.muster('blog', ['doctor'])).output).toContain('runs the image of a failed deploy')
+  await deploy({ db: { ...db, image: 'pg:2' }, jobs: { command: 'false' } }, 1, '--restart', 'db')
   expect(rowsOf('blog_data')).toMatch(/start 2$/)
   expect(await deploy({ db }, 2)).toContain('--restart db')
   await deploy({ db }, 0, '--restart', 'db')
   expect(rowsOf('blog_data')).toMatch(/start 2.*start 1$/)
-  expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/blog/aside/*.2/rows`)).toBe('start 1\nend\n')
+  expect(kept(2, 'image-change')).toContain('./rows:start 1\n./rows:end\n')
   expect(await deploy({ db: { ...db, image: 'pg:elsewhere' } }, 1, '--restart', 'db')).toContain(
     'new, empty database',
   )
 })
 
-test('a power loss during the trial of an image loses nothing, and neither does a container that cannot start again', {
+test('a power loss during the trial of an image loses nothing', {
   tags: 'slow',
 }, async () => {
   const { deploy, ask, domains } = application('news')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
-  const command = ['sh', '-c', 'mkdir /tmp/pid && exec httpd -f -h /www/files']
-  const web = { image: 'notes:1', command, port: 80, ready: { tcp: true }, domains, ...onSecond() }
+  const web = {
+    image: 'notes:1',
+    volumes: ['files:/data'],
+    port: 80,
+    ready: { tcp: true },
+    domains,
+    ...onSecond(),
+  }
   await deploy({ db, web })
-  const paths = ['/data/a', '/www/var/b', '/www/c.db']
-  for (const path of paths) ask(`+${path}`)
+  ask('+/data/a')
   const failed = deploy({ db: { ...db, image: 'pg:hung' }, web }, 1, '--restart', 'db')
   await eventually(
-    () => sh(`cat ${fleet.tier.directory}/host-2/s/services/news_db.log`),
-    log => log.includes('FATAL'),
+    () => engines.docker(2, 'ps', '-q', '--filter=ancestor=pg:hung'),
+    ids => ids.trim() !== '',
   )
   await fleet.machines.cutPower(2)
   await failed
   expect((await fleet.muster('news', ['volumes'])).output).toMatch(
-    /^data .* used by db .*\nNo answer from/m,
+    /^data .* used by db [^]*^No answer from/m,
   )
   await fleet.boot(2)
   await startEngine()
-  await eventually(
-    () => rowsOf('news_data'),
-    rows => rows === 'start 1, end, start 1',
-  )
-  await eventually(
-    () => paths.map(ask).join(),
-    text => text === 'x,x,x',
-  )
+  await deploy({ db, web })
+  expect(rowsOf('news_data')).toBe('start 1, end, start 1')
+  expect(ask('/data/a')).toBe('x')
 })
 
-test('a copy stays if a failed image has damaged a volume that another service shares', {
+test('an image that fails does not touch a volume that another service shares', {
   tags: 'slow',
 }, async () => {
   const { deploy } = application('chat')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   const reader = { image: 'pg:1', command: ['sleep', '600'], volumes: ['data:/in'], ...onSecond() }
   await deploy({ db, reader })
-  const failed = await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
-  expect(failed).toMatch(/CHECK THE DATA.*aside\/chat_data/)
-  expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/chat/aside/*/rows`)).toContain('start 1\nend\n')
+  await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
+  expect(rowsOf('chat_data')).toBe('start 1, end, start 1')
 })
 
-test('the data of a removed application outlasts a prune of Docker, and no older copy comes back later', async () => {
-  const { deploy, muster, aside } = application('books')
+test('the data of a removed application outlasts a prune of Docker', async () => {
+  const { deploy, muster, kept } = application('books')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   const services = { db, notes: { image: 'notes:1', port: 80, ready: { tcp: true }, ...onSecond() } }
   await deploy(services)
   await engines.docker(2, 'exec', await containerOf('books_notes'), 'sh', '-c', 'printf x >/data/a')
-  await muster(0, 'deploy', '--remove')
+  expect(await muster(2, 'deploy', '--remove')).toContain('--set-aside')
+  await muster(0, 'deploy', '--remove', '--set-aside')
   await engines.docker(2, 'container', 'prune', '-f')
   await engines.docker(2, 'volume', 'rm', 'books_data') // a prune does that only before Docker 23, or with --all
 
-  expect(await deploy(services)).toMatch(/volume data. It is back.*has deleted the container notes/s)
-  expect(rowsOf('books_data')).toBe('start 1, end, start 1')
-  expect(aside(2)).toContain('/data/a:x')
-  expect(await muster(0, 'volumes')).not.toContain('data.removed')
+  expect(await deploy(services, 2)).toContain('muster restore --volume data')
+  await muster(0, 'restore', '--volume', 'data', '--yes', '--watch-for', '0')
+  expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1') // the second start is the check
+  expect(kept(2)).toContain('/data/a:x')
+})
+
+test('nothing starts on a lost volume, even after a failed import, and its last snapshot is pinned (V15, V16)', async () => {
+  const { deploy, muster, ask, domains } = application('photos')
+  const web = {
+    image: 'notes:1',
+    port: 80,
+    ready: { tcp: true },
+    domains,
+    volumes: ['a:/x'],
+    ...onSecond(),
+  }
+  await deploy({ web })
+  ask('+/x/one')
+  await muster(0, 'backup')
+  // The agent may start a new container between these two commands.
+  await eventually(async () => {
+    await engines.docker(2, 'rm', '-f', await containerOf('photos_web')).catch(() => undefined)
+    return await engines.docker(2, 'volume', 'rm', 'photos_a')
+  }, Boolean)
+  expect(await muster(1, 'backup')).toContain('the volume a is lost')
+  expect(await muster(0, 'backup', '--list')).toMatch(/^\w+ +a .*pinned/m)
+  expect(await muster(1, 'doctor')).toContain('muster restore photos --volume a')
+
+  const broken = `${folderWith({ 'a.tar': 'no archive' })}/a.tar`
+  await muster(1, 'volumes', 'import', 'a', broken, '--yes')
+  expect(await containerOf('photos_web')).toBe('')
+  expect(await deploy({ web }, 2)).toContain('is gone')
+  await muster(0, 'restore', '--yes', '--watch-for', '0')
+  expect(ask('/x/one')).toBe('x')
+})
+
+test('staging shares no bind mount with production unasked, and never replaces it (V17)', {
+  tags: 'slow',
+}, async () => {
+  const [production, staging] = [application('prod'), application('stage')]
+  const path = `${fleet.tier.directory}/shared/uploads`
+  const web = {
+    image: 'notes:1',
+    port: 80,
+    ready: { tcp: true },
+    volumes: [`${path}:/y`],
+    ...onSecond(),
+  }
+  await production.deploy({ web })
+  writeFileSync(`${path}/row`, 'of production')
+  expect(await staging.deploy({ web }, 2)).toContain('prod also writes to')
+  await staging.deploy({ web }, 0, '--confirm', `${path}@0`)
+  const files = folderWith({ row: 'of staging' })
+  expect(await staging.muster(2, 'volumes', 'import', path, files, '--yes')).toContain(
+    'bind mount that has files',
+  )
+  expect(readFileSync(`${path}/row`, 'utf8')).toBe('of production')
 })
 
 test('the consent for a lost volume does not let a later deploy leave the new data behind', {
@@ -327,7 +383,7 @@ test('a volume that gets the right path also gets what its server has had only i
 })
 
 test('a build reaches its new databases, and a failed one leaves nothing in the way', async () => {
-  const { deploy, muster } = application('cms')
+  const { deploy, muster, kept } = application('cms')
   const read = (name: string, path: string) =>
     `curl -fsS $${name}_SERVICE_HOST:$${name}_SERVICE_PORT/${path}`
   const build = `${read('DB', 'rows')} >seen`
@@ -344,7 +400,7 @@ test('a build reaches its new databases, and a failed one leaves nothing in the 
     await deploy({ db: first, jobs: { ...jobs, build: `${read('DB', 'rows')}; false` } }, 1),
   ).toContain('start 1')
   expect(await containerOf('cms_db')).toBe('')
-  expect(sh(`cat ${fleet.tier.directory}/host-2/s/apps/cms/aside/data.*/rows`)).toBe('start 1\nend\n')
+  expect(kept(2, 'replaced')).toBe('./rows:start 1\n./rows:end\n')
 
   await deploy({ db, jobs })
   expect(await muster(0, 'run', 'jobs', '--', 'cat', 'seen')).toContain('start 2')
@@ -440,9 +496,9 @@ test('a volume outlasts a removal, and only the command for that deletes it', as
     () => containerOf('mail_db'),
     id => id === '',
   )
-  expect(await muster(2, 'volumes', '--delete', 'data')).toMatch(/size \d.*\n.*--yes/)
+  expect(await muster(2, 'volumes', 'delete', 'data')).toMatch(/size \d.*\n.*--yes/)
   expect(await muster(0, 'volumes')).toMatch(/^data .*B +unused +1 .*mail_data\/_data\nunknown /m)
-  await muster(0, 'volumes', '--delete', 'data', '--yes')
+  await muster(0, 'volumes', 'delete', 'data', '--yes')
   expect(await muster(0, 'volumes')).not.toMatch(/^data /m)
   expect(await deploy({ db }, 2)).toContain('is gone')
 })

@@ -52,7 +52,7 @@ export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   const tar = `${FILES}/image.tar`
   const image =
     existsSync(tar) ||
-    sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server >${tar}
+    sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server python3-psycopg2 >${tar}
       tar -rf ${tar} -C / --exclude weed --exclude include --exclude '*.a' .${CONDA}`)
   const setUp = async (host: Host) => {
     await forgetHostKey(host.ip).catch(() => undefined)

@@ -96,7 +96,6 @@ export class Host {
     const alive = () => hosts.filter(({ name }) => members.get(name)?.status === 'alive')
     const application = new Application(APP, this.saved, releaseSet, {
       clock,
-      upgradedBy: () => [],
       completeInCluster: () => inCluster.get(APP),
       setCompleteInCluster: deploy => inCluster.set(APP, deploy),
       numbersOfOthers: () => [...numbers.values()].filter(number => number > 0),

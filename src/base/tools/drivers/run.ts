@@ -87,7 +87,8 @@ export async function run(
       throw new ProgramError(options.failure ?? `${program} has failed:`, status, lastLines)
     return Buffer.concat(chunks).toString()
   } catch (failure) {
-    if (hasCode(failure, 'ENOENT')) throw new ProgramError(`${program} is not installed`, null, [])
+    if (child.pid === undefined && hasCode(failure, 'ENOENT'))
+      throw new ProgramError(`${program} is not installed`, null, [])
     throw failure
   } finally {
     signal?.removeEventListener('abort', kill)

@@ -2,28 +2,33 @@
 import { poll } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { isBindMount } from '../../../host/volumes/index.ts'
 import {
   containersOf,
+  type DataPlace,
   LEASE_MS,
   namedPathsIn,
   readRelease,
   serviceOfReplica,
 } from '../../../replicas/applications/index.ts'
+import { shortIdOf } from '../../../replicas/backups/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
-import type { HostData } from './host-data.ts'
+import { findVolumes } from './found-volumes.ts'
+import { keepCopy } from './volume-copies.ts'
+import { setContainersAside } from './written-files.ts'
 
 const STOP_MS = 120_000
 
 export class BuildLease {
   readonly #request: RequestFor<'startDatabases'>
-  readonly #data: HostData
+  readonly #data: DataPlace
   readonly #socket: string
   #renewal: NodeJS.Timeout | undefined
   #emptyVolumes: readonly string[] = []
   /** The number of the deploy that was complete at the start. */
   #complete: number | undefined
 
-  constructor(request: RequestFor<'startDatabases'>, data: HostData, socket: string) {
+  constructor(request: RequestFor<'startDatabases'>, data: DataPlace, socket: string) {
     this.#request = request
     this.#data = data
     this.#socket = socket
@@ -39,7 +44,7 @@ export class BuildLease {
     this.#complete = complete[0]?.number
     if ((await this.#report()).complete[0]?.number !== this.#complete)
       throw new Error('another deploy has come first. Run this command again')
-    const found = await this.#data.findVolumes(Object.fromEntries(newVolumes.map(name => [name, []])))
+    const found = await findVolumes(this.#data, Object.fromEntries(newVolumes.map(name => [name, []])))
     this.#emptyVolumes = newVolumes.filter(name => found[name]?.hasFiles === false)
     const { application } = this.#data
     await apiRequest(this.#socket, 'POST /internal/offer', { ...deploy, application, isForBuild: true })
@@ -72,9 +77,16 @@ export class BuildLease {
     )
     const { lease, complete } = await this.#report()
     if (lease || complete[0]?.number !== this.#complete) return // they belong to another deploy now
-    await this.#data.setContainersAside([], { named: namedPathsIn(release), moves: [], onLine }, ids)
+    await setContainersAside(this.#data, [], { named: namedPathsIn(release), moved: [], onLine }, ids)
     if (!hasFailed) return
-    for (const name of this.#emptyVolumes) await this.#data.setVolumeAside(name, onLine)
+    for (const volume of this.#emptyVolumes.filter(name => !isBindMount(name))) {
+      const snapshot = await keepCopy(this.#data, { volume, generation: 0, reason: 'replaced' })
+      if (snapshot === undefined) continue
+      await this.#data.volumes.delete(volume)
+      onLine(
+        `the new volume ${volume} is empty again. Its files are in the snapshot ${shortIdOf(snapshot)}`,
+      )
+    }
   }
 
   /** @returns false while the agent works on it */

@@ -22,9 +22,10 @@ import {
   makeServiceSpec,
   type ServiceSpec,
 } from '../../../host/supervisor/index.ts'
+import { AppDirectory, renameOrDelete } from '../../../host/volumes/index.ts'
 import { killInLayers } from '../../../replicas/applications/index.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
-import { type Disk, remove } from './disk.ts'
+import type { Disk } from './disk.ts'
 
 interface BuildOptions extends Pick<RunOptions, 'onLine'> {
   readonly application: string
@@ -90,7 +91,7 @@ export async function runBuild<T>(
   await killAll(application, user, BUILD_LABEL) // those of a deploy that was killed
   const since = `${layer}/since-${cacheKeyOf(code, commands)}`
   const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHES_MS
-  await remove(...(keepsCaches ? [...scratch, result] : [layer]))
+  await (keepsCaches ? removeBuilt(user, ...scratch, result) : removeBuilt(user, layer))
   let isFull = false
   try {
     for (const folder of [since, ...scratch.slice(1)]) mkdirSync(folder, { recursive: true })
@@ -103,10 +104,10 @@ export async function runBuild<T>(
       for (const command of commands) await runCommand(command, { ...options, signal })
       await takeResult(result, { ...options, signal })
     })
-    await remove(...scratch)
+    await removeBuilt(user, ...scratch)
     return await onBuilt(`${result}/files`)
   } finally {
-    await remove(...scratch, result, ...(isFull ? [layer] : []))
+    await removeBuilt(user, ...scratch, result, ...(isFull ? [layer] : []))
   }
 }
 
@@ -120,6 +121,10 @@ export async function killAll(application: string, user: Account, label?: string
     !killScopes(findScopes({ application, ...(label && { label }) })) && !killInLayers(user.uid)
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
     throw new Error(`processes of ${application} do not end. Reboot this host`)
+}
+
+async function removeBuilt({ name }: Account, ...paths: readonly string[]): Promise<void> {
+  for (const path of paths) await renameOrDelete({ delete: new AppDirectory(path, name) })
 }
 
 /** A dependency can poison a cache, and few tools would notice. So caches end with any change of the dependencies, as a Dockerfile's layers do. */

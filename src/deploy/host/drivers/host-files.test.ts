@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, mkdirSync, readdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
@@ -12,6 +12,12 @@ import { HostFiles } from './host-files.ts'
 const ID = 65_431
 const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
 const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)]
+
+// The test must not add a user to this machine.
+vi.mock('../../../replicas/applications/schema.ts', async original => ({
+  ...(await original<object>()),
+  userOf: () => 'nobody',
+}))
 
 afterEach(endAll)
 
@@ -42,7 +48,8 @@ function setUp() {
     writeFileSync(paths.release(id), JSON.stringify(releaseOf(id)))
     mkdirSync(paths.tree(treeOf(id)), { recursive: true })
     mkdirSync(`${layer}/complete`, { recursive: true })
-    for (const name of ['files', 'current/home']) mkdirSync(`${layer}/${name}`, { recursive: true })
+    for (const name of ['files', 'current/home', 'current/tmp'])
+      mkdirSync(`${layer}/${name}`, { recursive: true })
     chownSync(layer, 0, LAYER_GIDS.first)
     symlinkSync(layer, paths.layer(id))
     for (const path of [paths.release(id), paths.tree(treeOf(id)), layer]) utimesSync(path, 1, 1)
@@ -96,6 +103,19 @@ test('pruning sets aside what an old release has written, also with a strange na
   await files.prune()
   await files.prune()
   expect(readdirSync(victim)).toEqual([])
-  const aside = readdirSync(paths.aside).flatMap(name => readdirSync(`${paths.aside}/${name}/code`))
-  expect(aside.sort()).toEqual([`${EARLIER}.txt`, `${GONE}.log`, `${GONE}.txt`, '~', '\uFFFD'])
+  const snapshots = `${paths.folder}/volumes/snapshots`
+  const filesOf = (reason: string) =>
+    files.data.volumes.snapshots
+      .list()
+      .flatMap(each =>
+        each.reason === reason ? readdirSync(`${snapshots}/${each.id}/files/code`) : [],
+      )
+  expect(filesOf('set-aside').sort()).toEqual([
+    `${EARLIER}.txt`,
+    `${GONE}.log`,
+    `${GONE}.txt`,
+    '~',
+    '\uFFFD',
+  ])
+  expect(filesOf('scratch').sort()).toEqual([`${EARLIER}.log`])
 })

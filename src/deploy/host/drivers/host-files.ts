@@ -28,17 +28,21 @@ import {
   sessionsFolderOf,
   setFrozen,
 } from '../../../host/supervisor/index.ts'
+import { AppDirectory, DATA_DIR, renameOrDelete, writable } from '../../../host/volumes/index.ts'
 import {
+  containersOf,
+  type DataPlace,
+  dataPlaceOf,
   lastLayerOf,
   namedPathsIn,
   readReleaseIfAny,
   readRunning,
   readSaved,
+  readVolumes,
 } from '../../../replicas/applications/index.ts'
 import { buildUserOf, pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
-import type { Move, RequestFor } from '../../protocol/operations.ts'
-import { HostData, type Leaving } from './host-data.ts'
+import type { RequestFor } from '../../protocol/operations.ts'
 import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
 import { BUILD_LABEL, killAll, lockBuild, runBuild } from './build.ts'
 import { Disk, isRecent, newestFirst, remove } from './disk.ts'
@@ -49,9 +53,10 @@ import {
   LocalTree,
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
-import { Staging } from './staging.ts'
+import { Transfers } from './transfers.ts'
 import { partOf, TreeStore } from './tree-store.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
+import { type Leaving, setContainersAside, setLayerAside } from './written-files.ts'
 
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
@@ -66,8 +71,8 @@ const FREEZE_MS = 100
 export class HostFiles {
   readonly paths: ReturnType<typeof pathsOf>
   readonly trees: TreeStore
-  readonly data: HostData
-  readonly staging: Staging
+  readonly data: DataPlace
+  readonly transfers: Transfers
   readonly #stateDir: string
   readonly #application: string
   readonly #disk: Disk
@@ -80,8 +85,10 @@ export class HostFiles {
   #freezing: NodeJS.Timeout | undefined
 
   constructor(stateDir: string, application: string, dockerSocket?: string) {
-    this.data = new HostData(stateDir, application, dockerSocket)
-    this.staging = new Staging(this.data)
+    this.data = dataPlaceOf(stateDir, application, dockerSocket)
+    this.transfers = new Transfers(this.data, ({ release, movedFiles: moved }, onLine) =>
+      this.setAside({ named: namedPathsIn(this.#read(release)), moved, onLine }),
+    )
     this.paths = pathsOf(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
@@ -92,7 +99,7 @@ export class HostFiles {
 
   /** Makes the application's user and folders. Only root and that user can enter them. Makes room on a full disk. */
   async prepare(salt: string | undefined, isClean = false): Promise<void> {
-    const { folder, data, current, releases, trees, layers } = this.paths
+    const { folder, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
     this.#isPrepared = true
     if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freeze()
@@ -103,10 +110,10 @@ export class HostFiles {
       await run(['install', '-d', '-m', '711', dirname(folder)])
       chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
       await run(['install', '-d', '-m', '750', '-g', user, folder, current])
-      // New files get the user's own group, and not that of a writable layer.
-      await run(['install', '-d', '-m', '2700', '-o', user, '-g', user, data])
       await run(['install', '-d', '-m', '700', releases, trees, layers])
     }
+    // Every process and every build gets DATA_DIR. If it was lost, the new directory doesn't match its record.
+    this.data.volumes.createDataDir()
     await this.trees.removeUnfinished()
     if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
   }
@@ -155,6 +162,19 @@ export class HostFiles {
     }
   }
 
+  /** Creates the volumes of a release. A lost one stays lost, unless the operator has accepted its loss. */
+  async createVolumes({ release, acceptsLoss = [] }: RequestFor<'store'>): Promise<void> {
+    await this.#rememberVolumes()
+    const { volumes } = this.data
+    const mounts = Object.values(release.settings.services).flatMap(service => writable(service.mounts))
+    const names = new Set(mounts.map(({ volume }) => volume))
+    for (const name of names)
+      await volumes.create(name, acceptsLoss.includes(name)).catch(failure => {
+        // A Docker that is down must not stop a deploy of processes. The first start creates the volume then.
+        if (name === DATA_DIR) throw failure
+      })
+  }
+
   /**
    * Makes a release ready to start: it gets its images and secrets, an empty writable layer, and the assets of the
    * release before it. The running release gets the new assets.
@@ -192,35 +212,24 @@ export class HostFiles {
     if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
   }
 
-  /** Moves written files into volumes, and sets the others aside. The services must have stopped. */
-  async vacate(wanted: Leaving): Promise<void> {
-    await killAll(this.#application, this.#user())
-    const moves: Move[] = []
-    for (const move of wanted.moves)
-      try {
-        await this.data.move(move, wanted.onLine)
-        moves.push(move)
-      } catch (cause) {
-        if (!move.mayFail)
-          throw new Error(
-            `${messageOf(cause)}\nNo file is lost. To go on WITHOUT these files, add --set-aside`,
-            { cause },
-          )
-        wanted.onLine(`warning: ${move.path} is not moved: ${messageOf(cause)}`)
-      }
-    const leaving = { ...wanted, moves }
-    const layer = lastLayerOf(this.data)
-    if (layer !== undefined) await this.#setLayerAside(layer, leaving)
-    if (this.#hasContainers()) await this.data.setContainersAside([], leaving)
-  }
-
-  /** Ends the application's processes, and deletes its temporary files and sessions. Its services must have stopped. */
-  async clean(): Promise<void> {
+  /** Kills what is left of the application's processes. Its services must have stopped. */
+  async killProcesses(): Promise<void> {
     await killAll(this.#application, this.#user())
     this.#thaw()
-    await this.#layers.emptyTmp()
+  }
+
+  /** Sets all written files aside, and removes the containers. Nothing of the application may run. */
+  async setAside(leaving: Leaving): Promise<void> {
+    const layer = lastLayerOf(this.data)
+    if (layer !== undefined) await this.#setLayerAside(layer, leaving)
+    if (this.#hasContainers()) await setContainersAside(this.data, [], leaving)
+  }
+
+  /** Deletes PHP's sessions, which outlast a release. */
+  async deleteSessions(): Promise<void> {
     const sessions = sessionsFolderOf(this.#application)
-    if (sessions !== undefined) await remove(sessions)
+    if (sessions !== undefined)
+      await renameOrDelete({ delete: new AppDirectory(sessions, this.#user().name) })
   }
 
   /** Keeps the agent from running the services of the complete deploy. */
@@ -232,20 +241,23 @@ export class HostFiles {
 
   /** Ends all that can write, without the agent. */
   async stopWriters(): Promise<void> {
-    if (this.#hasContainers()) await this.data.stopContainers()
+    const containers = this.#hasContainers() ? [...(await containersOf(this.data)).values()].flat() : []
+    for (const { Id, State } of containers)
+      if (State.Running)
+        await this.data.volumes.docker.tell('POST', `/containers/${Id}/stop`, { query: { t: 30 } })
     await killAll(this.#application, this.#user())
   }
 
   /** Deletes the caches of the builds. */
   async forgetBuilds({ signal }: Work): Promise<void> {
     using _lock = await lockBuild(this.paths.layer('build'), signal)
-    await remove(this.paths.layer('build'))
+    await renameOrDelete({ delete: new AppDirectory(this.paths.layer('build'), undefined) })
   }
 
   /** Removes what a deploy has left that has failed, or whose laptop is gone. */
   async close(): Promise<void> {
     this.#thaw()
-    await this.staging.close()
+    await this.transfers.close()
     await this.trees.removeUnfinished()
     if (this.#mustPrune) await this.prune()
     if (this.#isPrepared) await this.#disk.fillBallast()
@@ -257,18 +269,18 @@ export class HostFiles {
     const { complete, offers, ids } = this.#saved()
     // Without the file of the active release, nobody knows which tree and layer are in use.
     if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
-    await this.data.remember()
+    await this.#rememberVolumes()
     const running = readRunning(this.#stateDir, this.#application)
-    const leaving = { named: namedPathsIn(running), moves: [], onLine }
-    // After a stop or a removal, the next deploy must still find the written files.
+    const leaving = { named: namedPathsIn(running), moved: [], onLine }
+    // After a stop, the next deploy must still find the written files.
     const last = lastLayerOf(this.data)
     const setAside = async (layer: string) =>
       basename(layer) !== basename(last ?? '') && (await this.#setLayerAside(layer, leaving))
     if (running?.origin && this.#hasContainers()) {
       const wanted = [running, ...offers.flatMap(({ release }) => this.#read(release) ?? [])]
-      await this.data
-        .setContainersAside(wanted, leaving)
-        .catch(failure => onLine(`warning: old containers stay: ${messageOf(failure)}`))
+      await setContainersAside(this.data, wanted, leaving).catch(failure =>
+        onLine(`warning: old containers stay: ${messageOf(failure)}`),
+      )
     }
     const { releases } = this.paths
     const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
@@ -313,11 +325,17 @@ export class HostFiles {
       if (!used.some(file => name.includes(file))) await remove(`${this.paths.secrets}/${name}`)
   }
 
+  /** Saves the table of volumes, so that it outlasts the releases from which it was read. */
+  async #rememberVolumes(): Promise<void> {
+    const table = readVolumes(this.#stateDir, this.#application)
+    if (table.volumes.length > 0) await writeFileAtomic(this.paths.volumes, JSON.stringify(table))
+  }
+
   #setLayerAside(layer: string, leaving: Leaving): Promise<boolean> {
     const release = this.#stored().find(({ writableLayer }) =>
       basename(layer).startsWith(`${writableLayer}.`),
     )
-    return this.data.setLayerAside(layer, release, leaving)
+    return setLayerAside(this.data, layer, release, leaving)
   }
 
   #hasContainers(): boolean {
@@ -330,7 +348,7 @@ export class HostFiles {
     return newestFirst(this.paths.releases).flatMap(file => this.#read(file.replace('.json', '')) ?? [])
   }
 
-  /** Pauses the application until `clean`. Otherwise an intruder would at once take the space and the tasks that the build needs. */
+  /** Pauses the application until `killProcesses`. Otherwise an intruder would at once take the space and the tasks that the build needs. */
   async #freeze(): Promise<void> {
     const application = this.#application
     const freeze = () => {
@@ -396,14 +414,10 @@ export class HostFiles {
 
   /** Returns the agent's deploys, and the ids of all releases that it names. */
   #saved() {
-    const { complete, offers, databases, upgraded = {} } = readSaved(this.#stateDir, this.#application)
+    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
     const ids = [...complete, ...offers]
       .map(({ release }) => release)
-      .concat(
-        databases ?? [],
-        Object.values(upgraded),
-        releasesOfRuns(this.#stateDir, this.#application),
-      )
+      .concat(databases ?? [], releasesOfRuns(this.#stateDir, this.#application))
     return { complete, offers, ids }
   }
 

@@ -19,6 +19,7 @@ import {
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, waitForCertificates } from '../../../cluster/api/index.ts'
+import { isBindMount } from '../../../host/volumes/index.ts'
 import {
   assertIsNewHost,
   CONFIG_FILE,
@@ -29,12 +30,20 @@ import {
   stopIdleHaproxy,
   waitForStart,
 } from '../../../init/index.ts'
-import { checkOffsite, listSnapshots, Repository } from '../../../replicas/backups/index.ts'
+import {
+  checkOffsite,
+  isBackedUp,
+  listSnapshots,
+  Repository,
+  shortIdOf,
+} from '../../../replicas/backups/index.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
-import { applicationOf, isBalancer, shortNameOf } from '../../../cluster/tags/tags.ts'
+import { applicationOf, isBalancer } from '../../../cluster/tags/tags.ts'
 import {
   applicationsIn,
   findWrittenFiles,
+  lastReleaseOf,
+  namedPathsIn,
   readPublicIps,
   readRelease,
   readReleaseIfAny,
@@ -53,6 +62,8 @@ import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summaryOf, type Survey } from '../../protocol/survey.ts'
 import { BuildLease } from './build-lease.ts'
+import { deleteSnapshot, deleteVolume } from './deletions.ts'
+import { findVolumes } from './found-volumes.ts'
 import { HostFiles } from './host-files.ts'
 import { inspectHost } from './inspection.ts'
 import {
@@ -63,8 +74,8 @@ import {
   makeTunnelKey,
   observeNetwork,
 } from './network.ts'
-import { dropStaleCopies, keepFromPrune, removalOf, undoPrune } from './removed-data.ts'
 import { demote, promote, readJoinList, setJoinList } from './role.ts'
+import { keepCopy } from './volume-copies.ts'
 import { INSTALL_LOCK, ownDigest } from '../../protocol/drivers/own-files.ts'
 import { sentenceFor } from '../../../init/sentences.ts'
 
@@ -200,33 +211,43 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     const { data } = await host.files(stateDir)
     const [{ volumes, deploy }, found] = [
       readVolumes(data.stateDir, application),
-      await data.findVolumes({}),
+      await findVolumes(data, {}),
     ]
-    return { volumes: volumes.filter(each => each.deploy === deploy && found[each.name]?.hasFiles) }
-  },
-  fence,
-  checkTransfer: async (request, context) =>
-    (await context.host.files()).staging.check(request, context),
-  stage: async (request, context) => (await context.host.files()).staging.stage(request, context),
-  beginRead: async (request, { host }) => (await host.files()).staging.beginRead(request),
-  readArchive: async (_, { host }) => ({ payload: await (await host.files()).staging.read() }),
-  beginWrite: async (request, context) =>
-    (await context.host.files()).staging.beginWrite(request, context),
-  writeArchive: async ({ payload }, { host }) => (await host.files()).staging.write(payload),
-  load: async (request, context) => (await context.host.files()).staging.load(request, context),
-  swap: async (request, context) => (await context.host.files()).staging.swap(request, context),
-  unstage: async (_, { host, onLine }) => (await host.files()).staging.close(onLine),
-  async prune(_, context) {
-    const { host, application, onLine, signal } = context
-    const files = await host.files()
-    await keepIfRemoved(context)
-    await files.prune(onLine)
-    await files.staging.sweep({ onLine, signal })
     return {
-      upgraded: Object.keys(readSaved(files.data.stateDir, application).upgraded ?? {}).map(
-        shortNameOf,
+      volumes: volumes.filter(
+        each => each.deploy === deploy && found[each.name]?.hasFiles && !found[each.name]?.isLost,
       ),
     }
+  },
+  fence,
+  snapshots,
+  deleteSnapshot: async ({ id }, { host, signal }) =>
+    deleteSnapshot((await host.files()).data, id, signal),
+  deleteVolume: async (request, context) =>
+    deleteVolume((await context.host.files()).data, request, {
+      ...context,
+      ip: (await hostOf(context)).ip,
+    }),
+  backUp,
+  pullImages: async (request, context) =>
+    (await context.host.files()).transfers.pullImages(request, context),
+  stage: async (request, context) => (await context.host.files()).transfers.stage(request, context),
+  beginRead: async (request, context) =>
+    (await context.host.files()).transfers.beginRead(request, context),
+  readArchive: async (_, { host }) => (await host.files()).transfers.read(),
+  beginWrite: async (request, context) =>
+    (await context.host.files()).transfers.beginWrite(request, context),
+  writeArchive: async (piece, { host }) => (await host.files()).transfers.write(piece),
+  verify: async (request, context) => (await context.host.files()).transfers.verify(request, context),
+  commit: async (request, context) => (await context.host.files()).transfers.commit(request, context),
+  settleVolumes: async (_, { host, onLine }) => ({
+    replaced: await (await host.files()).transfers.settle(onLine),
+  }),
+  async prune(_, context) {
+    const files = await context.host.files()
+    await keepIfRemoved(context)
+    await files.prune(context.onLine)
+    await files.transfers.sweep(context.onLine)
   },
   certificates: async ({ hosts, awaitsDns }, { socket, onLine }) => ({
     areValid: await waitForCertificates(socket, onLine, hosts, awaitsDns),
@@ -257,9 +278,10 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
   const releases = host.application.complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
-  await files.staging.recover()
+  await files.transfers.recover(stop => withdrawOffers(stop, context), context.onLine)
   const repository = new Repository(stateDir, application)
-  const snapshots = await repository.list(context.signal).catch(() => [])
+  await repository.list(context.signal).catch(() => undefined)
+  const snapshots = repository.listAll(files.data.volumes, host.ip)
   const counted = next?.backedUp.filter(name => snapshots.every(({ volume }) => volume !== name))
   const agent = {
     ...host,
@@ -273,13 +295,12 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     running: readRunning(stateDir, application),
     volumes: readVolumes(stateDir, application),
     otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
-    found: next ? await files.data.findVolumes(next.volumes, counted) : {},
+    found: next ? await findVolumes(files.data, next.volumes, counted) : {},
     written: next ? await findWrittenFiles(files.data, next.named) : [],
     backups: {
       password: repository.password,
       settings: repository.readSettings(),
       snapshots,
-      replaced: files.staging.replaced(),
     },
     joinList: readJoinList(),
     members: members.map(({ name, address, status, tags }) => ({
@@ -353,14 +374,14 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     if (stored !== undefined && isReplaced) await write(stored)
     throw failure
   }
-  if (release.origin !== undefined) await undoPrune(files.data, context.onLine)
-  await files.data.prepare(request)
+  for (const id of request.pins ?? []) await new Repository(host.stateDir, application).pin(id)
+  await files.createVolumes(request)
   await files.activate(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
 }
 
 async function vacate(
-  { isClean, moves, named }: RequestFor<'vacate'>,
+  { isClean, named, keepsFiles }: RequestFor<'vacate'>,
   context: OperationContext,
 ): Promise<void> {
   const { signal, onLine } = context
@@ -371,9 +392,11 @@ async function vacate(
     return result
   }
   if (!(await waitForStop(CLEAN_STOP_MS))) onLine('waiting until all its services have stopped')
-  if (isClean) await files.clean()
+  if (isClean) await files.killProcesses()
   await waitForStop()
-  await files.vacate({ moves, named, onLine })
+  await files.killProcesses()
+  if (isClean) await files.deleteSessions()
+  if (!keepsFiles) await files.setAside({ named, moved: [], onLine })
 }
 
 /** True if neither a service nor a scheduled run of the application is left. */
@@ -388,26 +411,93 @@ async function isStopped(
   )
 }
 
+/** `docker system prune` deletes stopped containers, and can delete unused volumes. So the data of a removed application is copied. */
 async function keepIfRemoved(context: OperationContext): Promise<void> {
-  const { host, signal, onLine } = context
-  const { data } = await host.files()
-  if (removalOf(data) === undefined) return await dropStaleCopies(data)
-  if (!existsSync(data.socket)) return
-  try {
-    if (
-      !(await poll(() => isStopped(context, data.stateDir), {
-        pauseMs: 200,
-        timeoutMs: 2 * AGENT_WAIT_MS,
-        signal,
-      }))
-    )
-      throw new Error('its services have not stopped yet')
-    await keepFromPrune(data, onLine)
-  } catch (failure) {
+  const { host, application, signal, onLine } = context
+  const files = await host.files()
+  const { stateDir, volumes } = files.data
+  const [last] = readSaved(stateDir, application).complete
+  if (last?.release !== EMPTY_RELEASE) return
+  const warn = (failure: unknown) =>
     onLine(
-      `warning: DO NOT PRUNE Docker's containers or volumes here, until a repeat of the removal has copied their data: ${messageOf(failure)}`,
+      `warning: DO NOT PRUNE Docker's containers or volumes here until a repeat of the removal has copied their data: ${messageOf(failure)}`,
     )
+  const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
+  if (!(await poll(() => isStopped(context, stateDir), wait)))
+    return warn('its services have not stopped yet')
+  await files.killProcesses()
+  await files
+    .setAside({ named: namedPathsIn(lastReleaseOf(files.data)), moved: [], onLine })
+    .catch(warn)
+  const { ip } = await hostOf(context)
+  const removal = last.number
+  for (const { name: volume, generation, ip: own } of readVolumes(stateDir, application).volumes) {
+    const isKept = volumes.snapshots
+      .list()
+      .some(each => each.volume === volume && each.removal === removal)
+    if (own !== ip || isBindMount(volume) || isKept) continue
+    const snapshot = await keepCopy(files.data, {
+      volume,
+      generation,
+      reason: 'removed',
+      removal,
+    }).catch(warn)
+    if (snapshot)
+      onLine(
+        `the volume ${volume} stays, and the pinned snapshot ${shortIdOf(snapshot)} has a copy of it`,
+      )
   }
+}
+
+/** Makes sure that no deploy after `stop` can still complete here. @throws if one is running, or has completed elsewhere */
+async function withdrawOffers(stop: number, context: OperationContext): Promise<void> {
+  const { application, socket } = context
+  const { application: report, node: job } = await hostOf(context)
+  const offers = report.offers.filter(({ number }) => number > stop)
+  if (report.lease || offers.some(({ number }) => number === report.inCluster?.number))
+    throw new Error('a deploy is still completing here. Try again in a minute')
+  for (const { number, release } of offers) {
+    const request = { application, number, release, job, stage: 'closed' } as const
+    await poll(async () => !(await apiRequest(socket, 'POST /internal/lease', request)).isWorking, {
+      pauseMs: 200,
+    })
+  }
+}
+
+async function snapshots(_: unknown, { application, socket }: OperationContext) {
+  const own = await apiRequest(socket, 'GET /internal/backups', { application })
+  const result = { snapshots: [...own.snapshots], offsite: [] }
+  return await apiRequest(
+    socket,
+    'GET /internal/offsite-backups',
+    { application },
+    AbortSignal.timeout(2 * AGENT_WAIT_MS),
+  ).then(
+    offsite => ({ ...result, offsite: [...offsite.snapshots] }),
+    failure => ({ ...result, problem: messageOf(failure) }),
+  )
+}
+
+async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContext): Promise<void> {
+  const { application, socket, signal } = context
+  const { stateDir, ip } = await hostOf(context)
+  const repository = new Repository(stateDir, application)
+  const settings = repository.readSettings()
+  if (settings === undefined || !isBackedUp(volume, settings)) return
+  await apiRequest(socket, 'POST /internal/backups', { application, isPull: false })
+  const read = () => apiRequest(socket, 'GET /internal/backups', { application })
+  const report = await poll(() => read().then(now => !now.isBusy && now), { pauseMs: 300, signal })
+  signal.throwIfAborted()
+  const problem = report?.problems.find(({ task }) => task === `snapshot of ${volume}`)?.text
+  const latest = report?.snapshots.find(
+    each => each.volume === volume && each.ip === ip && !each.reason,
+  )
+  if (problem !== undefined || latest === undefined)
+    throw new Error(
+      `the backup of ${volume} failed: ${problem ?? 'it has no snapshot'}\nTo continue without one, add that volume to backup.exclude`,
+    )
+  await repository.pin(latest.id)
+  context.onLine(`the volume ${volume} is backed up, in the pinned snapshot ${shortIdOf(latest)}`)
 }
 
 /** An agent that answers must have seen the fence, or it would start the services again. */

@@ -17,18 +17,12 @@ import {
   run,
   type RunOptions,
   scriptCommand,
-  succeeds,
   sumOf,
   systemProgram,
 } from '../../../base/tools/index.ts'
-import {
-  commandFor,
-  LAYER_GIDS,
-  makeServiceSpec,
-  mountLayer,
-  plainPath,
-} from '../../../host/supervisor/index.ts'
-import { gidsInUse } from '../../../replicas/applications/index.ts'
+import { commandFor, LAYER_GIDS, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
+import { AppDirectory, dataDirOf, plainPath, renameOrDelete } from '../../../host/volumes/index.ts'
+import { gidsInUse, layerDirectoriesOf } from '../../../replicas/applications/index.ts'
 import type { pathsOf } from '../../../replicas/applications/schema.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
@@ -81,7 +75,8 @@ export class WritableLayers {
     moved: readonly string[],
     { name: user }: Account,
   ): Promise<void> {
-    const { data, current, layer } = this.#paths
+    const { folder, current, layer } = this.#paths
+    const data = dataDirOf(folder)
     const command = [
       'env',
       '-C',
@@ -124,10 +119,11 @@ export class WritableLayers {
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
       counts.set(group, (counts.get(group) ?? 0) + 1)
       const isKept = (counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))
-      if (!(await setAside(layer)) || isKept) {
+      const isSetAside = await setAside(layer)
+      if (!isSetAside || isKept) {
         // A recent layer stays mounted, because another deploy may be about to use it.
         if (group !== '') await unmount(layer)
-        await emptyTmp(layer)
+        if (isSetAside) await emptyTmp(layer)
         continue
       }
       if (isLinked) rmSync(link)
@@ -197,12 +193,12 @@ async function unmount(layer: string): Promise<void> {
     await run(['nsenter', '--target=1', '--mount', 'umount', '--lazy', `${layer}/current/app`])
 }
 
-/** `find` follows no link, also if one appears meanwhile. A file that stays only costs space. */
+/** A file that stays only costs space. */
 async function emptyTmp(layer: string): Promise<void> {
-  await succeeds(['find', `${layer}/current/tmp`, '-xdev', '-mindepth', '1', '-delete'])
+  await renameOrDelete({ deleteContents: layerDirectoriesOf(layer)['/tmp/'] }).catch(() => undefined)
 }
 
 async function deleteLayer(layer: string): Promise<void> {
   await unmount(layer)
-  await remove(layer)
+  await renameOrDelete({ delete: new AppDirectory(layer, layerDirectoriesOf(layer)[''].user) })
 }

@@ -1,14 +1,15 @@
 import { accessSync, constants, existsSync, mkdirSync } from 'node:fs'
 import { HOST_REPLICAS_MAX, messageOf } from '../../../base/tools/index.ts'
 import { DockerClient } from '../../../base/docker/index.ts'
-import { StateDirError } from '../errors.ts'
+import { VolumeGuard, type VolumeUser } from '../../volumes/index.ts'
+import { LaunchError, StateDirError } from '../errors.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import { PRE_DEPLOY_SUFFIX, replicaName, RUN_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
-import { VolumeGuard } from './container/volume-guard.ts'
 import type { ServicePaths } from './process/launch.ts'
 import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
+import { volumeUserOf } from './volume-user.ts'
 
 export interface SupervisorConfig {
   /** Directory for records, locks and logs. The next agent must use the same directory. */
@@ -25,13 +26,16 @@ export interface SupervisorConfig {
  */
 export class Runtimes {
   readonly engine: DockerClient
-  readonly volumes: VolumeGuard
+  readonly guard: VolumeGuard
+  readonly volumeUserOf: (spec: ServiceSpec) => VolumeUser
   readonly #config: SupervisorConfig
 
   constructor(config: SupervisorConfig) {
     this.#config = config
-    this.engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
-    this.volumes = new VolumeGuard(this.engine)
+    const { dockerSocket = '/var/run/docker.sock' } = config
+    this.engine = new DockerClient(dockerSocket)
+    this.guard = new VolumeGuard(this.engine)
+    this.volumeUserOf = spec => volumeUserOf(spec, dockerSocket)
   }
 
   /**
@@ -52,7 +56,16 @@ export class Runtimes {
       (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
     return isContainer
       ? new ContainerRuntime(key, spec, paths, this, deps, events)
-      : new ProcessRuntime(spec, paths, deps, events)
+      : new ProcessRuntime(spec, paths, deps, events, next => this.#openVolumes(next))
+  }
+
+  /** @throws LaunchError if a volume is lost */
+  async #openVolumes(spec: ServiceSpec): Promise<void> {
+    await this.guard
+      .start(this.volumeUserOf(spec), async () => {})
+      .catch((cause: unknown) => {
+        throw new LaunchError(messageOf(cause), { cause })
+      })
   }
 
   pathsOf(name: string): ServicePaths {

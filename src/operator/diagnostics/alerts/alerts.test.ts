@@ -484,12 +484,12 @@ const SITUATIONS: readonly Situation[] = [
   [
     'backup-no-room warning',
     raised({ code: 'backup-no-room', application: 'shop' }),
-    ['a quarter', 'backup.exclude'],
+    ['half of the free space', 'backup.exclude'],
   ],
   [
     'backup-damaged warning',
     raised({ code: 'backup-damaged', application: 'shop', problem: 'bad pack' }),
-    ['bad pack', '--delete backups/restic'],
+    ['bad pack', 'volumes delete shop/backups/restic'],
   ],
   [
     'data-host-silent warning',

@@ -27,7 +27,6 @@ import {
   readRelease,
   readReleaseIfAny,
   savedOrNothing,
-  upgradedBy,
 } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
 import { domainsOf, type ReleaseSet, releasesOf, servicesOf } from '../release-set.ts'
@@ -40,6 +39,7 @@ import {
   type Release,
   releaseNameOf,
   SavedApplication,
+  userOf,
 } from '../schema.ts'
 import type { ApplicationAlert } from '../sentences.ts'
 import { MovedVolumes } from './moved-volumes.ts'
@@ -199,8 +199,8 @@ export class Applications {
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
   ): ReleaseSet {
-    const { databases, upgraded } = this.#get(name).saved
-    return { complete: release, ...(keepsDatabases && { databases, upgraded }), hasWorkers: true }
+    const { databases } = this.#get(name).saved
+    return { complete: release, ...(keepsDatabases && { databases }), hasWorkers: true }
   }
 
   /** @throws the errors of `Application.offer` */
@@ -282,14 +282,14 @@ export class Applications {
 
   /** Waits until only the wanted instances run, because an old one may need its children until its end. */
   #killLeftovers(name: string): void {
-    const { supervisor, stateDir, log } = this.#deps
+    const { supervisor, log } = this.#deps
     const own = supervisor.services().filter(service => applicationOf(service.name) === name)
     const hasCommand = supervisor.runningCommands().some(service => applicationOf(service) === name)
     if (this.#get(name).hasLease || hasCommand || own.some(({ difference }) => difference)) return
     this.#switched.delete(name)
     try {
       const layers = own.flatMap(({ spec }) => spec.writableLayer ?? [])
-      killLeftovers(pathsOf(stateDir, name).data, layers)
+      killLeftovers(userOf(name), layers)
     } catch (failure) {
       const fields = { application: name, reason: messageOf(failure) }
       log.warn(fields, 'cannot end the processes that a former release has left')
@@ -328,7 +328,6 @@ export class Applications {
           .some(({ spec, endpoint, difference, state: now }) =>
             Boolean(spec.application === name && endpoint && difference && now === 'ready'),
           ),
-      upgradedBy: (offer, saved) => upgradedBy(stateDir, name, offer.release, saved),
       isFenced: saved =>
         hasFence(stateDir, name, saved.complete[0]) ||
         this.#moved.hasLeft(name, serf.local().ip, saved, this.#inCluster.get(name)?.number ?? 0),

@@ -1,22 +1,19 @@
-/** Tells `muster status`, `volumes` and `doctor` where the data of applications is. It does nothing until somebody asks. */
-import type { DockerClient } from '../../../base/docker/index.ts'
+/** Tells `muster status` and `muster volumes` where the data of applications is. It does nothing until somebody asks. */
 import { JobQueue } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { completeNumberIn } from '../../../cluster/tags/index.ts'
-import { shortNameOf } from '../../../cluster/tags/tags.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { sizeOf } from '../../../host/supervisor/index.ts'
-import type { DataFinding, StoredVolume, VolumeList } from '../responses.ts'
-import { namedPathsIn } from '../written-files.ts'
+import { measure } from '../../../host/volumes/index.ts'
+import type { StoredVolume, VolumeList } from '../responses.ts'
+import { dataPlaceOf } from './data-place.ts'
 import { applicationsIn, readReleaseIfAny, readRunning, readVolumes, savedOrNothing } from './files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
-import { findWrittenFiles } from './written-files.ts'
 
 interface DataReportsDeps {
   readonly stateDir: string
   readonly isFenced: (application: string) => boolean
-  readonly engine: DockerClient
+  readonly dockerSocket: string
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly peers: Pick<Peers, 'askEach'>
 }
@@ -25,7 +22,6 @@ interface DataReportsDeps {
 const COUNT_MS = { quick: 1_000, patient: 6_000 }
 const RESPONSE_MS = 2_000
 const COUNTS_AT_ONCE = 4
-const PATHS_MAX = 5
 
 export class DataReports {
   readonly #deps: DataReportsDeps
@@ -90,67 +86,22 @@ export class DataReports {
     const place = this.#placeOf(application)
     return this.#shared(`${application} ${isQuick}`, async () => {
       const [signal, queue] = [AbortSignal.timeout(countMsOf(isQuick)), new JobQueue(COUNTS_AT_ONCE)]
-      const withSize = async (volume: StoredVolume) => {
-        if (volume.folder === undefined || signal.aborted) return volume
-        const bytes = await sizeOf(volume.folder, 'bytes', signal)
-        return signal.aborted ? volume : { ...volume, bytes }
+      const stored = await findStoredVolumes(place, place.serf.local().ip, signal)
+      const describe = async ({
+        directory,
+        ...volume
+      }: (typeof stored)[number]): Promise<StoredVolume> => {
+        const bytes =
+          directory && !signal.aborted ? await measure(directory, 'bytes', signal) : Infinity
+        const isStopped = volume.state === 'used' && place.isFenced(application)
+        return {
+          ...volume,
+          ...(isStopped && { state: 'unused', usedBy: [] }),
+          ...(Number.isFinite(bytes) && { bytes }),
+        }
       }
-      const volumes = (await findStoredVolumes(place, place.serf.local().ip, signal)).map(volume =>
-        volume.state === 'used' && place.isFenced(application)
-          ? { ...volume, state: 'unused' as const, usedBy: [] }
-          : volume,
-      )
-      return await Promise.all(volumes.map(volume => queue.run(() => withSize(volume))))
+      return await Promise.all(stored.map(volume => queue.run(() => describe(volume))))
     })
-  }
-
-  /** Asks the members that share an application with this host. */
-  async findings(): Promise<(DataFinding & { node: string })[]> {
-    const { stateDir, serf, peers } = this.#deps
-    const applications = applicationsIn(stateDir)
-    const nodes = serf
-      .members()
-      .filter(
-        member =>
-          member.status === 'alive' && applications.some(name => completeNumberIn(member, name)),
-      )
-      .map(({ name }) => name)
-    const { responses } = await peers.askEach(nodes, 'GET /internal/own-data-findings', {})
-    return nodes.flatMap(node =>
-      (responses.get(node)?.findings ?? [{ code: 'written-files-unknown' } as const]).map(finding => ({
-        ...finding,
-        node,
-      })),
-    )
-  }
-
-  ownFindings(): Promise<DataFinding[]> {
-    return this.#shared('findings', async () =>
-      (
-        await Promise.all(applicationsIn(this.#deps.stateDir).map(name => this.#findingsOf(name)))
-      ).flat(),
-    )
-  }
-
-  async #findingsOf(application: string): Promise<DataFinding[]> {
-    const place = this.#placeOf(application)
-    const running = readRunning(place.stateDir, application)
-    if (running?.origin === undefined) return []
-    const written = await findWrittenFiles(place, namedPathsIn(running))
-    const findings = written.map(
-      ({ replica, paths, problem }): DataFinding =>
-        problem
-          ? { code: 'written-files-unknown', application }
-          : {
-              code: 'written-files',
-              application,
-              replica,
-              paths: paths.slice(0, PATHS_MAX).map(({ path }) => path.slice(0, 200)),
-            },
-    )
-    for (const name of Object.keys(savedOrNothing(place.stateDir, application).upgraded ?? {}))
-      findings.push({ code: 'database-upgraded', application, service: shortNameOf(name) })
-    return findings
   }
 
   /** Requests share a search that runs, so that no member can start many. */
@@ -166,7 +117,7 @@ export class DataReports {
   #placeOf(application: string) {
     if (!applicationsIn(this.#deps.stateDir).includes(application))
       throw new NotFoundError('that application was never deployed here')
-    return { ...this.#deps, application }
+    return { ...this.#deps, ...dataPlaceOf(this.#deps.stateDir, application, this.#deps.dockerSocket) }
   }
 }
 

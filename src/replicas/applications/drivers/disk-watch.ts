@@ -2,12 +2,12 @@
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
 import type { DockerClient } from '../../../base/docker/index.ts'
-import { type Clock, groupBy, sumOf } from '../../../base/tools/index.ts'
+import { type Clock, diskUsageOf, groupBy, sumOf } from '../../../base/tools/index.ts'
 import { applicationOf } from '../../../cluster/tags/index.ts'
-import { sizeOf } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
+import { AppDirectory, measure } from '../../../host/volumes/index.ts'
 import { applicationsIn } from './files.ts'
-import { pathsOf } from '../schema.ts'
+import { pathsOf, userOf } from '../schema.ts'
 
 /** The warning begins and ends at these shares of the disk. A large disk has room for long even then. */
 const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
@@ -61,16 +61,19 @@ export class DiskWatch {
     const isHere = (path: string) => deviceOf(path) === deviceOf(this.#stateDir)
     const applications = applicationsIn(this.#stateDir)
     const others = [`${this.#stateDir}/services`, ...OTHER_FOLDERS]
-    const folders = [
-      ...applications.map(name => ({ name, path: pathsOf(this.#stateDir, name).folder })),
-      ...others
-        .filter(path => !this.#stateDir.startsWith(`${path}/`))
-        .map(path => ({ name: path, path })),
-    ]
     const users =
       unit === 'bytes' && isHere(DOCKER_FOLDER) ? await this.#askEngine(applications, signal) : []
-    for (const { name, path } of folders)
-      if (isHere(path)) users.push({ name, amount: await sizeOf(path, unit, signal) })
+    for (const name of applications) {
+      const { folder } = pathsOf(this.#stateDir, name)
+      if (isHere(folder))
+        users.push({
+          name,
+          amount: await measure(new AppDirectory(folder, userOf(name)), unit, signal),
+        })
+    }
+    for (const path of others)
+      if (isHere(path) && !this.#stateDir.startsWith(`${path}/`))
+        users.push({ name: path, amount: await diskUsageOf(path, unit, signal) })
     return users
   }
 
@@ -79,16 +82,16 @@ export class DiskWatch {
     const usage = await this.#engine
       .ask('GET', '/system/df', EngineUsage, { signal })
       .catch(() => undefined)
-    const userOf = (name: string, amount = 0) => ({
+    const usageBy = (name: string, amount = 0) => ({
       name: applications.find(each => each === applicationOf(name)) ?? DOCKER_FOLDER,
       amount,
     })
     return [
-      userOf('', usage?.LayersSize),
+      usageBy('', usage?.LayersSize),
       ...(usage?.Containers ?? []).map(({ Names: [name = ''], SizeRw }) =>
-        userOf(name.slice(1), SizeRw),
+        usageBy(name.slice(1), SizeRw),
       ),
-      ...(usage?.Volumes ?? []).map(({ Name, UsageData }) => userOf(Name, UsageData.Size)),
+      ...(usage?.Volumes ?? []).map(({ Name, UsageData }) => usageBy(Name, UsageData.Size)),
     ]
   }
 }

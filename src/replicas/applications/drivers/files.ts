@@ -1,8 +1,7 @@
 /** Reads the files of applications. The configuration needs them at once, so nothing here is asynchronous. */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
-import { readDatabaseState, sharesVolume, volumesOf } from '../../../host/supervisor/index.ts'
-import { databasesOf, type ReleaseSet, releasesOf } from '../release-set.ts'
+import { type ReleaseSet, releasesOf } from '../release-set.ts'
 import { NO_VOLUMES, withDeploy } from '../volumes.ts'
 import {
   APPLICATION_NAME,
@@ -72,6 +71,13 @@ export function readRunning(stateDir: string, application: string): Release | un
   }
 }
 
+/** Returns the releases of the complete deploys, the newest first. A damaged one is undefined. */
+export function readCompleteReleases(stateDir: string, application: string): (Release | undefined)[] {
+  return savedOrNothing(stateDir, application).complete.map(({ release }) =>
+    readReleaseIfAny(stateDir, application, release),
+  )
+}
+
 /** Returns the volumes that this host remembers. If the file is damaged, the releases and the other hosts still tell them. */
 export function readVolumes(stateDir: string, application: string): VolumeTable {
   let saved: VolumeTable | undefined
@@ -89,42 +95,19 @@ export function readVolumes(stateDir: string, application: string): VolumeTable 
   )
 }
 
-/** Returns the databases of a release whose image has replaced another one on a volume. */
-export function upgradedBy(
-  stateDir: string,
-  application: string,
-  id: string,
-  saved: SavedApplication,
-): string[] {
-  const read = (each: string) =>
-    readReleaseIfAny(stateDir, application, each) ?? { databases: [], settings: { services: {} } }
-  const { databases, settings }: Release = read(id)
-  return databases.filter(name => {
-    const [service = {}, { services }] = [settings.services[name], databasesOf(saved, read).settings]
-    const before = (name in services ? [services[name] ?? {}] : Object.values(services)).filter(old =>
-      sharesVolume(old, service),
-    )
-    const hasRunOn = (source: string) =>
-      before.some(old => old.image !== service.image && volumesOf(old).includes(source)) &&
-      readDatabaseState(pathsOf(stateDir, application).folder, source).images[0]?.name === service.image
-    return volumesOf(service).some(hasRunOn)
-  })
-}
-
 /** Returns the release set with which an agent starts. @throws the errors of `readSaved` */
 export function savedReleaseSetOf(
   stateDir: string,
   runDir: string,
   application: string,
 ): ReleaseSet | undefined {
-  const { complete, databases, upgraded } = readSaved(stateDir, application)
+  const { complete, databases } = readSaved(stateDir, application)
   const hasWorkers = existsSync(workersFileOf(runDir, application))
   return (
     complete[0] && {
       complete: complete[0].release,
       tried: undefined,
       databases,
-      ...(upgraded && { upgraded }),
       hasWorkers,
       ...(hasFence(stateDir, application, complete[0]) && { isFenced: true }),
     }

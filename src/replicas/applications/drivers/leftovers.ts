@@ -1,6 +1,6 @@
 /** Finds the processes of writable layers by their group, which a process cannot leave. That also works on a host without slices. */
 import { readFileSync, statSync } from 'node:fs'
-import { processIds, readProc } from '../../../base/tools/index.ts'
+import { findAccount, processIds, readProc } from '../../../base/tools/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 
 const DEPTH_MAX = 100
@@ -19,11 +19,11 @@ export function gidsInUse(): Set<number> {
 /**
  * Kills what the former releases of an application have left running. A process that root still waits for
  * runs on, such as that of `muster run`.
- * @param data the application's data folder, which tells its user
+ * @param userName the application's user
  * @param layers the writable layers whose processes run on
  */
-export function killLeftovers(data: string, layers: readonly string[]): void {
-  const user = statSync(data, { throwIfNoEntry: false })?.uid
+export function killLeftovers(userName: string, layers: readonly string[]): void {
+  const user = findAccount(userName)?.uid
   if (user === undefined) return
   const kept = layers.map(layer => statSync(layer).gid)
   const all = allProcesses()

@@ -1,17 +1,18 @@
 /** Measures what an application takes of this host. It does nothing until somebody asks. */
-import type { DockerClient } from '../../../base/docker/index.ts'
 import { type Clock, JobQueue, sleep } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
-import { isWithin, readSliceUsage, sizeOf } from '../../../host/supervisor/index.ts'
+import { readSliceUsage } from '../../../host/supervisor/index.ts'
+import { AppDirectory, DATA_DIR, measure } from '../../../host/volumes/index.ts'
 import type { OwnUsage } from '../responses.ts'
-import { pathsOf } from '../schema.ts'
+import { pathsOf, userOf } from '../schema.ts'
+import { dataPlaceOf } from './data-place.ts'
 import { applicationsIn } from './files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
 interface UsageDeps {
   readonly stateDir: string
   readonly ip: string
-  readonly engine: DockerClient
+  readonly dockerSocket: string
   readonly clock: Clock
   readonly memoryBytesOf: (pids: readonly number[]) => number
 }
@@ -62,21 +63,18 @@ export class UsageMeter {
   }
 
   async #count(application: string, measured: Measured): Promise<void> {
-    const { stateDir, ip, clock } = this.#deps
-    const { folder: home } = pathsOf(stateDir, application)
+    const { stateDir, ip, clock, dockerSocket } = this.#deps
+    const place = dataPlaceOf(stateDir, application, dockerSocket)
+    const home = new AppDirectory(pathsOf(stateDir, application).folder, userOf(application))
     const count = async () => {
       const signal = AbortSignal.timeout(COUNT_MS.max)
       const volumes: { name: string; bytes: number }[] = []
-      let diskBytes = await sizeOf(home, 'bytes', signal)
-      for (const { name, folder, state } of await findStoredVolumes(
-        { ...this.#deps, application },
-        ip,
-        signal,
-      )) {
-        if (folder === undefined || (state !== 'used' && state !== 'unused')) continue
-        const bytes = await sizeOf(folder, 'bytes', signal)
+      let diskBytes = await measure(home, 'bytes', signal)
+      for (const { name, directory } of await findStoredVolumes(place, ip, signal)) {
+        if (directory === undefined) continue
+        const bytes = await measure(directory, 'bytes', signal)
         volumes.push({ name, bytes })
-        if (!isWithin(home, folder)) diskBytes += bytes
+        if (name !== DATA_DIR) diskBytes += bytes
       }
       return signal.aborted || !Number.isFinite(diskBytes) ? {} : { diskBytes, volumes }
     }

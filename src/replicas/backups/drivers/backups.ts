@@ -2,7 +2,15 @@
 import { timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { groupBy, messageOf, poll, type Scope } from '../../../base/tools/index.ts'
+import {
+  alertText,
+  type AlertType,
+  groupBy,
+  messageOf,
+  poll,
+  type Scope,
+  textsOf,
+} from '../../../base/tools/index.ts'
 import {
   type ApplicationReport,
   NotFoundError,
@@ -12,17 +20,27 @@ import {
 } from '../../../cluster/api/index.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { type Applications, readRunning } from '../../applications/index.ts'
+import {
+  type Applications,
+  type DataPlace,
+  dataPlaceOf,
+  readRunning,
+} from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
-import { FAILURES_MIN, isDue, isLate } from '../rules.ts'
+import { idOf, shortIdOf } from '../listing.ts'
+import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isDue, isLate, SKEW_MS_MAX } from '../rules.ts'
 import { type BackupSettings, Snapshot } from '../schema.ts'
-import type { BackupAlert } from '../sentences.ts'
+import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
+import { DataWatch } from './data-watch.ts'
 import { readPiece, tokenFor } from './pull.ts'
 import { changedMsOf, Repository } from './repository.ts'
+import { listSnapshots } from './restic.ts'
 import { TaskRun } from './task-run.ts'
 import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
 
-interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt'> {
+interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'place'> {
+  readonly stateDir: string
+  readonly dockerSocket: string
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
   readonly applications: Pick<Applications, 'reports' | 'reportOf'>
@@ -31,7 +49,9 @@ interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt'> {
 /** One application, as its files were when they last changed. */
 interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly stamp: string
+  readonly place: DataPlace
   readonly repository: Repository
+  readonly watch: DataWatch
   readonly settings: BackupSettings | undefined
   readonly tasks: readonly Task[]
   /** The time from which its tasks could run. */
@@ -66,6 +86,10 @@ export class Backups {
   /** These wait for the next pass, because a restore has their lock. */
   readonly #locked = new Set<Entry>()
   readonly #running = new Map<Repository, Running>()
+  /** The application whose `DataWatch` is looking now. They take turns. */
+  #watching: string | undefined
+  /** Requests share a listing of the bucket, so that no member can start many. */
+  readonly #listings = new Map<string, Promise<Snapshot[]>>()
   #isStopped = false
 
   constructor(deps: BackupsDeps, scope: Scope) {
@@ -84,7 +108,8 @@ export class Backups {
 
   /** Makes tasks due now. @throws NotFoundError */
   request(application: string, isPull = false): void {
-    const { tasks, wanted } = this.#entryOf(application)
+    const { tasks, wanted, watch } = this.#entryOf(application)
+    if (!isPull) watch.request()
     for (const { kind, name } of tasks)
       if (kind !== 'check' && isPull === (kind === 'pull')) wanted.add(name)
     this.#pass()
@@ -93,11 +118,36 @@ export class Backups {
   /** @throws NotFoundError */
   reportOf(application: string) {
     const entry = this.#entryOf(application)
-    const { snapshots, runs } = entry.repository.catalog
+    const { repository, place, watch, wanted } = entry
+    const { runs } = repository.catalog
+    const { name: node, ip } = this.#deps.serf.local()
     const problems = entry.tasks.flatMap(({ name: task }) =>
       runs[task]?.problem ? { ...runs[task].problem, task } : [],
     )
-    return { snapshots, problems, isBusy: entry.wanted.size > 0 || this.#running.has(entry.repository) }
+    const warnings = [...watch.alerts(), ...this.#suspectOf(entry)].map(alert =>
+      alertText(textsOf(typeOf(alert), { ...alert, node })),
+    )
+    const isWatching = this.#watching === application || this.#isWatchDue(entry)
+    const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
+    return {
+      snapshots: repository.listAll(place.volumes, ip),
+      problems,
+      warnings: warnings.slice(0, 100),
+      isBusy,
+    }
+  }
+
+  /** Lists the snapshots in `backup.repository`, if this host has its credentials. @throws NotFoundError, ProgramError */
+  async listOffsite(application: string): Promise<Snapshot[]> {
+    const { settings, repository } = this.#entryOf(application)
+    if (settings?.offsite === undefined) return []
+    const listing =
+      this.#listings.get(application) ??
+      listSnapshots(settings.offsite, application, new AbortController().signal).finally(() =>
+        this.#listings.delete(application),
+      )
+    this.#listings.set(application, listing)
+    return repository.withPins(await listing)
   }
 
   /** @throws NotFoundError */
@@ -138,10 +188,12 @@ export class Backups {
       ...this.#failuresOf(entry),
       ...this.#lateOf(entry),
       ...this.#silentOf(entry),
+      ...this.#suspectOf(entry),
+      ...entry.watch.alerts(),
     ])
-    return [...groupBy(all, ({ code, application }) => `${code} ${application}`).values()].flatMap(
-      same => same.slice(0, 1),
-    )
+    const keyOf = (alert: BackupAlert) =>
+      `${alert.code} ${typeOf(alert).subject?.({ ...alert, node: '' })}`
+    return [...groupBy(all, keyOf).values()].flatMap(same => same.slice(0, 1))
   }
 
   *#failuresOf({ repository, tasks }: Entry): Generator<BackupAlert> {
@@ -171,6 +223,19 @@ export class Backups {
     }
   }
 
+  *#suspectOf({ repository: { application, catalog } }: Entry): Generator<BackupAlert> {
+    const nowMs = this.#deps.clock.wallMs()
+    const future = catalog.snapshots.find(
+      ({ atMs, untilMs }) => Math.max(atMs, untilMs) > nowMs + SKEW_MS_MAX,
+    )
+    if (future !== undefined) {
+      const atMs = Math.max(future.atMs, future.untilMs)
+      yield { code: 'backup-in-future', application, id: shortIdOf({ id: idOf(future) }), atMs }
+    }
+    if (Math.abs(nowMs - (catalog.offsite?.missingAtMs ?? 0)) < DAY_MS)
+      yield { code: 'backup-missing', application }
+  }
+
   *#silentOf({ repository: { application }, tasks }: Entry): Generator<BackupAlert> {
     const silent = tasks.filter(({ kind, volume }) => kind === 'pull' && !this.#nodeAt(volume?.ip))
     for (const [host, own] of groupBy(silent, ({ volume }) => volume?.host ?? ''))
@@ -185,6 +250,7 @@ export class Backups {
   #pass(): void {
     const { applications, clock, log } = this.#deps
     this.#refresh()
+    this.#watchNext()
     // A deploy may run a migration, or stop the database.
     const mayRun = (entry: Entry, { kind }: Task) =>
       !entry.repository.isWaitedFor &&
@@ -220,6 +286,27 @@ export class Backups {
         this.#pass()
       })
     this.#running.set(next.entry.repository, { ...next, startMs: clock.nowMs(), abort, ended })
+  }
+
+  #watchNext(): void {
+    const { clock, log } = this.#deps
+    const entry = [...this.#entries.values()].find(each => this.#isWatchDue(each))
+    if (entry === undefined || this.#watching !== undefined) return
+    const { application } = entry.place
+    this.#watching = application
+    void entry.watch
+      .look(clock.nowMs(), clock.wallMs())
+      .catch(failure =>
+        log.warn({ application, reason: messageOf(failure) }, 'cannot look at the volumes'),
+      )
+      .then(() => (this.#watching = undefined))
+  }
+
+  #isWatchDue({ watch, place }: Entry): boolean {
+    const { clock, applications } = this.#deps
+    return (
+      !this.#isStopped && watch.isDue(clock.nowMs()) && !applications.reportOf(place.application).lease
+    )
   }
 
   #isDue(
@@ -294,9 +381,15 @@ export class Backups {
     repository: Repository,
     before: Entry | undefined,
   ): Omit<Entry, 'stamp'> {
-    const { stateDir, serf, clock } = this.#deps
+    const { stateDir, dockerSocket, serf, clock } = this.#deps
+    const place = dataPlaceOf(stateDir, name, dockerSocket)
     const [release, settings] = [readRunning(stateDir, name), repository.readSettings()]
-    const deps = { ...this.#deps, ip: serf.local().ip, nodeAt: (ip?: string) => this.#nodeAt(ip) }
+    const deps = {
+      ...this.#deps,
+      place,
+      ip: serf.local().ip,
+      nodeAt: (ip?: string) => this.#nodeAt(ip),
+    }
     const tasks =
       settings && release?.origin && !isFenced
         ? new Tasks(repository, release, deps).list(settings)
@@ -309,7 +402,23 @@ export class Backups {
       if (!volumes?.some(volume => volume.ip === ip))
         for (const row of this.#times.entries())
           if (row.name.startsWith(`${name}/${ip}/`)) void this.#times.delete(row.name)
-    return { repository, settings, tasks, hosts, volumes, wanted, sinceMs: clock.wallMs() }
+    const watch = new DataWatch(place, repository, {
+      release: isFenced ? undefined : release,
+      ip: deps.ip,
+      intervalMs: Math.min(INTERVAL_MS, settings?.interval ?? Infinity),
+      nowMs: clock.nowMs(),
+    })
+    return {
+      place,
+      repository,
+      watch,
+      settings,
+      tasks,
+      hosts,
+      volumes,
+      wanted,
+      sinceMs: clock.wallMs(),
+    }
   }
 
   #entryOf(application: string): Entry {
@@ -327,4 +436,8 @@ export class Backups {
   #nodeAt(ip: string | undefined): string | undefined {
     return this.#deps.serf.members().find(member => member.ip === ip && member.status === 'alive')?.name
   }
+}
+
+function typeOf({ code }: BackupAlert) {
+  return BACKUP_ALERTS[code] as AlertType<BackupAlert & { readonly node: string }>
 }

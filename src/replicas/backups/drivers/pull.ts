@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { PIECE_BYTES } from '../routes.ts'
 import { namesIn, type Repository } from './repository.ts'
 import { IN_BACKGROUND, RESTIC } from './restic.ts'
@@ -19,6 +19,9 @@ interface Piece {
 }
 /** `size` is that of the whole file. */
 type Read = (piece: Piece) => Promise<{ size: number; base64: string }>
+
+/** More than the backlog holds, so that restic's request is read before a flood can displace its connection. */
+const STRANGERS_MAX = 256
 
 /** Shows that a host has the password, and does not give it away. */
 export function tokenFor(password: string): string {
@@ -52,14 +55,21 @@ export async function pullSnapshot(
   signal: AbortSignal,
 ): Promise<void> {
   const [secret, failed] = [`/${randomUUID()}/`, new AbortController()]
+  const strangers = new Set<Socket>()
   const server = createServer((request, response) => {
     if (!request.url?.startsWith(secret)) return void response.destroy()
+    strangers.delete(request.socket)
     respond(request.url.slice(secret.length), request, response, read).catch(failure =>
       failed.abort(failure),
     )
   })
-  server.maxConnections = 32
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  // Any local process can connect. So a new connection displaces the oldest one that hasn't shown the secret yet.
+  server.on('connection', socket => {
+    strangers.add(socket.on('close', () => strangers.delete(socket)))
+    const [oldest = socket] = strangers
+    if (strangers.size > STRANGERS_MAX && strangers.delete(oldest)) oldest.destroy()
+  })
+  await once(server.listen({ port: 0, host: '127.0.0.1', backlog: STRANGERS_MAX / 4 }), 'listening')
   using _ = { [Symbol.dispose]: () => server.close().closeAllConnections() }
   const url = `rest:http://127.0.0.1:${(server.address() as AddressInfo).port}${secret}`
   await repository.run(

@@ -1,4 +1,4 @@
-/** The repository of one application on this host, with its settings and its catalog. Only the agent changes the snapshots. */
+/** The repository of one application on this host, with its settings and its catalog. Only the agent adds snapshots, and writes the catalog. */
 import {
   existsSync,
   mkdirSync,
@@ -12,13 +12,15 @@ import {
 import { rm } from 'node:fs/promises'
 import type * as z from 'zod'
 import {
+  diskUsageOf,
   type FileLock,
   lockFile,
   poll,
   type RunOptions,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { sizeOf } from '../../../host/supervisor/index.ts'
+import { isKeptForGood, type Volumes } from '../../../host/volumes/index.ts'
+import { idOf } from '../listing.ts'
 import { backupPathsOf, BackupSettings, Catalog, type Location, type Snapshot } from '../schema.ts'
 import { IN_BACKGROUND, listSnapshots, RESTIC, runOn } from './restic.ts'
 
@@ -78,10 +80,48 @@ export class Repository {
     return Math.abs(Date.now() - changedMsOf(this.paths.waiting)) < WAITING_MS
   }
 
-  /** Begins anew if the operator has deleted the repository. */
+  /** Drops the snapshots that the operator has deleted from the catalog. */
   noticeDeletion(): void {
-    if (this.catalog.snapshots.length > 0 && !existsSync(this.paths.repository))
-      Object.assign(this.catalog, { snapshots: [], runs: {}, bytes: 0 })
+    if (this.catalog.snapshots.length === 0) return
+    if (!existsSync(this.paths.repository)) Object.assign(this.catalog, { runs: {}, bytes: 0 })
+    const ids = new Set(this.#ids())
+    this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.has(id))
+  }
+
+  /** Keeps a snapshot, and its copy in `backup.repository`, until the operator deletes it. @param id see `idOf` */
+  async pin(id: string): Promise<void> {
+    if (existsSync(`${this.paths.pinned}/${id}`)) return
+    mkdirSync(this.paths.pinned, { recursive: true, mode: 0o700 })
+    await writeFileAtomic(`${this.paths.pinned}/${id}`, '')
+  }
+
+  /** Sets `isPinned` of some snapshots. */
+  withPins(snapshots: readonly Snapshot[]): Snapshot[] {
+    const pinned = new Set(namesIn(this.paths.pinned))
+    return snapshots.map(each => ({ ...each, isPinned: pinned.has(idOf(each)) || undefined }))
+  }
+
+  /** Lists all snapshots on this host: those in the catalog, and those that are directories. @param ip this host's address */
+  listAll(volumes: Volumes, ip: string): Snapshot[] {
+    const directories = volumes.snapshots.list().map((directory): Snapshot => {
+      const { removal: _, ...each } = directory
+      const times = { untilMs: each.atMs, storedMs: each.atMs }
+      return { ...each, ...times, ip, method: 'files', isPinned: isKeptForGood(each) || undefined }
+    })
+    return [...this.withPins(this.catalog.snapshots), ...directories]
+  }
+
+  /** Unpins a snapshot, and deletes it from this host. The next prune frees its space. Needs the lock. @param id see `idOf` */
+  delete(id: string): void {
+    for (const snapshot of this.catalog.snapshots.filter(each => idOf(each) === id))
+      rmSync(`${this.paths.repository}/snapshots/${snapshot.id}`, { force: true })
+    rmSync(`${this.paths.pinned}/${id}`, { force: true })
+  }
+
+  /** Returns a directory whose contents the next task deletes. */
+  makeWorkDirectory(): string {
+    mkdirSync(this.paths.work, { recursive: true, mode: 0o700 })
+    return this.paths.work
   }
 
   /** Returns the snapshots, also if the catalog is lost. @throws ProgramError */
@@ -104,17 +144,19 @@ export class Repository {
     await rm(work, { recursive: true, force: true })
   }
 
+  /** Creates the repository, unless it exists. @throws ProgramError */
+  async create(signal: AbortSignal | undefined): Promise<void> {
+    if (existsSync(this.paths.repository)) return
+    const unfinished = `${this.makeWorkDirectory()}/new`
+    await runOn({ ...this.location, repository: unfinished }, [...RESTIC, 'init'], { signal })
+    renameSync(unfinished, this.paths.repository)
+  }
+
   /** Runs a command that starts restic on this repository. @throws ProgramError */
   async run(command: readonly string[], options: RunOptions): Promise<void> {
-    const { repository, work } = this.paths
-    mkdirSync(work, { recursive: true })
-    if (!existsSync(repository)) {
-      await runOn({ ...this.location, repository: `${work}/new` }, [...RESTIC, 'init'], {
-        signal: options.signal,
-      })
-      renameSync(`${work}/new`, repository)
-    }
-    await runOn(this.location, command, { ...options, env: { ...options.env, TMPDIR: work } })
+    await this.create(options.signal)
+    const env = { ...options.env, TMPDIR: this.makeWorkDirectory() }
+    await runOn(this.location, command, { ...options, env })
   }
 
   /** Notes the one snapshot that `make` adds. If that fails, `cleanUp` deletes it. */
@@ -128,7 +170,9 @@ export class Repository {
 
   /** Deletes snapshots, and all data that none needs. Needs the lock. @param spareBytes the room for a repack */
   async forget(snapshots: readonly Snapshot[], spareBytes: number, signal: AbortSignal): Promise<void> {
-    this.catalog.snapshots = this.catalog.snapshots.filter(each => !snapshots.includes(each))
+    this.catalog.snapshots = this.catalog.snapshots.filter(each =>
+      snapshots.every(({ id }) => id !== each.id),
+    )
     await this.cleanUp()
     const limit = `--max-repack-size=${Math.max(1, Math.floor(spareBytes))}`
     if (existsSync(this.paths.repository))
@@ -138,7 +182,7 @@ export class Repository {
   }
 
   async measure(): Promise<void> {
-    const bytes = await sizeOf(this.paths.folder, 'bytes')
+    const bytes = await diskUsageOf(this.paths.folder, 'bytes')
     if (Number.isFinite(bytes)) this.catalog.bytes = bytes
   }
 

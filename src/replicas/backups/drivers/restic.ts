@@ -8,6 +8,13 @@ import {
   type RunOptions,
   withOomScore,
 } from '../../../base/tools/index.ts'
+import {
+  AppDirectory,
+  type Confinement,
+  FILE_CAPABILITIES,
+  runConfined,
+} from '../../../host/volumes/index.ts'
+import { byNewest } from '../listing.ts'
 import { type Location, Snapshot } from '../schema.ts'
 
 export const RESTIC = ['restic', '--no-cache', '--quiet']
@@ -27,63 +34,75 @@ export const UNSHARED = ['unshare', '--mount', '--pid', '--fork', '--kill-child'
 
 const OFFSITE_MS_MAX = 60_000
 const Listed = z.array(
-  z.object({ id: z.string(), time: z.string(), tags: z.array(z.string()).default([]) }),
+  z.object({
+    id: z.string(),
+    original: z.string().optional(),
+    time: z.string(),
+    tags: z.array(z.string()).default([]),
+  }),
 )
-/** A snapshot may come from a host that somebody has taken, so no link in it is followed. */
-const RESTORE = `mount --bind "$0" "$0" && mount -o remount,bind,nodev,nosymfollow "$0" && "$@" --target "$0" && cd "$0" &&
-  if [ -d sqlite ]; then cp -rlP --remove-destination sqlite/. files && rm -r sqlite; fi`
-
 /**
  * Runs restic, or a command that starts it. It ends with this process.
  * @returns its output
  * @throws ProgramError without secrets, or the reason of the signal
  */
 export async function runOn(
-  { repository, password, env }: Location,
+  location: Location,
   command: readonly string[],
   options: RunOptions,
 ): Promise<string> {
   const { PATH, HOME = '/root' } = process.env
-  const all = {
-    PATH,
-    HOME,
-    ...env,
-    ...options.env,
-    TZ: 'UTC',
-    RESTIC_REPOSITORY: repository,
-    RESTIC_PASSWORD: password,
-  }
+  const env = { PATH, HOME, ...location.env, ...options.env, ...variablesFor(location) }
   const prefix = [...withOomScore(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
-  try {
-    return await run([...prefix, ...command], {
-      ...options,
-      env: all,
-      failure: '',
-      killSignal: 'SIGKILL',
-    })
-  } catch (failure) {
-    if (!(failure instanceof ProgramError)) throw failure
-    // Go prints its stack after an error, and restic each retry.
-    const lines = failure.message
-      .split('\n')
-      .map(line => line.trim())
-      .filter(line => line !== '' && !/^\S+$|retrying after/.test(line))
-    const text = hideValues([...new Set(lines)].slice(-4).join('; '), [
-      password,
-      ...Object.values(env ?? {}),
-    ])
-    throw new ProgramError(text.replace(/\/\/\S+@/g, '//') || 'restic has failed', failure.status, [])
-  }
+  return await run([...prefix, ...command], {
+    ...options,
+    env,
+    failure: '',
+    killSignal: 'SIGKILL',
+  }).catch(failure => rethrowBriefly(failure, location))
+}
+
+/**
+ * Runs restic on an application's files, confined with them and with a repository on this host.
+ * @param confinement.temporary the directory that it sees as `/tmp`
+ * @throws ProgramError without secrets, or the reason of the signal
+ */
+export async function runConfinedOn(
+  location: Location,
+  command: readonly string[],
+  { temporary, ...confinement }: Confinement & { readonly temporary: AppDirectory },
+): Promise<void> {
+  const repository = new AppDirectory(location.repository, temporary.user)
+  await runConfined(command, {
+    capabilities: FILE_CAPABILITIES,
+    ...confinement,
+    write: { '/repository': repository, '/tmp': temporary, ...confinement.write },
+    env: variablesFor({ ...location, repository: '/repository' }),
+    failure: '',
+  }).catch(failure => rethrowBriefly(failure, location))
+}
+
+/** Runs a command that locks a repository. If that fails because of a lock, it removes the stale ones, and tries again. */
+export async function withoutStaleLocks<T>(
+  location: Location,
+  signal: AbortSignal,
+  attempt: () => Promise<T>,
+): Promise<T> {
+  return await attempt().catch(async failure => {
+    if (!(failure instanceof ProgramError) || !failure.message.includes('locked')) throw failure
+    await briefly(location, ['unlock'], signal)
+    return await attempt()
+  })
 }
 
 /** Returns the options that describe a snapshot, so that a repository needs no other file. */
 export function optionsFor(
   application: string,
-  { volume, ip, generation, method, bytes, atMs }: Omit<Snapshot, 'id'>,
+  { volume, ip, generation, sequence, method, bytes, atMs }: Omit<Snapshot, 'id'>,
 ): string[] {
-  const tags = Object.entries({ application, volume, ip, generation, method, bytes })
+  const tags = Object.entries({ application, volume, ip, generation, sequence, method, bytes })
   return [
-    `--host=${application}/${volume}@${ip}`, // restic finds the parent by it, and thins each host by itself
+    `--host=${application}/${volume}@${ip}`, // restic finds the parent snapshot by it
     `--time=${new Date(atMs).toISOString().slice(0, 19).replace('T', ' ')}`,
     ...tags.map(([key, value]) => `--tag=${key}=${encodeURIComponent(value)}`),
   ]
@@ -101,42 +120,34 @@ export async function listSnapshots(
     signal,
   )
   return Listed.parse(JSON.parse(output) ?? [])
-    .flatMap(({ id, time, tags }) => {
-      const { generation, bytes, ...others } = Object.fromEntries(new URLSearchParams(tags.join('&')))
+    .flatMap(({ id, original, time, tags }) => {
+      const { volume, ip, method, ...numbers } = Object.fromEntries(new URLSearchParams(tags.join('&')))
       const atMs = Date.parse(time)
-      const numbers = {
-        generation: Number(generation),
-        bytes: Number(bytes),
+      const snapshot = {
+        ...Object.fromEntries(
+          ['generation', 'sequence', 'bytes'].map(key => [key, Number(numbers[key] ?? 0)]),
+        ),
+        id,
+        original,
+        volume,
+        ip,
+        method,
         atMs,
         untilMs: atMs,
         storedMs: atMs,
       }
-      return Snapshot.safeParse({ ...others, ...numbers, id }).data ?? []
+      return Snapshot.safeParse(snapshot).data ?? []
     })
-    .sort((a, b) => b.atMs - a.atMs)
+    .sort((a, b) => byNewest(a, b) || b.atMs - a.atMs)
 }
 
 /** Makes the repository if there is none. Otherwise its lock shows that this host can write there. @throws ProgramError */
 export async function checkOffsite(location: Location, signal: AbortSignal): Promise<void> {
   try {
-    await briefly(location, ['key', 'list'], signal)
+    await withoutStaleLocks(location, signal, () => briefly(location, ['key', 'list'], signal))
   } catch (failure) {
     await briefly(location, ['init'], signal).catch(() => Promise.reject(failure))
   }
-}
-
-/** Fills an empty folder with `files/` or `dump.sql`. restic checks the hash of all that it reads. @throws ProgramError */
-export async function restoreSnapshot(
-  location: Location,
-  id: string,
-  folder: string,
-  signal: AbortSignal,
-): Promise<void> {
-  await runOn(
-    location,
-    [...UNSHARED, 'sh', '-c', RESTORE, folder, ...RESTIC, 'restore', '--no-lock', id],
-    { signal },
-  )
 }
 
 async function briefly(
@@ -150,4 +161,24 @@ async function briefly(
   }).catch(failure => {
     throw timeout.aborted ? new ProgramError('the repository does not answer', null, []) : failure
   })
+}
+
+function variablesFor({ repository, password }: Location) {
+  return { TZ: 'UTC', RESTIC_REPOSITORY: repository, RESTIC_PASSWORD: password }
+}
+
+/** Go prints its stack after an error, and restic prints each retry. Its advice about locks names a command that Muster doesn't have. */
+function rethrowBriefly(failure: unknown, { password, env }: Location): never {
+  if (!(failure instanceof ProgramError)) throw failure
+  const lines = failure.message
+    .split('\n')
+    .map(line =>
+      line.trim().replace(/.*`unlock` command.*/, 'Muster removes a lock once it is 30 minutes old'),
+    )
+    .filter(line => line !== '' && !/^\S+$|retrying after/.test(line))
+  const text = hideValues([...new Set(lines)].slice(-4).join('; '), [
+    password,
+    ...Object.values(env ?? {}),
+  ])
+  throw new ProgramError(text.replace(/\/\/\S+@/g, '//') || 'restic failed', failure.status, [])
 }

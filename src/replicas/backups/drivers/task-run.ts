@@ -1,8 +1,8 @@
 /** Runs one task within the limits of time and of the disk, and notes its end in the catalog. */
 import { statfsSync } from 'node:fs'
 import { type Clock, messageOf, poll, Scope, shorten, toOneLine } from '../../../base/tools/index.ts'
-import { type Disk, expiredBy, makeRoom, roomOn, type Store, USUAL } from '../retention.ts'
-import type { Problem } from '../schema.ts'
+import { type Disk, expiredBy, freeBytesMinOf, type Store, thinToBudget, USUAL } from '../retention.ts'
+import type { Problem, Snapshot } from '../schema.ts'
 import { NO_ROOM } from '../sentences.ts'
 import type { Repository } from './repository.ts'
 import { DamagedError, type Task } from './tasks.ts'
@@ -10,8 +10,6 @@ import { DamagedError, type Task } from './tasks.ts'
 /** A task that hangs must become an alert. The rate is that of a slow line. */
 const TIME_LIMIT = { ms: 300_000, bytesPerMs: 1_000, msMax: 12 * 3_600_000 }
 const WATCH_MS = 250
-/** A task ends this far before the limit, because it writes on between two looks. */
-const MARGIN = { share: 0.02, bytesMax: 256 * 2 ** 20 }
 /** A prune reads all snapshots, so it waits until so many have expired. */
 const EXPIRED_MIN = 4
 
@@ -24,7 +22,6 @@ export class TaskRun {
   readonly #cancelled: AbortSignal
   readonly #timeout = new AbortController()
   readonly #signal: AbortSignal
-  #neededBytes = 0
 
   /** @param all the repositories of this host */
   constructor(repository: Repository, all: readonly Repository[], clock: Clock, signal: AbortSignal) {
@@ -60,7 +57,7 @@ export class TaskRun {
         last,
         signal,
         expect,
-        withRoom: work => this.#withRoom(last?.bytes ?? 0, work),
+        withRoom: work => this.#withRoom(work),
       })
     } catch (failure) {
       const kind =
@@ -77,7 +74,6 @@ export class TaskRun {
       repository.catalog.runs[task.name] = {
         startMs,
         durationMs,
-        bytes: this.#neededBytes,
         digest,
         problem,
         failures,
@@ -87,81 +83,47 @@ export class TaskRun {
     await repository.save()
   }
 
-  /** Nobody knows the size of a snapshot before it is made. So one that does not fit gets a second try, with all room that can be had. */
-  async #withRoom(guessedBytes: number, work: (signal: AbortSignal) => Promise<void>): Promise<void> {
-    const stores = this.#all.map(each => this.#storeOf(each))
-    const own = stores[this.#all.indexOf(this.#repository)] as Store
-    await this.#repository.measure()
-    const expired = expiredBy(USUAL, own.snapshots)
-    if (expired.length >= EXPIRED_MIN) await own.forget(expired)
-    let triedBytes = 0
-    for (const bytes of [guessedBytes, Infinity]) {
-      await makeRoom(own, bytes + this.#margin(), stores, () => this.#disk())
-      if (this.#room() <= triedBytes + (triedBytes && this.#margin())) continue
-      triedBytes = this.#room()
-      try {
-        return await this.#watch(work)
-      } catch (failure) {
-        if (!(failure instanceof NoRoomError) && this.#room() > 0) throw failure
-        await own.forget([])
-      }
-    }
-    throw new NoRoomError(NO_ROOM)
-  }
-
-  async #watch(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
-    const [{ catalog }, full] = [this.#repository, new AbortController()]
-    const startBytes = catalog.bytes
-    let countedAtFree = this.#disk().freeBytes
-    const count = async () => {
-      countedAtFree = this.#disk().freeBytes
+  /** Nobody knows the size of a snapshot before it is made, so the work is stopped if it takes too much of the free space. */
+  async #withRoom(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    await this.#thin()
+    const freeBytesMin = freeBytesMinOf(this.#disk())
+    const full = new AbortController()
+    const look = async () =>
+      void (this.#disk().freeBytes < freeBytesMin && full.abort(new NoRoomError(NO_ROOM)))
+    await look()
+    full.signal.throwIfAborted()
+    try {
+      await using scope = new Scope()
+      scope.run(signal =>
+        poll(look, { pauseMs: WATCH_MS, clock: this.#clock, signal }).catch(failure =>
+          full.abort(failure),
+        ),
+      )
+      await work(AbortSignal.any([this.#signal, full.signal]))
+    } catch (failure) {
+      if (!full.signal.aborted && this.#disk().freeBytes >= freeBytesMin) throw failure
+      await this.#forget([]) // deletes the data of the unfinished snapshot
+      throw new NoRoomError(NO_ROOM)
+    } finally {
       await this.#repository.measure()
-      this.#neededBytes = Math.max(this.#neededBytes, catalog.bytes - startBytes)
-    }
-    const look = async () => {
-      if (Math.abs(countedAtFree - this.#disk().freeBytes) > this.#margin() / 4) await count()
-      if (this.#room() < 0) full.abort(new NoRoomError(NO_ROOM))
-    }
-    await using scope = new Scope()
-    scope.defer(() => this.#repository.cleanUp().then(count))
-    scope.run(signal =>
-      poll(look, { pauseMs: WATCH_MS, clock: this.#clock, signal }).catch(failure =>
-        full.abort(failure),
-      ),
-    )
-    await work(AbortSignal.any([this.#signal, full.signal]))
-  }
-
-  #storeOf(repository: Repository): Store {
-    const forget: Store['forget'] = snapshots =>
-      repository.forget(snapshots, Math.max(0, this.#room()) + this.#margin(), this.#signal)
-    return {
-      get bytes() {
-        return repository.catalog.bytes
-      },
-      get snapshots() {
-        return repository.catalog.snapshots
-      },
-      forget: async snapshots => {
-        if (repository === this.#repository) return await forget(snapshots)
-        // The daily check reports a damaged repository. It must not stop the backups of another application.
-        using lock = await repository.lock()
-        if (lock) await forget(snapshots).catch(() => this.#signal.throwIfAborted())
-      },
     }
   }
 
-  #room(): number {
-    return (
-      roomOn(
-        this.#disk(),
-        this.#all.map(({ catalog }) => catalog),
-      ) - this.#margin()
-    )
+  async #thin(): Promise<void> {
+    const repository = this.#repository
+    await repository.measure()
+    const expired = expiredBy(USUAL, storeOf(repository).snapshots)
+    if (expired.length >= EXPIRED_MIN) await this.#forget(expired)
+    const others = this.#all.filter(each => each !== repository).map(storeOf)
+    const own = {
+      read: () => storeOf(repository),
+      forget: (all: readonly Snapshot[]) => this.#forget(all),
+    }
+    await thinToBudget(own, others, this.#disk().totalBytes)
   }
 
-  #margin(): number {
-    return Math.min(MARGIN.bytesMax, this.#disk().totalBytes * MARGIN.share)
+  #forget(snapshots: readonly Snapshot[]): Promise<void> {
+    return this.#repository.forget(snapshots, this.#disk().freeBytes / 2, this.#signal)
   }
 
   /** Counts as `df` does: the space that is reserved for root does not exist. */
@@ -169,4 +131,9 @@ export class TaskRun {
     const { blocks, bfree, bavail, bsize } = statfsSync(this.#repository.paths.folder)
     return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize }
   }
+}
+
+function storeOf(repository: Repository): Store {
+  const { bytes, snapshots } = repository.catalog
+  return { bytes, snapshots: repository.withPins(snapshots) }
 }

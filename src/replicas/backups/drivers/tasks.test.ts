@@ -3,30 +3,46 @@
  * @module-tag system
  */
 import { execFileSync, spawn } from 'node:child_process'
-import { rmSync } from 'node:fs'
+import { once } from 'node:events'
+import { readFileSync, rmSync } from 'node:fs'
+import { connect } from 'node:net'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { eventually } from '../../../../test/harness/wait.ts'
+import { eventually, until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
-import { run, silentLog, systemClock } from '../../../base/tools/index.ts'
+import { deferred, run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
+import { AppDirectory, Volumes } from '../../../host/volumes/index.ts'
+import { joinCopies } from '../listing.ts'
+import { DAY_MS } from '../rules.ts'
+import { Backups } from './backups.ts'
+import { pullSnapshot, readPiece } from './pull.ts'
 import { namesIn, Repository } from './repository.ts'
-import { restoreSnapshot } from './restic.ts'
+import { checkOffsite, listSnapshots } from './restic.ts'
+import { restoreFiles } from './restore.ts'
 import { TaskRun } from './task-run.ts'
 import { Tasks } from './tasks.ts'
 
 const { signal } = new AbortController()
 
-async function host() {
+const USER = 'nobody'
+
+/** @param hasBucket adds a `backup.repository`, which is the directory `bucket` */
+async function host(hasBucket = false) {
   const stateDir = folderWith({ 'apps/wiki/data/page': 'first' })
   const cwd = `${stateDir}/apps/wiki`
   const repository = new Repository(stateDir, 'wiki')
-  const settings = { password: 'a'.repeat(32), exclude: [], include: [], sources: {} }
+  const bucket = { repository: `${cwd}/bucket`, password: 'b'.repeat(32) }
+  const offsite = hasBucket ? bucket : undefined
+  if (hasBucket) await checkOffsite(bucket, signal)
+  const settings = { password: 'a'.repeat(32), exclude: [], include: [], sources: {}, offsite }
   await repository.writeSettings(settings)
   const volumes = [{ name: 'DATA_DIR', host: 'a', ip: '::1', generation: 1, users: [] }]
+  const store = new Volumes({ application: 'wiki', directory: cwd, user: USER, dockerSocket: '' })
+  const skew = { ms: 0 }
+  const clock = Object.assign(Object.create(systemClock), { wallMs: () => Date.now() + skew.ms })
   const deps = {
-    clock: systemClock,
+    clock,
     log: silentLog,
-    stateDir,
-    dockerSocket: '',
+    place: { stateDir, application: 'wiki', volumes: store },
     ip: '::1',
     peers: undefined as never,
     nodeAt: () => undefined,
@@ -43,14 +59,31 @@ async function host() {
       await new TaskRun(repository, [repository], systemClock, signal).run(task)
     return repository.catalog.runs[name]?.problem
   }
-  const restore = () =>
-    restoreSnapshot(
-      repository.location,
-      repository.catalog.snapshots[0]?.id ?? '',
-      sh('mkdir out; realpath out'),
-      signal,
+  const restore = (from?: Parameters<typeof restoreFiles>[1]) => {
+    const files = new AppDirectory(
+      sh(`mkdir -p out/files; chown ${USER} out/files; realpath out/files`),
+      USER,
     )
-  return { stateDir, cwd, repository, sh, runTask, restore }
+    const { id = '' } = repository.catalog.snapshots[0] ?? {}
+    return restoreFiles({ repository, volumes: store }, from ?? { id }, files, signal)
+  }
+  return { stateDir, cwd, repository, bucket, skew, sh, runTask, restore }
+}
+
+/** Returns the codes of the alerts that an agent would raise for the saved catalog. */
+async function readAlerts(stateDir: string): Promise<string[]> {
+  await using scope = new Scope()
+  const deps = {
+    stateDir,
+    clock: systemClock,
+    log: silentLog,
+    serf: { local: () => ({ ip: '::1' }) },
+    state: { table: () => undefined },
+    applications: { reports: () => [{ name: 'wiki', complete: [] }], reportOf: () => ({ lease: {} }) },
+  }
+  const backups = new Backups(deps as never, scope)
+  backups.volumes()
+  return backups.alerts().map(({ code }) => code)
 }
 
 test('an unchanged volume keeps its snapshot, an old one frees its room, and a lost catalog loses none', async () => {
@@ -118,6 +151,96 @@ test.for(['journal_mode=WAL', 'journal_mode=DELETE', 'locking_mode=EXCLUSIVE'])(
   },
 )
 
+test('a lost volume is not backed up (V15)', async () => {
+  const { repository, sh, runTask } = await host()
+  await runTask()
+  sh('rm -r data; mkdir data; echo image >data/page')
+  expect((await runTask())?.text).toContain('the volume DATA_DIR is lost')
+  expect(repository.catalog.snapshots).toHaveLength(1)
+})
+
+test('a snapshot from a clock that was a year ahead raises an alert, and later ones beat it (V20)', async () => {
+  const { stateDir, repository, skew, sh, runTask, restore } = await host()
+  skew.ms = 365 * DAY_MS
+  await runTask()
+  skew.ms = 0
+  sh('printf later >data/page')
+  await runTask()
+  expect(await readAlerts(stateDir)).toEqual(['backup-in-future'])
+  rmSync(repository.paths.catalog)
+  const snapshots = await new Repository(stateDir, 'wiki').list(signal)
+  const listed = joinCopies([{ host: 'a', isOffsite: false, snapshots: snapshots.toReversed() }])
+  expect(listed.map(({ sequence }) => sequence)).toEqual([2, 1])
+  await restore(listed[0])
+  expect(sh('cat out/files/page')).toBe('later')
+})
+
+test.for(['upload of DATA_DIR', 'check of backup.repository'])(
+  'the %s notices an emptied bucket, and the next upload fills it again (S58)',
+  async task => {
+    const { stateDir, bucket, sh, runTask, restore } = await host(true)
+    for (const name of ['snapshot of DATA_DIR', task, 'upload of DATA_DIR'])
+      expect(await runTask(name)).toBeUndefined()
+    expect(await readAlerts(stateDir)).toEqual([])
+    sh('rm -r bucket/snapshots/* bucket/index/* bucket/data/*/*')
+    await runTask(task)
+    expect(await readAlerts(stateDir)).toEqual(['backup-missing'])
+    expect(await runTask('upload of DATA_DIR')).toBeUndefined()
+    const [uploaded] = await listSnapshots(bucket, 'wiki', signal)
+    await restore({ id: uploaded?.id ?? '', offsite: bucket })
+    expect(sh('cat out/files/page')).toBe('first')
+  },
+)
+
+test('a lock in the bucket is removed once its owner has died (V26)', async () => {
+  const { cwd, bucket, runTask } = await host(true)
+  const check = 'check of backup.repository'
+  await runTask(check) // the first run only sets the schedule
+  const env = { ...process.env, RESTIC_REPOSITORY: bucket.repository, RESTIC_PASSWORD: bucket.password }
+  const owner = spawn('restic', ['--no-cache', 'backup', '--stdin'], { env })
+  onTestFinished(() => void owner.kill('SIGKILL'))
+  await until(() => namesIn(`${cwd}/bucket/locks`).some(name => name.length === 64))
+  const { text } = (await runTask(check)) ?? {}
+  expect(text).toContain('Muster removes a lock once it is 30 minutes old')
+  expect(text).not.toContain('unlock')
+  owner.kill('SIGKILL')
+  await once(owner, 'exit')
+  expect(await runTask(check)).toBeUndefined()
+  expect(namesIn(`${cwd}/bucket/locks`)).toEqual([])
+})
+
+test("idle connections of strangers can't keep a host from pulling a snapshot (S61)", async () => {
+  const [source, target] = [await host(), await host()]
+  await source.runTask()
+  const { id = '' } = source.repository.catalog.snapshots[0] ?? {}
+  await target.repository.create(signal)
+  const known = readListeningPorts()
+  const flooded = deferred<void>()
+  const read = (piece: Parameters<typeof readPiece>[1]) =>
+    flooded.promise.then(() => readPiece(source.repository, piece))
+  const pulled = pullSnapshot(target.repository, id, 'a'.repeat(32), read, signal)
+  const findPort = () => readListeningPorts().find(port => !known.includes(port)) ?? 0
+  const port = await eventually(findPort, Boolean, 1)
+  let displaced = 0
+  for (let count = 0; count < 400; count++) {
+    const stranger = connect(port, '127.0.0.1').on('error', () => undefined)
+    onTestFinished(() => void stranger.destroy())
+    await once(stranger.on('close', () => displaced++).resume(), 'connect')
+  }
+  await until(() => displaced >= 100)
+  flooded.resolve()
+  await pulled
+  expect(await listSnapshots(target.repository.location, 'wiki', signal)).toMatchObject([
+    { original: id },
+  ])
+})
+
 test('an endless line of a hacked program does not end this process', async () => {
   await expect(run(['sh', '-c', 'head -c 600M /dev/zero >&2; exit 1'])).rejects.toThrow('sh has failed')
 })
+
+/** Lists the IPv4 ports on which something listens in this worker's network namespace. */
+function readListeningPorts(): number[] {
+  const rows = readFileSync('/proc/self/net/tcp', 'utf8').matchAll(/:(\w{4}) 0{8}:0000 0A/g)
+  return [...rows].map(([, port = '']) => Number.parseInt(port, 16))
+}

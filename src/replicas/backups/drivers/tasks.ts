@@ -1,36 +1,22 @@
 /** The work that the backups of one application need on this host. */
-import { createHash } from 'node:crypto'
-import { mkdirSync } from 'node:fs'
-import { DockerClient } from '../../../base/docker/index.ts'
-import { type Clock, type Log, messageOf, ProgramError, sleep } from '../../../base/tools/index.ts'
+import { type Clock, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
-import { findVolume } from '../../../host/supervisor/index.ts'
-import { containersOf, serviceOfReplica, sourceOf } from '../../applications/index.ts'
+import { isDumped } from '../../../host/volumes/index.ts'
+import type { Engine } from '../../../host/volumes/schema.ts'
+import { type DataPlace, findRunningServer, serverOn } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
-import { USUAL } from '../retention.ts'
-import {
-  DAY_MS,
-  FAILURES_MIN,
-  intervalOf,
-  isBackedUp,
-  isDump,
-  isLate,
-  latestOf,
-  methodOf,
-  serverOn,
-} from '../rules.ts'
-import type { BackupSettings, Location, Method, Run } from '../schema.ts'
+import { DAY_MS, FAILURES_MIN, intervalOf, isBackedUp, isLate, latestOf } from '../rules.ts'
+import type { BackupSettings, Location, Run } from '../schema.ts'
+import { Offsite } from './offsite.ts'
 import { pullSnapshot, tokenFor } from './pull.ts'
 import type { Repository } from './repository.ts'
-import { IN_BACKGROUND, RESTIC, runOn } from './restic.ts'
+import { IN_BACKGROUND, RESTIC } from './restic.ts'
 import { scanVolume, takeSnapshot } from './snapshot.ts'
 
 export interface TaskDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly stateDir: string
-  readonly dockerSocket: string
+  readonly place: DataPlace
   readonly peers: Pick<Peers, 'ask'>
   readonly ip: string
   /** Returns the alive member at an address. */
@@ -64,7 +50,6 @@ export interface RunContext {
 /** restic has found a fault in a repository. */
 export class DamagedError extends Error {}
 
-const SKEW_MS_MAX = 300_000
 const PIECE_MS_MAX = 60_000
 /** Each daily check reads one of so many parts of the data. */
 const CHECK_PARTS = 7
@@ -86,12 +71,12 @@ export class Tasks {
     const volumes = (this.#release.volumes ?? []).filter(({ name }) => isBackedUp(name, settings))
     const own = volumes
       .filter(({ ip }) => ip === this.#deps.ip)
-      .sort((a, b) => Number(this.#methodOf(a) === 'files') - Number(this.#methodOf(b) === 'files'))
+      .sort((a, b) => Number(this.#engineOf(a) === 'files') - Number(this.#engineOf(b) === 'files'))
     const copy = (kind: CopyKind, volume: Volume, run: Task['run']): Task => ({
       kind,
       name: `${kind} of ${volume.name}${kind === 'pull' ? ` from ${volume.host}` : ''}`,
       volume,
-      intervalMs: intervalOf(this.#methodOf(volume), settings),
+      intervalMs: intervalOf(this.#engineOf(volume), settings),
       untilMs: () => this.#latest(volume)?.untilMs,
       run,
     })
@@ -121,7 +106,7 @@ export class Tasks {
             {
               ...daily,
               name: 'check of backup.repository',
-              run: (context: RunContext) => this.#thinOffsite(offsite, context),
+              run: (context: RunContext) => this.#checkOffsite(offsite, context),
             },
           ]
         : []),
@@ -133,33 +118,27 @@ export class Tasks {
     settings: BackupSettings,
     { last, signal, expect, withRoom }: RunContext,
   ) {
-    const { clock, dockerSocket: socket, ip } = this.#deps
-    const [engine, method, latest] = [
-      new DockerClient(socket),
-      this.#methodOf(volume),
-      this.#latest(volume),
-    ]
-    const { folder, exists, isEmpty } = await findVolume(engine, this.#sourceOf(volume))
-    if (folder === undefined)
-      throw new Error(
-        exists
-          ? 'Muster cannot read a volume of another driver. Name it in backup.exclude'
-          : 'the volume is missing',
-      )
-    if (isEmpty && volume.name.startsWith('/') && latest?.bytes)
-      throw new Error('it has lost all files. If they are on a disk of their own, mount it')
+    const { clock, place, ip } = this.#deps
+    const { volumes } = place
+    const method = this.#engineOf(volume)
+    const latest = this.#latest(volume)
+    // An empty or foreign directory must never become the latest snapshot.
+    const { directory } = await volumes.open(volume.name)
+    if (directory === undefined)
+      throw new Error('Muster cannot read a volume of another driver. Add it to backup.exclude')
     // Two snapshots never have the same second.
     if (Math.abs(clock.wallMs() - (latest?.untilMs ?? 0)) < 1_000) await sleep(clock, 1_000, signal)
     const nowMs = Math.floor(clock.wallMs())
     const atMs = nowMs - (nowMs % 1_000) // restic takes whole seconds
-    const { digest, bytes } = await scanVolume(folder, nowMs, signal)
+    const { digest, bytes } = await scanVolume(directory, nowMs, signal)
     // A write through a mapping of memory can leave the times of its file as they are.
-    if (latest && digest === last?.digest && Math.abs(nowMs - latest.atMs) < DAY_MS) {
+    if (latest && digest === last?.digest && latest.atMs <= nowMs && nowMs < latest.atMs + DAY_MS) {
       latest.untilMs = atMs
       return digest
     }
     expect(bytes)
-    const container = { socket, id: method === 'files' ? '' : await this.#serverOf(volume, engine) }
+    const container = await findRunningServer(place, volume.name)
+    if (method !== 'files' && container === undefined) throw new Error('its database is not running')
     // An application that locks a table each minute must get its backup, too.
     const keepsFailing = (last?.failures ?? 0) >= FAILURES_MIN
     const yields =
@@ -170,18 +149,19 @@ export class Tasks {
       volume: name,
       ip,
       generation,
+      sequence: await volumes.takeSequenceNumber(name, latest?.sequence),
       method,
       bytes,
       atMs,
       untilMs: atMs,
       storedMs: nowMs,
     }
-    const take = (how: Method) =>
+    const take = (how: Engine) =>
       withRoom(limited =>
         takeSnapshot(
           this.#repository,
           { ...snapshot, method: how },
-          { folder, container, yields },
+          { volumes, directory, container, yields },
           limited,
         ),
       )
@@ -190,7 +170,7 @@ export class Tasks {
     } catch (failure) {
       // A server that allows no dump still gets a snapshot each day, beside its alert.
       const isLasting = keepsFailing && nowMs > (latest?.untilMs ?? 0) + DAY_MS
-      if (isDump(method) && isLasting && failure instanceof ProgramError) await take('paused')
+      if (isDumped(method) && isLasting && failure instanceof ProgramError) await take('paused')
       throw failure
     }
     return digest
@@ -210,18 +190,12 @@ export class Tasks {
     const { snapshots } = await peers.ask(node, 'GET /internal/backups', { application }, { signal })
     const [theirs, storedMs] = [latestOf(snapshots, volume), Math.floor(clock.wallMs())]
     if (theirs === undefined) return
-    const { id, atMs, untilMs } = theirs
-    // With a false time, a snapshot would take the place of a good one in a restore.
-    if (
-      (own && own.original !== id && atMs <= own.untilMs) ||
-      Math.max(atMs, untilMs) > storedMs + SKEW_MS_MAX
-    )
-      throw new Error(`the time of its snapshot cannot be right. Check the clock of ${volume.host}`)
+    const { id, untilMs } = theirs
     if (own?.original === id) return void (own.untilMs = untilMs)
     const request = { application, token: tokenFor(password) }
     expect(theirs.bytes)
     await withRoom(limited =>
-      this.#repository.add({ ...theirs, original: id, storedMs }, () =>
+      this.#repository.add({ ...theirs, original: id, storedMs, isPinned: undefined }, () =>
         pullSnapshot(
           this.#repository,
           id,
@@ -239,15 +213,13 @@ export class Tasks {
     )
   }
 
-  async #upload(volume: Volume, offsite: Location, { last, signal, expect }: RunContext) {
+  async #upload(volume: Volume, location: Location, { signal, expect }: RunContext) {
     const latest = this.#latest(volume)
     if (latest === undefined) return undefined
-    const digest = latest.id + createHash('sha256').update(offsite.repository).digest('hex')
-    if (digest === last?.digest) return digest
     expect(latest.bytes)
-    if (last?.failures) await this.#runOffsite(offsite, ['unlock'], signal)
-    await this.#runOffsite(offsite, ['copy', latest.id], signal)
-    return digest
+    const offsite = new Offsite(this.#repository, location, this.#deps)
+    await offsite.upload(latest, signal)
+    return latest.id
   }
 
   async #check({ last, signal, expect }: RunContext): Promise<string | undefined> {
@@ -275,58 +247,17 @@ export class Tasks {
     return String(part)
   }
 
-  async #thinOffsite(offsite: Location, { last, signal, expect }: RunContext): Promise<undefined> {
+  async #checkOffsite(location: Location, { last, signal, expect }: RunContext): Promise<undefined> {
     if (last === undefined) return
-    const { application, catalog } = this.#repository
-    const policy = Object.entries(USUAL).map(([period, count]) => `--keep-${period}=${count}`)
-    expect(catalog.bytes)
-    await this.#runOffsite(offsite, ['unlock'], signal)
-    // A place where the hosts can only add is the safest one.
-    await this.#runOffsite(
-      offsite,
-      ['forget', '--prune', '--group-by=host', `--tag=application=${application}`, ...policy],
-      signal,
-    ).catch(failure =>
-      this.#deps.log.warn(
-        { application, reason: messageOf(failure) },
-        'cannot delete old snapshots in backup.repository',
-      ),
-    )
-    await this.#runOffsite(offsite, ['check'], signal)
-  }
-
-  async #runOffsite(offsite: Location, args: readonly string[], signal: AbortSignal): Promise<void> {
-    const { location, paths } = this.#repository
-    mkdirSync(paths.work, { recursive: true })
-    const env = {
-      RESTIC_FROM_REPOSITORY: location.repository,
-      RESTIC_FROM_PASSWORD: location.password,
-      TMPDIR: paths.work,
-    }
-    await runOn(offsite, [...IN_BACKGROUND, ...RESTIC, ...args], { env, signal })
-  }
-
-  /** Returns the id of the container with the volume's database server. */
-  async #serverOf(volume: Volume, engine: DockerClient): Promise<string> {
-    const { application } = this.#repository
-    for (const [replica, [container]] of await containersOf({ ...this.#deps, application, engine })) {
-      const service =
-        this.#release.settings.services[fullNameOf(application, serviceOfReplica(replica))]
-      if (container?.State.Running && serverOn(this.#sourceOf(volume), [service ?? {}]))
-        return container.Id
-    }
-    throw new Error('its database does not run')
+    expect(this.#repository.catalog.bytes)
+    await new Offsite(this.#repository, location, this.#deps).thinAndCheck(signal)
   }
 
   #latest(volume: Volume) {
     return latestOf(this.#repository.catalog.snapshots, volume)
   }
 
-  #methodOf(volume: Volume): Method {
-    return methodOf(this.#sourceOf(volume), Object.values(this.#release.settings.services))
-  }
-
-  #sourceOf({ name }: Volume): string {
-    return sourceOf(this.#deps.stateDir, this.#repository.application, name)
+  #engineOf({ name }: Volume): Engine {
+    return serverOn(name, this.#release)?.engine ?? 'files'
   }
 }

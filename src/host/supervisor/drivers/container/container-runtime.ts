@@ -1,7 +1,6 @@
-import { rmSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { constants } from 'node:os'
 import { dirname } from 'node:path'
-import * as z from 'zod'
 import {
   type Deps,
   identify,
@@ -17,10 +16,19 @@ import {
   checkFailureOf,
   type DockerClient,
   EngineError,
+  inspect,
   type InspectedContainer,
+  isMissing,
   pullImage,
   runHealthCheck,
 } from '../../../../base/docker/index.ts'
+import {
+  credentialsOf,
+  parseMount,
+  readImageId,
+  type VolumeGuard,
+  type VolumeUser,
+} from '../../../volumes/index.ts'
 import { LaunchError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type {
@@ -39,10 +47,9 @@ import { outdatedSpecOf, type ProcessRecord, RecordFile, recordOf } from '../pro
 import { ContainerLog } from './container-log.ts'
 import { healthTestOf } from './create-options.ts'
 import { cgroupOf, watchCgroup } from './cgroup.ts'
-import { dataInLayer, dataInVolumes, inspect, ipOf, isMissing, recordIn } from './containers.ts'
-import { tryImage } from './image-trial.ts'
+import { ipOf, recordIn } from './containers.ts'
 import { namedPathsOf, ReplicaContainers } from './replica-containers.ts'
-import type { VolumeGuard } from './volume-guard.ts'
+import { dataInVolumes, searchLayer } from './written-files.ts'
 
 /**
  * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,
@@ -63,6 +70,12 @@ const HEALTH_PAUSE_MS = 1_000
 /** The engine's default for `healthcheck.timeout`. */
 const HEALTH_MS_MAX = 30_000
 
+interface ContainerHost {
+  readonly engine: DockerClient
+  readonly guard: VolumeGuard
+  readonly volumeUserOf: (spec: ServiceSpec) => VolumeUser
+}
+
 /**
  * Runs one service as a container. The next agent finds the container by its record, or else by its
  * labels. The engine never restarts it by itself.
@@ -70,7 +83,8 @@ const HEALTH_MS_MAX = 30_000
 export class ContainerRuntime implements Runtime {
   readonly #spec: ServiceSpec
   readonly #containers: ReplicaContainers
-  readonly #volumes: VolumeGuard
+  readonly #guard: VolumeGuard
+  readonly #volumeUserOf: (spec: ServiceSpec) => VolumeUser
   readonly #paths: ServicePaths
   readonly #engine: DockerClient
   readonly #deps: Deps
@@ -85,8 +99,6 @@ export class ContainerRuntime implements Runtime {
   #former: InspectedContainer | undefined
   /** True from a start of the former container until it is ready. An old pid file or a deleted network can keep it from that. */
   #hasRestartFailed = false
-  /** The id of the image that has failed its trial. */
-  #failedImage: string | undefined
   /** Resolves when the containers of earlier runs have been removed. */
   #cleaning: Promise<void> = Promise.resolve()
   #health: { readonly problem: string | undefined; readonly untilMs: number } | undefined
@@ -95,12 +107,13 @@ export class ContainerRuntime implements Runtime {
     key: string,
     spec: ServiceSpec,
     paths: ServicePaths,
-    { engine, volumes }: { engine: DockerClient; volumes: VolumeGuard },
+    { engine, guard, volumeUserOf }: ContainerHost,
     deps: RuntimeDeps,
     events: RuntimeEvents,
   ) {
     this.#containers = new ReplicaContainers(engine, dirname(paths.record), key, deps)
-    this.#volumes = volumes
+    this.#guard = guard
+    this.#volumeUserOf = volumeUserOf
     this.#spec = spec
     this.#paths = paths
     this.#engine = engine
@@ -147,20 +160,16 @@ export class ContainerRuntime implements Runtime {
     this.#tail.finish()
     const record = recordOf(given, NO_PROCESS)
     try {
-      const tagged = await this.#imageIdOf(given).catch(
-        failure => this.#former?.Image ?? Promise.reject(failure),
-      )
-      const id = this.#former?.Image ?? this.#unlessFailed(given, tagged)
-      // The name of an image can have moved on to a newer one.
+      const tagged = await readImageId(this.#engine, given.image ?? '')
+      const id = await this.#chooseImage(given, this.#former?.Image ?? tagged)
+      if (this.#former?.Image !== id) this.#former = undefined
+      // The tag can have moved on to a newer image.
       const spec = id === tagged ? given : { ...given, image: id }
-      return await this.#volumes.start(
-        given,
-        { name: given.image ?? '', id },
-        {
-          trial: folders => this.#tryImage(spec, id, folders, signal),
-          start: () => this.#engine.starts.run(() => this.#start(spec, record, signal)),
-        },
+      const instance = await this.#guard.start(this.#volumeUserOf(given), () =>
+        this.#engine.starts.run(() => this.#start(spec, record, signal)),
       )
+      void this.#noteRunning(given, instance.containerId)
+      return instance
     } catch (cause) {
       throw new LaunchError(messageOf(cause), { cause })
     }
@@ -189,7 +198,7 @@ export class ContainerRuntime implements Runtime {
     if ((await dataInVolumes(container, named)).length > 0) return true
     return (
       recordIn(container)?.specHash === hashOf(next) &&
-      (await dataInLayer(this.#engine, container, named)).length > 0 &&
+      (await searchLayer(this.#engine, container, named)).data.length > 0 &&
       (!hasNewConfig || (await this.#pull(next, true, this.#released.signal)) === container.Image)
     )
   }
@@ -221,7 +230,8 @@ export class ContainerRuntime implements Runtime {
     if (this.#record === undefined) return
     this.#recordFile.save({ ...this.#record, ready: wasReady, mustRestart })
     if (wasReady) this.#hasRestartFailed = false
-    if (wasReady && this.#spec.isDatabase) void this.#noteReady(this.#record)
+    if (wasReady && this.#record.specHash === hashOf(this.#spec))
+      void this.#noteRunning(this.#spec, this.#record.containerId)
   }
 
   async release({ remove, startsAgain }: ReleaseOptions): Promise<void> {
@@ -241,47 +251,28 @@ export class ContainerRuntime implements Runtime {
       hasNewConfig && spec.pull_policy === 'always',
       signal,
     )
-    return this.#unlessFailed(spec, await this.#imageIdOf(spec))
+    return await this.#chooseImage(spec, await readImageId(this.#engine, spec.image ?? ''))
   }
 
-  async #imageIdOf({ image = '' }: ServiceSpec): Promise<string> {
-    const path = `/images/${encodeURIComponent(image)}/json`
-    return (await this.#engine.ask('GET', path, z.object({ Id: z.string() }))).Id
+  async #chooseImage(spec: ServiceSpec, id: string | undefined): Promise<string> {
+    const { image: name = '', isDatabase } = spec
+    if (id === undefined) throw new Error(`Docker doesn't have the image ${name}`)
+    return isDatabase ? await this.#guard.chooseImage(this.#volumeUserOf(spec), { name, id }) : id
   }
 
-  /** No deploy takes the change back if only a tag such as `latest` has moved. */
-  #unlessFailed(spec: ServiceSpec, image: string): string {
-    return image === this.#failedImage ? (this.#volumes.formerImageOf(spec) ?? image) : image
-  }
-
-  async #tryImage(
-    spec: ServiceSpec,
-    image: string,
-    folders: string[],
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { test = '', timeout = HEALTH_MS_MAX } = spec.healthcheck ?? {}
-    this.#deps.log.info({ image: spec.image }, 'trying a new image of a database, without clients')
-    this.#output.begin()
-    this.#failedImage = image
-    await tryImage(spec, folders, {
-      engine: this.#engine,
-      clock: this.#deps.clock,
-      signal,
-      follow: id => this.#output.follow(id, signal),
-      checkHealth: id => this.#runTest(id, healthTestOf(test), timeout).catch(messageOf),
-    }).finally(() => this.#tail.finish())
-    this.#failedImage = undefined
-  }
-
-  async #noteReady(record: ProcessRecord): Promise<void> {
-    const spec = this.#spec
+  /** Never rejects, because a full disk must not stop a database. */
+  async #noteRunning(spec: ServiceSpec, containerId = ''): Promise<void> {
+    if (spec.application === undefined || !spec.mounts?.length) return
     try {
-      const { Image: id } = await inspect(this.#engine, record.containerId ?? '')
-      if (this.#record === record && record.specHash === hashOf(spec))
-        await this.#volumes.noteReady(spec, { name: spec.image ?? '', id })
+      const { Image: id } = await inspect(this.#engine, containerId)
+      const image = spec.isDatabase ? { name: spec.image ?? '', id } : undefined
+      await this.#guard.noteRunning(
+        this.#volumeUserOf(spec),
+        image,
+        credentialsOf(spec, readSecrets(spec)),
+      )
     } catch (failure) {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot note which image runs on a volume')
+      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot record which image runs on a volume')
     }
   }
 
@@ -417,6 +408,14 @@ export class ContainerRuntime implements Runtime {
       throw failure
     }
   }
+}
+
+/** Returns the values in the `secrets` of an application's container, by their paths in it. */
+function readSecrets({ volumes = [], applicationFolder }: ServiceSpec): Record<string, string> {
+  const mounts = volumes
+    .map(parseMount)
+    .filter(({ volume }) => volume.startsWith(`${applicationFolder}/secrets/`))
+  return Object.fromEntries(mounts.map(({ volume, target }) => [target, readFileSync(volume, 'utf8')]))
 }
 
 /** Adds the id, the main process and the address of a container to its record. */

@@ -1,6 +1,6 @@
 import { isWildcard } from '../../../../base/tools/index.ts'
+import { withExec } from '../../../volumes/index.ts'
 import { oomScoreOf, type ServiceSpec, variablesOf } from '../../spec.ts'
-import { withExec } from '../../volumes.ts'
 import { wordsOf } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>

@@ -1,26 +1,28 @@
 import { createHash } from 'node:crypto'
 import { posix } from 'node:path'
-import { Created, type DockerClient, type InspectedContainer } from '../../../../base/docker/index.ts'
+import {
+  Created,
+  type DockerClient,
+  type InspectedContainer,
+  listContainers,
+} from '../../../../base/docker/index.ts'
 import { type Deps, messageOf } from '../../../../base/tools/index.ts'
+import { type NamedPaths, parseMount } from '../../../volumes/index.ts'
 import { hashOf, PRE_DEPLOY_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../../spec.ts'
-import { plainPath } from '../../volumes.ts'
-import type { NamedPaths } from '../../written-files.ts'
 import type { ProcessRecord } from '../process/record.ts'
 import { cgroupParentOf } from './cgroup-parent.ts'
 import {
   anonymousVolumesOf,
-  dataInLayer,
-  dataInVolumes,
   hasRun,
   isAside,
   keyOf,
   LABELS,
-  listContainers,
   recordIn,
   removeContainer,
 } from './containers.ts'
 import { aliasesOf, createOptions } from './create-options.ts'
 import { makeNetwork } from './networks.ts'
+import { dataInVolumes, searchLayer } from './written-files.ts'
 
 /**
  * Makes and removes the containers of one replica, so that it keeps what Docker and Compose would keep. A container
@@ -136,12 +138,18 @@ export class ReplicaContainers {
     const volumes = (await dataInVolumes(container, named)).map(({ volume }) => volume)
     if (volumes.some(volume => !next?.Mounts.some(({ Name }) => Name === volume))) return
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
-    if (isReplaced || (await dataInLayer(this.#engine, container, named)).length === 0)
-      await removeContainer(this.#engine, container, volumes)
+    if (!isReplaced) {
+      const { data, scratch } = await searchLayer(this.#engine, container, named)
+      // A deploy also keeps the caches and logs for a week. A mere restart doesn't, or its containers would pile up.
+      const isRestart = next !== undefined && recordIn(container)?.specHash === hashOf(spec)
+      const awaitsDeploy = spec.application !== undefined && !spec.isRun && !isRestart
+      if (data.length > 0 || (awaitsDeploy && scratch.length > 0)) return
+    }
+    await removeContainer(this.#engine, container, volumes)
   }
 
   async #copyData(spec: ServiceSpec, from: InspectedContainer, to: string): Promise<void> {
-    const written = await dataInLayer(this.#engine, from, namedPathsOf(spec))
+    const { data: written } = await searchLayer(this.#engine, from, namedPathsOf(spec))
     for (const path of written.flatMap(each => (each.kind === 'file' ? each.files : each.path))) {
       const body = await this.#engine.stream('GET', `/containers/${from.Id}/archive`, {
         query: { path },
@@ -155,7 +163,7 @@ export class ReplicaContainers {
 }
 
 /** Makes a container with all its networks. @returns its id */
-export async function createContainer(
+async function createContainer(
   engine: DockerClient,
   spec: ServiceSpec,
   name: string,
@@ -176,7 +184,7 @@ export function namedPathsOf({ ephemeral = [] }: ServiceSpec): NamedPaths {
 
 /** Returns the newest volume with data for each path at which the settings mount nothing. */
 async function inheritedFrom(containers: readonly InspectedContainer[], spec: ServiceSpec) {
-  const taken = (spec.volumes ?? []).map(volume => plainPath(volume.split(':')[1] ?? ''))
+  const taken = (spec.volumes ?? []).map(volume => parseMount(volume).target)
   const all = (
     await Promise.all(containers.map(each => dataInVolumes(each, namedPathsOf(spec))))
   ).flat()

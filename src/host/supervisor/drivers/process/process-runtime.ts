@@ -66,6 +66,8 @@ export class ProcessRuntime implements Runtime {
   readonly #paths: ServicePaths
   readonly #deps: Deps
   readonly #events: RuntimeEvents
+  /** Throws if the service must not start on its volumes. */
+  readonly #openVolumes: (spec: ServiceSpec) => Promise<void>
   readonly #recordFile: RecordFile
   readonly #tail: LogTail
   readonly #stdoutTail: LogTail | undefined
@@ -83,7 +85,14 @@ export class ProcessRuntime implements Runtime {
   #mayHaveLeftovers = false
   #isReleased = false
 
-  constructor(spec: ServiceSpec, paths: ServicePaths, deps: RuntimeDeps, events: RuntimeEvents) {
+  constructor(
+    spec: ServiceSpec,
+    paths: ServicePaths,
+    deps: RuntimeDeps,
+    events: RuntimeEvents,
+    openVolumes: (spec: ServiceSpec) => Promise<void>,
+  ) {
+    this.#openVolumes = openVolumes
     this.#spec = spec
     this.#paths = paths
     this.#deps = deps
@@ -120,6 +129,7 @@ export class ProcessRuntime implements Runtime {
   async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
     this.#tail.finish() // an instance that ended while no agent ran may have left half a line
     this.#killLeftovers()
+    if (spec.mounts?.length) await this.#openVolumes(spec)
     if (spec.before !== undefined)
       await runBefore(spec, this.#paths, this.#deps.clock, signal).finally(() => this.#tail.finish())
     const start = () => launch(spec, this.#paths, this.#deps.clock)

@@ -1,0 +1,38 @@
+#!/bin/sh
+# unshare --mount --pid --net --ipc --fork --kill-child sh confine.sh USER CAPABILITIES [ro|rw SOURCE TARGET]… -- COMMAND…
+#
+# Runs a command in a root directory that contains only the system's programs, read-only, and the given directories.
+# The kernel follows no symlink in those directories. The command has no network, and sees no other process.
+set -eu
+uid=$(id -u -- "$1") gid=$(id -g -- "$1") capabilities=$2
+shift 2
+# With a stricter umask, USER could not enter the directories of the new root.
+umask 022
+
+# /sys exists on every host and never contains a volume, so the new root can cover it.
+mount -n -t tmpfs -o mode=755,size=1m tmpfs /sys
+cd /sys
+mkdir dev
+: >dev/null
+mount -n --bind /dev/null dev/null
+links=
+for name in usr bin sbin lib lib64; do
+  if [ -L /$name ]; then
+    links="$links /$name"
+  elif [ -d /$name ]; then
+    mkdir $name
+    mount -n --bind -o ro,nosuid,nodev /$name $name
+  fi
+done
+# shellcheck disable=SC2086 # several paths
+[ -z "$links" ] || cp -P $links .
+
+while [ "$1" != -- ]; do
+  mkdir -p ".$3"
+  mount -n --bind -o "$1,nosuid,nodev,noexec,nosymfollow" -- "$2" ".$3"
+  shift 3
+done
+
+# No exec: this shell stays the first process of the namespace, so that everything in it dies with the caller.
+chroot . setpriv --reuid "$uid" --regid "$gid" --clear-groups --no-new-privs \
+  --bounding-set "$capabilities" --inh-caps "$capabilities" --ambient-caps "$capabilities" "$@" || exit

@@ -1,0 +1,35 @@
+import { EngineError } from '../errors.ts'
+import { Created, InspectedContainer } from '../responses.ts'
+import type { DockerClient } from './client.ts'
+
+/** Lists the containers that match any of the filters, the last started first. @throws EngineError, EngineUnreachableError */
+export async function listContainers(
+  docker: DockerClient,
+  ...filters: readonly Record<string, readonly string[]>[]
+): Promise<InspectedContainer[]> {
+  const lists = filters.map(filter =>
+    docker.ask('GET', '/containers/json', Created.array(), {
+      query: { all: 1, filters: JSON.stringify(filter) },
+    }),
+  )
+  const ids = (await Promise.all(lists)).flat()
+  const all = await Promise.all(ids.map(({ Id }) => inspect(docker, Id).catch(ignoreMissing)))
+  return all.filter(found => found !== undefined).sort((a, b) => startedAtMs(b) - startedAtMs(a))
+}
+
+export function inspect(docker: DockerClient, id: string): Promise<InspectedContainer> {
+  return docker.ask('GET', `/containers/${id}/json`, InspectedContainer)
+}
+
+/** Returns 0 for a container that was never started. */
+export function startedAtMs({ State }: InspectedContainer): number {
+  return Math.max(0, Date.parse(State.StartedAt) || 0)
+}
+
+export function isMissing(failure: unknown): boolean {
+  return failure instanceof EngineError && failure.status === 404
+}
+
+export function ignoreMissing(failure: unknown): undefined {
+  if (!isMissing(failure)) throw failure
+}

@@ -1,0 +1,167 @@
+/** The actions of `muster volumes`. */
+import { type ApplicationSpec, findHost, labelOf } from '../../application/index.ts'
+import { formatBytes, hintFor, printable, shell, UsageError } from '../../base/tools/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
+import { deleteVolume, REPOSITORY_NAME } from '../../deploy/host/index.ts'
+import { checkExportPath, checkImportPath, StoredData } from '../../deploy/index.ts'
+import { plainPath } from '../../host/volumes/index.ts'
+import { dataPlaceOf, usesOf } from '../../replicas/applications/index.ts'
+import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
+import { shortIdOf } from '../../replicas/backups/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { toSnapshotId } from '../options/snapshot-id.ts'
+import { agrees } from '../output/agrees.ts'
+import { sizeText } from '../output/data-text.ts'
+import { interruptSignal, printMessage, report } from '../output/output.ts'
+import { Terminal } from '../output/terminal.ts'
+import { deploy } from './deploy.ts'
+
+export interface VolumesOptions extends ApiOptions {
+  readonly snapshot?: string
+  readonly host?: string
+  readonly yes?: boolean
+}
+
+/** Runs `export`, `import` or `delete` from the application's directory. @throws UsageError before anything changes */
+export async function runVolumeAction(
+  application: ApplicationSpec,
+  options: VolumesOptions,
+  [action, ...args]: readonly string[],
+): Promise<void> {
+  if (action === 'import') return await runImport(application, options, args)
+  const { snapshot } = options
+  if (action === 'export' && args.length !== 2)
+    throw new UsageError('name a volume and a new directory, as in: muster volumes export db ../dump')
+  if (action === 'delete' && args.length !== (snapshot === undefined ? 1 : 0))
+    throw new UsageError('name either a volume or --snapshot, as in: muster volumes delete pgdata')
+  const [typed = '', directory = ''] = args
+  if (action === 'export') checkExportPath(directory)
+  const snapshotId = snapshot === undefined ? undefined : toSnapshotId(snapshot)
+  const { owner = application.name, volume } = splitName(typed)
+  const destinations = destinationsOf(application, options)
+  const host =
+    options.host === undefined && destinations.length > 1 ? undefined : labelOf(destinations[0] ?? '')
+  using terminal = new Terminal(application, options)
+  using data = await StoredData.connect(owner, destinations, terminal, interruptSignal())
+  if (action === 'export') {
+    const exported = await data.export(volume, directory, { snapshot: snapshotId, host })
+    terminal.say(`exported ${exported}`)
+    return report(options, directory, { exported: volume, directory })
+  }
+  if (snapshotId !== undefined) {
+    const found = await data.findSnapshot(snapshotId)
+    const name = `the snapshot ${shortIdOf(found)}`
+    if (found.copies.every(({ isOffsite }) => isOffsite) && !found.isPinned)
+      throw new UsageError(
+        `${name} is only in backup.repository. To delete it there, use restic forget`,
+      )
+    await confirmDeletion(`${name} of ${found.volume}, size ${formatBytes(found.bytes)}`, options)
+    await data.deleteSnapshot(found)
+    return report(options, `${name} is deleted from the hosts`, { deleted: found.id })
+  }
+  if (host === undefined && volume === REPOSITORY_NAME)
+    throw new UsageError('each host has its own backups. Choose one with --host')
+  const holder = host ?? (await data.findHostOf(volume, false))
+  await deleteAfterQuestion(`${volume} of ${owner} on ${holder}`, volume, options, request =>
+    data.deleteVolume(holder, request),
+  )
+}
+
+/** Deletes a volume of this host, which need not be in any `muster.yaml`. @param typed `APPLICATION/VOLUME` */
+export async function deleteOnThisHost(typed: string, options: VolumesOptions): Promise<void> {
+  const { owner: application, volume } = splitName(typed)
+  if (application === undefined)
+    throw new UsageError(
+      printable(shell`name the application too, as in: muster volumes delete ${`shop/${volume}`}`),
+    )
+  if (process.getuid?.() !== 0) throw new UsageError('only root can delete a volume')
+  const { stateDir, dockerSocket, ip, node } = await apiRequest(
+    socketOf(options),
+    'GET /internal/application',
+    { application },
+  )
+  const place = dataPlaceOf(stateDir, application, dockerSocket)
+  const context = {
+    ip,
+    signal: interruptSignal(),
+    onLine: (line: string) => printMessage(printable(line)),
+  }
+  await deleteAfterQuestion(`${volume} of ${application} on ${node}`, volume, options, request =>
+    deleteVolume(place, request, context),
+  )
+}
+
+async function runImport(
+  application: ApplicationSpec,
+  options: VolumesOptions,
+  args: readonly string[],
+): Promise<void> {
+  if (args.length === 0 || args.length % 2 === 1)
+    throw new UsageError('name a volume and a path, as in: muster volumes import uploads ./files')
+  if ((options.snapshot ?? options.host) !== undefined)
+    throw new UsageError(
+      'an import takes neither --snapshot nor --host. To restore a snapshot: muster restore --snapshot ID',
+    )
+  const uses = usesOf(application.services)
+  const archives = new Map<string, string>()
+  for (let index = 0; index < args.length; index += 2) {
+    const [typed = '', path = ''] = args.slice(index)
+    const volume = plainPath(typed)
+    const count = uses.filter(({ name }) => name === volume).length
+    if (count === 0)
+      throw new UsageError(
+        printable(
+          `no service in muster.yaml has the volume ${volume}${hintFor(
+            volume,
+            uses.map(({ name }) => name),
+          )}`,
+        ),
+      )
+    if (archives.has(volume)) throw new UsageError(`the volume ${volume} is named twice`)
+    checkImportPath(path)
+    archives.set(volume, path)
+  }
+  const restore = {
+    volumes: [...archives.keys()],
+    snapshots: [],
+    archives: Object.fromEntries(archives),
+  }
+  await deploy(
+    { ...options, restart: application.services.map(({ name }) => name), restore },
+    application,
+  )
+}
+
+async function deleteAfterQuestion(
+  description: string,
+  name: string,
+  options: VolumesOptions,
+  ask: (request: { name: string; isDryRun: boolean }) => Promise<{ bytes?: number | undefined }>,
+): Promise<void> {
+  const { bytes } = await ask({ name, isDryRun: true })
+  const contents = name === REPOSITORY_NAME ? ', with all of its backups, even the pinned ones' : ''
+  await confirmDeletion(`${description}${contents}, size ${sizeText(bytes)}`, options)
+  await ask({ name, isDryRun: false })
+  report(options, `${printable(name)} is deleted`, { deleted: name })
+}
+
+async function confirmDeletion(description: string, { yes }: VolumesOptions): Promise<void> {
+  printMessage(printable(description))
+  if (!yes && !(await agrees('Delete it for good?')))
+    throw new UsageError('nothing was deleted. To delete it without a question, add --yes')
+}
+
+/** Splits `shop/data`. A bind mount begins with a slash, and the repository's name has one of its own. */
+function splitName(typed: string): { owner?: string; volume: string } {
+  const [, owner = '', volume = ''] = /^([^/]+)\/(.+)$/.exec(typed) ?? []
+  const isQualified = APPLICATION_NAME.test(owner) && typed !== REPOSITORY_NAME
+  return isQualified ? { owner, volume: plainPath(volume) } : { volume: plainPath(typed) }
+}
+
+function destinationsOf({ hosts }: ApplicationSpec, { host }: VolumesOptions): string[] {
+  const all = hosts.map(({ destination }) => destination)
+  if (host === undefined) return all
+  const chosen = findHost(all, host)
+  if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
+  return [chosen]
+}

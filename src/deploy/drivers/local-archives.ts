@@ -1,0 +1,152 @@
+/** Reads an import from the operator's machine, and writes an export there. Both stream. They use the system's `tar`, be it GNU's or BSD's. */
+import { createReadStream, existsSync, readdirSync, statSync } from 'node:fs'
+import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rename, rm } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { pipeline } from 'node:stream'
+import { createGunzip } from 'node:zlib'
+import { printable, run, streamInput, streamOutput, UsageError } from '../../base/tools/index.ts'
+import type { Archive } from '../../host/volumes/index.ts'
+import { splitDump } from '../plan/split-dump.ts'
+
+const DUMP = /\.sql(\.gz)?$/i
+const TAR = /\.(tar|tar\.gz|tgz)$/i
+/** Without this, tar on macOS adds a file `._NAME` for each file with extended attributes. */
+const TAR_ENV = { ...process.env, COPYFILE_DISABLE: '1' }
+
+/** @throws UsageError unless `path` is a directory, a tar archive or a SQL dump */
+export function checkImportPath(path: string): void {
+  const stats = statSync(path, { throwIfNoEntry: false })
+  if (stats === undefined) throw new UsageError(`there is no ${printable(path)}`)
+  if (stats.isDirectory() ? readdirSync(path).length === 0 : stats.size === 0)
+    throw new UsageError(`${printable(path)} is empty, so importing it would only erase the volume`)
+  if (!stats.isDirectory() && !DUMP.test(path) && !TAR.test(path))
+    throw new UsageError(
+      `${printable(path)} is not a directory, and its name ends in none of .tar, .tar.gz, .tgz, .sql and .sql.gz. To import a single file, put it into a directory`,
+    )
+}
+
+/**
+ * @param takesDumps true if the volume's server can load SQL. A directory with only `.sql` files is then one dump, in the order of their names
+ * @returns `bytes`: an estimate of its size, unless it is compressed
+ */
+export async function openLocalArchive(
+  path: string,
+  takesDumps: boolean,
+  signal: AbortSignal,
+): Promise<Archive & { readonly bytes: number | undefined }> {
+  const isDirectory = statSync(path).isDirectory()
+  const names = isDirectory
+    ? readdirSync(path)
+        .filter(name => name !== '.DS_Store')
+        .sort()
+    : []
+  if (isDirectory && !(takesDumps && names.every(name => DUMP.test(name)))) {
+    const tar = ['tar', '-c', '-f', '-', '-C', path, '.']
+    const chunks = streamOutput(
+      io => run(tar, { ...io, env: TAR_ENV, failure: `cannot read ${path}:` }),
+      signal,
+    )
+    return { format: 'tar', chunks, bytes: (await survey(path)).bytes }
+  }
+  const format = isDirectory || DUMP.test(path) ? 'sql' : 'tar'
+  if (format === 'sql' && !takesDumps)
+    throw new Error(`${path} is a SQL dump, but no PostgreSQL, MySQL or MariaDB runs on that volume`)
+  const files = isDirectory ? names.map(name => join(path, name)) : [path]
+  const isCompressed = (file: string) => /gz$/i.test(file)
+  async function* read(): AsyncGenerator<Buffer> {
+    for (const file of files)
+      yield* isCompressed(file)
+        ? pipeline(createReadStream(file), createGunzip(), () => {})
+        : createReadStream(file)
+  }
+  const bytes = files.some(isCompressed)
+    ? undefined
+    : files.reduce((sum, file) => sum + statSync(file).size, 0)
+  return { format, chunks: read(), bytes }
+}
+
+/** @throws UsageError if `directory` exists, unless it is empty */
+export function checkExportPath(directory: string): void {
+  if (
+    existsSync(directory) &&
+    (!statSync(directory).isDirectory() || readdirSync(directory).length > 0)
+  )
+    throw new UsageError(`${printable(directory)} exists already. Name a new or empty directory`)
+}
+
+/**
+ * Writes an archive, which may come from a compromised host, into a directory that only this user can enter. The
+ * directory gets its name only when it is complete.
+ */
+export async function saveArchive(
+  { format, chunks }: Archive,
+  directory: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const target = resolve(directory)
+  await mkdir(dirname(target), { recursive: true, mode: 0o700 })
+  const partial = await mkdtemp(`${target}.partial-`)
+  try {
+    const files = join(partial, 'files')
+    await mkdir(files)
+    await (format === 'sql' ? saveDumps(chunks, files) : saveFiles(chunks, files, signal))
+    await run(['chmod', '700', files])
+    await rename(files, target)
+  } finally {
+    await run(['chmod', '-R', 'u+rwX', partial]).catch(() => undefined)
+    await rm(partial, { recursive: true, force: true })
+  }
+}
+
+async function saveFiles(
+  chunks: Archive['chunks'],
+  directory: string,
+  signal: AbortSignal,
+): Promise<void> {
+  // `cat` reads what follows the archive's end, so that a late failure of the host can't go unnoticed.
+  const extract = [
+    'sh',
+    '-c',
+    'tar -x -f - -C "$0" --no-same-owner --no-same-permissions && cat >/dev/null',
+    directory,
+  ]
+  await streamInput(
+    chunks,
+    io => run(extract, { ...io, env: TAR_ENV, failure: 'cannot write the files:' }),
+    signal,
+  )
+  if ((await survey(directory)).hasDevice)
+    throw new Error('the host sent a device node, so it may be compromised')
+}
+
+async function saveDumps(chunks: Archive['chunks'], directory: string): Promise<void> {
+  let file: { name: string; handle: FileHandle } | undefined
+  try {
+    for await (const { name, text } of splitDump(chunks)) {
+      if (file?.name !== name) {
+        await file?.handle.close()
+        file = { name, handle: await open(join(directory, name), 'wx', 0o600) }
+      }
+      await file.handle.writeFile(text)
+    }
+  } finally {
+    await file?.handle.close()
+  }
+}
+
+/** Walks a directory without following symlinks. It skips what it can't read. */
+async function survey(directory: string): Promise<{ bytes: number; hasDevice: boolean }> {
+  const total = { bytes: 0, hasDevice: false }
+  for await (const entry of await opendir(directory).catch(() => [])) {
+    const path = join(directory, entry.name)
+    const own = entry.isDirectory()
+      ? await survey(path)
+      : {
+          bytes: (await lstat(path)).size,
+          hasDevice: entry.isBlockDevice() || entry.isCharacterDevice(),
+        }
+    total.bytes += own.bytes
+    total.hasDevice ||= own.hasDevice
+  }
+  return total
+}

@@ -1,0 +1,192 @@
+/** Exports and deletes volumes and snapshots. It needs only SSH: no secrets, no build and no commit. */
+import { joinNames, messageOf, printable, UsageError } from '../../base/tools/index.ts'
+import { isDumped } from '../../host/volumes/index.ts'
+import { isWrittenVolume } from '../../replicas/applications/index.ts'
+import { joinCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
+import type { RequestFor } from '../protocol/operations.ts'
+import { fromPiece } from '../protocol/pieces.ts'
+import { saveArchive } from './local-archives.ts'
+import { Session } from './session.ts'
+import { Connection, ConnectionError } from './ssh.ts'
+import { fromAnyCopy, readFromHost, withProgress } from './transfers.ts'
+import { call, type Caller, type Output } from './work.ts'
+
+/** The data of one application on the hosts that SSH reaches. */
+export class StoredData implements Disposable {
+  readonly #session: Session
+  readonly #work: Caller
+  readonly #hosts: readonly string[]
+
+  private constructor(session: Session, work: Caller, hosts: readonly string[]) {
+    this.#session = session
+    this.#work = work
+    this.#hosts = hosts
+  }
+
+  /**
+   * @param application the name on the hosts. After a rename, it differs from the one in `muster.yaml`
+   * @throws if no host answers
+   */
+  static async connect(
+    application: string,
+    destinations: readonly string[],
+    output: Output,
+    signal: AbortSignal,
+  ) {
+    const session = new Session()
+    const connections = await session.connectAll(destinations)
+    for (const [host, result] of connections)
+      if (!(result instanceof Connection))
+        output.say(`warning: its volumes and snapshots are left out: ${messageOf(result)}`, host)
+    const hosts = [...connections].flatMap(([host, result]) =>
+      result instanceof Connection ? host : [],
+    )
+    const connectionTo = (host: string) => connections.get(host) as Connection
+    const data = new StoredData(session, { application, output, signal, connectionTo }, hosts)
+    if (hosts.length > 0) return data
+    data[Symbol.dispose]()
+    throw new ConnectionError('no host answers')
+  }
+
+  /**
+   * Writes a snapshot, or else a volume's present contents, into a new directory.
+   * @param options.snapshot the beginning of an ID
+   * @returns what was exported, as text
+   */
+  async export(
+    volume: string,
+    directory: string,
+    options: { snapshot: string | undefined; host: string | undefined },
+  ): Promise<string> {
+    const { snapshot: snapshotId } = options
+    if (snapshotId === undefined && !isWrittenVolume(volume)) {
+      const host = options.host ?? (await this.findHostOf(volume, true))
+      await this.#save(host, { volume, asDump: true, isStopped: false }, undefined, directory)
+      return `the volume ${volume} on ${host}`
+    }
+    const snapshot =
+      snapshotId === undefined ? await this.#findSetAside(volume) : await this.findSnapshot(snapshotId)
+    if (snapshot.volume !== volume)
+      throw new UsageError(
+        printable(`the snapshot ${shortIdOf(snapshot)} is of ${snapshot.volume}, not of ${volume}`),
+      )
+    const { method, bytes } = snapshot
+    await fromAnyCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
+      this.#save(
+        host,
+        { volume, snapshot: { id, method, isOffsite }, asDump: true, isStopped: false },
+        bytes,
+        directory,
+      ),
+    )
+    return `the snapshot ${shortIdOf(snapshot)} of ${volume}`
+  }
+
+  /** @param prefix the beginning of an ID. @throws UsageError unless exactly one snapshot has it */
+  async findSnapshot(prefix: string): Promise<ListedSnapshot> {
+    const matches = (await this.#listSnapshots()).filter(({ id }) => id.startsWith(prefix))
+    const [snapshot] = matches
+    if (snapshot !== undefined && matches.length === 1) return snapshot
+    throw new UsageError(
+      `${snapshot ? 'several snapshots have' : 'no snapshot has'} an ID that begins with ${prefix}. To list them: muster backup${this.#work.output.wording.fileOption} --list`,
+    )
+  }
+
+  /** Deletes a snapshot from all hosts. Its copy in `backup.repository` is unpinned, and expires like any other. */
+  async deleteSnapshot({ id }: ListedSnapshot): Promise<void> {
+    for (const host of this.#hosts) await call(this.#work, host, 'deleteSnapshot', { id })
+  }
+
+  deleteVolume(host: string, request: RequestFor<'deleteVolume'>) {
+    return call(this.#work, host, 'deleteVolume', request)
+  }
+
+  /**
+   * Returns the host that has a volume.
+   * @param takesNewest true chooses the newest generation if several hosts have one
+   * @throws UsageError if that isn't clear
+   */
+  async findHostOf(volume: string, takesNewest: boolean): Promise<string> {
+    const lists = await Promise.allSettled(
+      this.#hosts.map(host => call(this.#work, host, 'volumes', {})),
+    )
+    const all = lists
+      .flatMap(list => (list.status === 'fulfilled' ? list.value.volumes : []))
+      .filter(({ name }) => name === volume)
+    const newest = Math.max(...all.map(({ generation = 0 }) => generation))
+    const hosts = [
+      ...new Set(
+        all.flatMap(({ host, generation = 0 }) => (generation === newest || !takesNewest ? host : [])),
+      ),
+    ]
+    const [host = ''] = hosts
+    if (hosts.length === 1 && this.#hosts.includes(host)) return host
+    const problem =
+      hosts.length === 0
+        ? `${this.#work.application} has no volume ${volume}`
+        : `${volume} is on ${joinNames(hosts)}. ${hosts.length > 1 ? 'Choose one with --host' : 'That host does not answer, or is not in "hosts". A snapshot may still be reachable'}`
+    throw new UsageError(printable(problem))
+  }
+
+  [Symbol.dispose](): void {
+    this.#session[Symbol.dispose]()
+  }
+
+  /** If a database server can't start on its files, the operator gets those files instead. */
+  async #save(
+    host: string,
+    request: RequestFor<'beginRead'>,
+    estimate: number | undefined,
+    directory: string,
+  ): Promise<void> {
+    const { output, signal } = this.#work
+    output.progress(`reading ${request.volume}`, host)
+    const { format, bytes = estimate, pieces } = await readFromHost(this.#work, host, request)
+    async function* chunks() {
+      const show = (progress: string) => output.progress(`${progress} of ${request.volume}`, host)
+      for await (const { payload } of withProgress(pieces, format === 'tar' ? bytes : undefined, show))
+        if (payload) yield await fromPiece(payload)
+    }
+    try {
+      await saveArchive({ format, chunks: chunks() }, directory, signal)
+    } catch (failure) {
+      const hasFiles = format === 'sql' && !isDumped(request.snapshot?.method)
+      if (!hasFiles || signal.aborted || failure instanceof ConnectionError) throw failure
+      output.say(
+        `warning: exporting the database's files instead of a dump, because ${messageOf(failure)}`,
+        host,
+      )
+      await this.#save(host, { ...request, asDump: false }, estimate, directory)
+    }
+  }
+
+  async #findSetAside(volume: string): Promise<ListedSnapshot> {
+    const all = (await this.#listSnapshots()).filter(
+      each => each.volume === volume && each.reason === 'set-aside',
+    )
+    const [latest] = all
+    if (latest !== undefined && all.every(({ ip }) => ip === latest.ip)) return latest
+    const problem = latest
+      ? `several hosts have set files of ${volume} aside. Choose one with --host`
+      : `no files of ${volume} were set aside`
+    throw new UsageError(printable(problem))
+  }
+
+  async #listSnapshots(): Promise<ListedSnapshot[]> {
+    const { output } = this.#work
+    const lists = await Promise.all(
+      this.#hosts.map(async host => {
+        const list = await call(this.#work, host, 'snapshots', {}).catch(failure => {
+          output.say(`warning: its snapshots are left out: ${messageOf(failure)}`, host)
+          return undefined
+        })
+        if (list?.problem) output.say(`warning: cannot read backup.repository: ${list.problem}`, host)
+        return { host, ...list }
+      }),
+    )
+    return joinCopies([
+      ...lists.map(({ host, snapshots = [] }) => ({ host, isOffsite: false, snapshots })),
+      ...lists.map(({ host, offsite = [] }) => ({ host, isOffsite: true, snapshots: offsite })),
+    ])
+  }
+}

@@ -1,0 +1,197 @@
+/** Reads a volume or a snapshot as an archive, for an export, or for another host. It changes no volume. */
+import { assert, parseDuration } from '../../../base/tools/index.ts'
+import { securityOptionsOf, wordsOf } from '../../../host/supervisor/index.ts'
+import {
+  type AppDirectory,
+  type Archive,
+  copyFiles,
+  dumpFiles,
+  dumpFrom,
+  envOf,
+  fromArchive,
+  isDumped,
+  measure,
+  packFiles,
+  packLiveFiles,
+  type PrivateServer,
+  type Source,
+  whilePaused,
+  withExec,
+} from '../../../host/volumes/index.ts'
+import type { Engine } from '../../../host/volumes/schema.ts'
+import {
+  type DataPlace,
+  findRunningServer,
+  readCompleteReleases,
+  readReleaseIfAny,
+  readSaved,
+  serverOn,
+} from '../../../replicas/applications/index.ts'
+import { pathsOf, type ReleasedService } from '../../../replicas/applications/schema.ts'
+import { readDump, type Repository, restoreFiles } from '../../../replicas/backups/index.ts'
+import type { RequestFor, SnapshotCopy } from '../../protocol/operations.ts'
+import { Disk } from './disk.ts'
+
+/** Whoever reads a snapshot must hold the repository's lock. */
+export interface Stores extends DataPlace {
+  readonly repository: Repository
+}
+
+/** @returns `bytes`: an estimate of its size. The work begins when its chunks are read */
+export async function openArchive(
+  stores: Stores,
+  request: RequestFor<'beginRead'>,
+  signal: AbortSignal,
+): Promise<Archive & { readonly bytes?: number }> {
+  const { volume, snapshot, asDump } = request
+  if (snapshot === undefined) return await openVolume(stores, request, signal)
+  if (isDumped(snapshot.method))
+    return { format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) }
+  const local = stores.volumes.snapshots.list().find(({ id }) => id === snapshot.id)
+  const server = asDump ? findFormerServer(stores, volume, local?.image) : undefined
+  if (local && !server)
+    return {
+      format: 'tar',
+      chunks: packFiles(stores.volumes.snapshots.filesOf(local, undefined), { signal }),
+    }
+  const chunks = fromTemporaryCopy(stores, volume, signal, {
+    fill: (files, watched) => copySnapshot(stores, snapshot, files, watched),
+    read: directory =>
+      server
+        ? dumpFiles(stores.volumes, server, { volume, directory, isLive: false }, signal)
+        : packFiles(directory, { signal }),
+  })
+  return { format: server ? 'sql' : 'tar', chunks }
+}
+
+/** Returns the source that stages a snapshot which this host can reach. */
+export function fromSnapshot(stores: Stores, snapshot: SnapshotCopy): Source {
+  return (staged, signal) =>
+    isDumped(snapshot.method)
+      ? fromArchive({ format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) })(
+          staged,
+          signal,
+        )
+      : copySnapshot(stores, snapshot, staged.files, signal)
+}
+
+export function privateServerOf(
+  application: string,
+  service: ReleasedService,
+  engine: Engine,
+): PrivateServer {
+  const {
+    image = '',
+    command,
+    entrypoint,
+    user,
+    volumes = [],
+    port,
+    ready,
+    no_new_privileges,
+  } = service
+  return {
+    image,
+    engine,
+    command: command === undefined ? undefined : withExec(wordsOf(command)),
+    entrypoint: entrypoint === undefined ? undefined : withExec(wordsOf(entrypoint)),
+    user: user === undefined ? undefined : String(user),
+    env: envOf(service),
+    volumes,
+    port: typeof port === 'number' ? port : undefined,
+    readyTimeoutMs: ready?.timeout === undefined ? undefined : parseDuration(String(ready.timeout)),
+    security: securityOptionsOf({ application, no_new_privileges }),
+  }
+}
+
+async function openVolume(
+  stores: Stores,
+  { volume, asDump, isStopped }: RequestFor<'beginRead'>,
+  signal: AbortSignal,
+) {
+  const { volumes } = stores
+  const { exists, record } = await volumes.inspect(volume)
+  if (!exists && record === undefined) throw new Error(`this host has no volume ${volume}`)
+  const { directory } = await volumes.open(volume)
+  const running = await findRunningServer(stores, volume)
+  const server = asDump
+    ? findFormerServer(stores, volume, record?.images.find(({ isServer }) => isServer)?.id)
+    : undefined
+  if (server !== undefined) {
+    if (running === undefined) await volumes.assertNoWriter(volume)
+    const chunks = running
+      ? dumpFrom(running, server.engine, signal)
+      : dumpFiles(volumes, server, { volume, directory, isLive: true }, signal)
+    return { format: 'sql', chunks } as const
+  }
+  if (directory === undefined)
+    throw new Error(`Muster cannot read ${volume}, because another volume driver has it`)
+  if (isStopped) await volumes.assertNoWriter(volume)
+  const bytes = await measure(directory)
+  const chunks = isStopped
+    ? packFiles(directory, { signal })
+    : fromTemporaryCopy(stores, volume, signal, {
+        fill: async (copy, watched) =>
+          running && whilePaused(running, () => copyFiles(directory, copy, watched)),
+        read: copy => (running ? packFiles(copy, { signal }) : packLiveFiles(directory, copy, signal)),
+      })
+  return { format: 'tar', chunks, ...(Number.isFinite(bytes) && { bytes }) } as const
+}
+
+async function* fromTemporaryCopy(
+  { stateDir, application, volumes }: Stores,
+  volume: string,
+  signal: AbortSignal,
+  steps: {
+    fill: (copy: AppDirectory, signal: AbortSignal) => Promise<unknown>
+    read: (copy: AppDirectory) => AsyncIterable<Buffer>
+  },
+): AsyncGenerator<Buffer> {
+  await using temporary = await volumes.snapshots.temporary(volumes.userOf(volume))
+  const disk = new Disk(pathsOf(stateDir, application).folder, 'a temporary copy')
+  await disk.watch(signal, watched => steps.fill(temporary.directory, watched))
+  yield* steps.read(temporary.directory)
+}
+
+async function copySnapshot(
+  stores: Stores,
+  snapshot: SnapshotCopy,
+  files: AppDirectory,
+  signal: AbortSignal,
+) {
+  const { snapshots } = stores.volumes
+  const local = snapshots.list().find(({ id }) => id === snapshot.id)
+  if (local) await copyFiles(snapshots.filesOf(local, files.user), files, signal)
+  else
+    await restoreFiles(stores, { id: snapshot.id, offsite: offsiteOf(stores, snapshot) }, files, signal)
+}
+
+function readSnapshotDump(stores: Stores, snapshot: SnapshotCopy, signal: AbortSignal) {
+  return readDump(offsiteOf(stores, snapshot) ?? stores.repository.location, snapshot.id, signal)
+}
+
+function offsiteOf({ repository }: Stores, { isOffsite, location }: SnapshotCopy) {
+  if (!isOffsite) return undefined
+  const offsite = location ?? repository.readSettings()?.offsite
+  assert(offsite !== undefined, 'a host lists only a bucket that it can reach')
+  return offsite
+}
+
+/**
+ * Returns the server that can dump a volume's files, even if the application is stopped or removed.
+ * @param image the image that wrote the files, if it is known
+ */
+function findFormerServer(
+  { stateDir, application }: DataPlace,
+  volume: string,
+  image: string | undefined,
+) {
+  const { databases = '' } = readSaved(stateDir, application)
+  const releases = [
+    readReleaseIfAny(stateDir, application, databases),
+    ...readCompleteReleases(stateDir, application),
+  ]
+  const found = releases.map(release => serverOn(volume, release)).find(Boolean)
+  if (found === undefined || !isDumped(found.engine)) return undefined
+  return privateServerOf(application, { ...found.service, ...(image && { image }) }, found.engine)
+}

@@ -1,0 +1,105 @@
+/** Deletes data that the operator has named. No route of an agent leads here, so the cluster key is not enough. */
+import { existsSync } from 'node:fs'
+import { listContainers } from '../../../base/docker/index.ts'
+import { diskUsageOf, printable, UsageError } from '../../../base/tools/index.ts'
+import { DATA_DIR, isBindMount, measure } from '../../../host/volumes/index.ts'
+import {
+  type DataPlace,
+  findStoredVolumes,
+  readRelease,
+  readRunning,
+  readSaved,
+  servicesOn,
+} from '../../../replicas/applications/index.ts'
+import type { StoredVolume } from '../../../replicas/applications/responses.ts'
+import { Repository } from '../../../replicas/backups/index.ts'
+import type { RequestFor } from '../../protocol/operations.ts'
+import { remove } from './disk.ts'
+import { setContainersAside } from './written-files.ts'
+
+interface Context {
+  /** This host's address in the cluster. */
+  readonly ip: string
+  readonly signal: AbortSignal
+  readonly onLine: (line: string) => void
+}
+
+/** The name under which this host's restic repository can be deleted. */
+export const REPOSITORY_NAME = 'backups/restic'
+const DOCKER_MS_MAX = 30_000
+
+/** @returns its size. @throws UsageError before anything is deleted; Docker's errors */
+export async function deleteVolume(
+  place: DataPlace,
+  { name, isDryRun }: RequestFor<'deleteVolume'>,
+  { ip, signal, onLine }: Context,
+): Promise<{ bytes?: number }> {
+  const { stateDir, application, volumes } = place
+  const sized = (bytes: number) => (Number.isFinite(bytes) ? { bytes } : {})
+  if (isBindMount(name))
+    throw new UsageError(`${name} is a bind mount, which Muster never deletes. Do that yourself`)
+  const repository = new Repository(stateDir, application)
+  if (name === REPOSITORY_NAME && existsSync(repository.paths.repository)) {
+    if (isDryRun) return sized(await diskUsageOf(repository.paths.repository, 'bytes'))
+    using _lock = await repository.takeLock(signal)
+    signal.throwIfAborted()
+    await remove(repository.paths.repository)
+    return {}
+  }
+  const all = await findStoredVolumes(place, ip, AbortSignal.timeout(DOCKER_MS_MAX))
+  const volume = all.find(each => each.name === name)
+  if (volume === undefined) throw new UsageError(`${application} has no volume ${printable(name)} here`)
+  assertUnused(volume, place)
+  // Docker keeps a volume for as long as a stopped container has it.
+  const holders =
+    name === DATA_DIR ? [] : await listContainers(volumes.docker, { volume: [volumes.sourceOf(name)] })
+  const running = holders.find(({ State }) => State.Running)
+  if (running !== undefined)
+    throw new UsageError(
+      `the container ${running.Name.slice(1)} still runs on that volume, so nothing was deleted`,
+    )
+  if (isDryRun) return volume.directory ? sized(await measure(volume.directory)) : {}
+  if (holders.length > 0)
+    await setContainersAside(
+      place,
+      [],
+      { named: {}, moved: [], onLine },
+      holders.map(({ Id }) => Id),
+    )
+  await volumes.delete(name)
+  return {}
+}
+
+/** Deletes this host's copy of a snapshot, if it has one, and unpins it. */
+export async function deleteSnapshot(
+  { stateDir, application, volumes }: DataPlace,
+  id: string,
+  signal: AbortSignal,
+) {
+  if (volumes.snapshots.list().some(snapshot => snapshot.id === id)) await volumes.snapshots.delete(id)
+  const repository = new Repository(stateDir, application)
+  if (!existsSync(repository.paths.folder)) return
+  using _lock = await repository.takeLock(signal)
+  signal.throwIfAborted()
+  await repository.list(signal)
+  repository.delete(id)
+}
+
+function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: DataPlace): void {
+  const { complete, offers } = readSaved(stateDir, application)
+  const running = readRunning(stateDir, application)
+  if (complete.length > 0 && running === undefined)
+    throw new UsageError('the running release cannot be read, so nothing was deleted. Deploy first')
+  if (volumes.readRecords().commit !== undefined)
+    throw new UsageError('a deploy or a restore is not complete, so nothing was deleted. Deploy first')
+  for (const release of [
+    running,
+    ...offers.map(offer => readRelease(stateDir, application, offer.release)),
+  ]) {
+    const [service] = servicesOn(volume, release)
+    if (service !== undefined)
+      throw new UsageError(
+        `${service} uses ${volume.name}${release === running ? '' : ' in a deploy that is not complete'}, so nothing was deleted. First deploy without that volume, or remove the application`,
+      )
+  }
+}

@@ -1,0 +1,269 @@
+/** Carries out the operations that give volumes new contents, for one `muster receive`. `host/volumes` does the work. */
+import { mkdirSync } from 'node:fs'
+import { PassThrough } from 'node:stream'
+import { pullImage } from '../../../base/docker/index.ts'
+import { type FileLock, groupBy } from '../../../base/tools/index.ts'
+import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import {
+  fromArchive,
+  fromItself,
+  fromWrittenFiles,
+  isServerMount,
+  ownerOfImport,
+  readImageId,
+  removePrivateServers,
+  Replacement,
+  type Source,
+  writable,
+} from '../../../host/volumes/index.ts'
+import type { MovedFiles, PendingCommit, VolumeImage } from '../../../host/volumes/schema.ts'
+import {
+  type DataPlace,
+  readRelease,
+  readSaved,
+  readVolumes,
+  serverOn,
+} from '../../../replicas/applications/index.ts'
+import type { Release } from '../../../replicas/applications/schema.ts'
+import { Repository } from '../../../replicas/backups/index.ts'
+import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
+import { fromPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
+import { fromSnapshot, openArchive, privateServerOf, type Stores } from './archives.ts'
+import { Disk } from './disk.ts'
+import { readWrittenFiles } from './written-files.ts'
+
+interface Work {
+  readonly signal: AbortSignal
+  readonly onLine: (line: string) => void
+}
+
+/** Sets the other written files aside, once some of them are in a volume for good. */
+type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
+
+/** A backup task gives the lock up within seconds. Another command doesn't. */
+const RECOVERY_WAIT_MS = 10_000
+
+export class Transfers {
+  readonly #stores: Stores
+  readonly #replacement: Replacement
+  readonly #onMoved: OnMoved
+  /** The written files in the staged contents, by volume. */
+  readonly #moved = new Map<string, MovedFiles>()
+  /** Maps each staged volume to a path on its disk. */
+  readonly #disks = new Map<string, string>()
+  #lock: FileLock | undefined
+  #reading: { pieces: AsyncGenerator<Piece>; stop: AbortController } | undefined
+  #writing: { stream: PassThrough; stop: AbortController; staged: Promise<void> } | undefined
+
+  constructor(place: DataPlace, onMoved: OnMoved) {
+    this.#stores = { ...place, repository: new Repository(place.stateDir, place.application) }
+    this.#replacement = new Replacement(place.volumes)
+    this.#onMoved = onMoved
+  }
+
+  /** The commit that is neither final nor undone, if there is one. */
+  get pending(): PendingCommit | undefined {
+    return this.#stores.volumes.readRecords().commit
+  }
+
+  /**
+   * Settles the commit that an interrupted command left.
+   * @param withdraw makes sure that no deploy can still record the commit, because it is about to be undone
+   */
+  async recover(withdraw: (stop: number) => Promise<void>, onLine: Work['onLine']): Promise<void> {
+    if (this.pending === undefined) return
+    this.#lock ??= await this.#stores.repository.takeLock(AbortSignal.timeout(RECOVERY_WAIT_MS))
+    if (this.#lock === undefined)
+      throw new Error('another command is replacing the contents of a volume')
+    const { pending } = this
+    if (pending && !this.#isRecorded(pending)) await withdraw(pending.stop)
+    await this.settle(onLine)
+  }
+
+  /** Deletes what an interrupted command has staged, unless another command is working. */
+  async sweep(onLine: Work['onLine']): Promise<void> {
+    if (this.pending !== undefined || !(await this.#replacement.isUnsettled())) return
+    this.#lock ??= await this.#stores.repository.lock()
+    await this.settle(onLine)
+  }
+
+  async pullImages({ release }: RequestFor<'pullImages'>, { signal }: Work): Promise<void> {
+    for (const { image } of Object.values(this.#read(release).settings.services))
+      if (image !== undefined) await pullImage(this.#stores.volumes.docker, image, false, signal)
+  }
+
+  async stage({ volume, source }: RequestFor<'stage'>, work: Work): Promise<void> {
+    await this.#takeLock(work)
+    await this.#stage(volume, await this.#sourceOf(volume, source), work.signal)
+    if (source.kind === 'written') this.#moved.set(volume, source)
+  }
+
+  async beginRead(request: RequestFor<'beginRead'>, work: Work): Promise<ResponseFor<'beginRead'>> {
+    await this.#endStreams()
+    // A long export of present files must not hold up the backups.
+    if (request.snapshot || request.asDump || request.isStopped) await this.#takeLock(work)
+    const stop = new AbortController()
+    const { format, bytes, chunks } = await openArchive(this.#stores, request, stop.signal)
+    this.#reading = { pieces: toPieces(chunks), stop }
+    return { format, bytes }
+  }
+
+  async read(): Promise<Piece> {
+    if (this.#reading === undefined) throw new Error('the connection was lost in the meantime')
+    return (await this.#reading.pieces.next()).value ?? LAST_PIECE
+  }
+
+  async beginWrite({ volume, format, importFor }: RequestFor<'beginWrite'>, work: Work): Promise<void> {
+    await this.#endStreams()
+    await this.#takeLock(work)
+    const owner = importFor && (await this.#findOwner(volume, this.#read(importFor)))
+    const stream = new PassThrough().on('error', () => undefined)
+    const stop = new AbortController()
+    const staged = this.#stage(volume, fromArchive({ format, chunks: stream }, owner), stop.signal)
+    staged.catch(() => undefined) // the next piece gets the error
+    this.#writing = { stream, stop, staged }
+  }
+
+  /** Resolves when the piece is consumed. After the last piece, it resolves when the archive is staged. */
+  async write({ payload }: Piece): Promise<void> {
+    if (this.#writing === undefined) throw new Error('the connection was lost in the meantime')
+    const { stream, staged } = this.#writing
+    const data = payload && (await fromPiece(payload))
+    const consumed = new Promise<void>(resolve =>
+      data ? stream.write(data, error => error || resolve()) : stream.end(),
+    )
+    await Promise.race([staged, consumed])
+  }
+
+  async verify({ volumes, release: id }: RequestFor<'verify'>, work: Work): Promise<void> {
+    await this.#takeLock(work)
+    const release = this.#read(id)
+    for (const own of groupBy(volumes, volume => serverOn(volume, release)?.name).values()) {
+      const [first = ''] = own
+      const found = serverOn(first, release)
+      if (found === undefined) continue
+      const server = privateServerOf(this.#stores.application, found.service, found.engine)
+      const verify = (signal: AbortSignal) => this.#replacement.verify(server, own, signal)
+      const disk = this.#disks.get(first)
+      await (disk ? new Disk(disk, 'the data').watch(work.signal, verify) : verify(work.signal))
+    }
+  }
+
+  async commit({ volumes, release: id, stop }: RequestFor<'commit'>, work: Work): Promise<void> {
+    const { complete, offers } = readSaved(this.#stores.stateDir, this.#stores.application)
+    if (complete[0]?.number !== stop || offers.length > 0)
+      throw new Error('another deploy has come in between')
+    // A new connection has staged nothing, and must not record the old contents as the new ones.
+    if (this.#lock === undefined) throw new Error('the connection was lost in the meantime')
+    const release = this.#read(id)
+    const changes = []
+    for (const { volume, ...replaced } of volumes)
+      changes.push({ volume, replaced, images: await this.#findImages(volume, release) })
+    work.signal.throwIfAborted()
+    await this.#replacement.commit(changes, {
+      stop,
+      release: id,
+      movedFiles: [...this.#moved.values()],
+    })
+  }
+
+  /** Makes a commit final if a deploy has recorded it, and undoes it otherwise. @returns the snapshots with the replaced contents */
+  async settle(onLine: Work['onLine']) {
+    await this.#endStreams()
+    if (this.#lock === undefined) return []
+    try {
+      const { pending } = this
+      const isFinal = pending !== undefined && this.#isRecorded(pending)
+      if (isFinal && pending.movedFiles.length > 0) await this.#onMoved(pending, onLine)
+      await removePrivateServers(this.#stores.volumes).catch(() => undefined) // this host may have no Docker
+      return await this.#replacement.settle(isFinal)
+    } finally {
+      this.#moved.clear()
+      this.#disks.clear()
+      this.#lock.release()
+      this.#lock = undefined
+    }
+  }
+
+  /** The agents may still be recording a commit when the connection ends, so the next command decides about that one. */
+  async close(): Promise<void> {
+    await this.#endStreams()
+    const { pending } = this.#lock ? this : {}
+    if (pending === undefined || this.#isRecorded(pending)) await this.settle(() => {})
+  }
+
+  async #sourceOf(volume: string, source: RequestFor<'stage'>['source']): Promise<Source> {
+    const stores = this.#stores
+    switch (source.kind) {
+      case 'snapshot':
+        return fromSnapshot(stores, source)
+      case 'copy':
+        return fromItself(stores.volumes)
+      case 'written':
+        return fromWrittenFiles(stores.volumes, await readWrittenFiles(stores, source))
+      case 'dump':
+        return async (staged, signal) =>
+          fromArchive(await openArchive(stores, { volume, asDump: true, isStopped: true }, signal))(
+            staged,
+            signal,
+          )
+    }
+  }
+
+  #stage(volume: string, source: Source, signal: AbortSignal): Promise<void> {
+    const watched: Source = staged => {
+      this.#disks.set(volume, staged.disk)
+      return new Disk(staged.disk, 'the data').watch(signal, limited => source(staged, limited))
+    }
+    return this.#replacement.stage(volume, watched, signal)
+  }
+
+  /** The lock of the backups also keeps two commands from replacing volumes at the same time. */
+  async #takeLock({ signal, onLine }: Work): Promise<void> {
+    const { repository } = this.#stores
+    mkdirSync(repository.paths.folder, { recursive: true, mode: 0o700 })
+    this.#lock ??= await repository.lock()
+    if (this.#lock === undefined) onLine('waiting for a backup or a restore that is running here')
+    this.#lock ??= await repository.takeLock(signal)
+    signal.throwIfAborted()
+  }
+
+  async #endStreams(): Promise<void> {
+    const reading = this.#reading
+    const writing = this.#writing
+    this.#reading = this.#writing = undefined
+    for (const each of [reading, writing]) each?.stop.abort(new Error('interrupted'))
+    writing?.stream.destroy()
+    await Promise.allSettled([reading?.pieces.return(undefined), writing?.staged])
+  }
+
+  async #findImages(volume: string, { databases, settings }: Release): Promise<VolumeImage[]> {
+    const images: VolumeImage[] = []
+    for (const service of databases) {
+      const { image: name = '', mounts } = settings.services[service] ?? {}
+      const own = writable(mounts).filter(mount => mount.volume === volume)
+      const id = own.length > 0 ? await readImageId(this.#stores.volumes.docker, name) : undefined
+      if (id !== undefined)
+        images.push({ service: shortNameOf(service), name, id, isServer: own.some(isServerMount) })
+    }
+    return images
+  }
+
+  async #findOwner(volume: string, release: Release): Promise<string | undefined> {
+    const { image, user } =
+      Object.values(release.settings.services).find(({ mounts }) =>
+        writable(mounts).some(mount => mount.volume === volume),
+      ) ?? {}
+    return (
+      image && (await ownerOfImport(this.#stores.volumes, volume, { image, user: user?.toString() }))
+    )
+  }
+
+  #isRecorded({ stop }: PendingCommit): boolean {
+    return readVolumes(this.#stores.stateDir, this.#stores.application).deploy > stop
+  }
+
+  #read(id: string): Release {
+    return readRelease(this.#stores.stateDir, this.#stores.application, id)
+  }
+}

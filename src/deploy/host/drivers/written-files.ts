@@ -1,0 +1,338 @@
+/**
+ * Handles the files that an application wrote outside its volumes, once their writer has stopped. They either go into a
+ * volume, because the operator asked for that, or become snapshots: pinned ones for data, and short-lived ones for the rest.
+ */
+import { existsSync, mkdirSync } from 'node:fs'
+import { posix } from 'node:path'
+import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
+import { groupBy, messageOf, printable, run, shell } from '../../../base/tools/index.ts'
+import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import {
+  anonymousVolumesOf,
+  ASIDE_PREFIX,
+  findContainerData,
+  isAside,
+  mountLayer,
+  removeContainer,
+  scratchPlacesOf,
+  withOwnPaths,
+} from '../../../host/supervisor/index.ts'
+import {
+  AppDirectory,
+  classifyPath,
+  DATA_DIR,
+  type FileEntry,
+  isWithin,
+  listFiles,
+  type NamedPaths,
+  packFiles,
+  unpackFiles,
+  type WrittenArchive,
+  type WrittenPath,
+} from '../../../host/volumes/index.ts'
+import type { MovedFiles } from '../../../host/volumes/schema.ts'
+import {
+  containersOf,
+  dataOfLayer,
+  type DataPlace,
+  isWrittenVolume,
+  lastLayerOf,
+  layerDirectoriesOf,
+  type NamedByService,
+  NO_PATHS,
+  PROCESSES,
+  releasedFilesOf,
+  serviceOfReplica,
+  withLayerPaths,
+  writtenVolumeOf,
+} from '../../../replicas/applications/index.ts'
+import { pathsOf, type Release, type ReleasedService } from '../../../replicas/applications/schema.ts'
+import { shortIdOf } from '../../../replicas/backups/index.ts'
+import { Disk } from './disk.ts'
+
+/** Says which written files need not be set aside. */
+export interface Leaving {
+  readonly named: NamedByService
+  readonly moved: readonly MovedFiles[]
+  readonly onLine: (line: string) => void
+}
+
+type Directories = Readonly<Record<string, AppDirectory>>
+
+const SQLITE_SUFFIXES = ['', '-wal', '-shm', '-journal']
+/** The directories of a snapshot that has the files of processes, by the prefix of their paths. */
+const LAYER_PARTS: Readonly<Record<string, string>> = { '': 'code', '~/': 'home', '/tmp/': 'tmp' }
+/** The limits of one snapshot of caches, logs and temporary files. Small files come first. */
+const SCRATCH = { bytesMax: 64 * 2 ** 20, candidatesMax: 200_000 }
+const BLOCK_BYTES = 4_096
+
+/** Returns the archives with which some written paths go into a volume. @throws if their layer or container is gone */
+export async function readWrittenFiles(
+  place: DataPlace,
+  { replica, paths }: MovedFiles,
+): Promise<WrittenArchive[]> {
+  if (replica !== PROCESSES) {
+    const [container] = (await containersOf(place)).get(replica) ?? []
+    // The agent removes only a container that has exited without data.
+    if (container === undefined) return []
+    if (container.State.Running) throw new Error(`${replica} is still running`)
+    return paths.map(path => ({
+      into: '.',
+      read: signal => readFromContainer(place, container, `${path}/.`, signal),
+    }))
+  }
+  const layer = lastLayerOf(place)
+  if (layer === undefined) throw new Error('the written files are no longer there')
+  mountLayer(layer)
+  const home = layerDirectoriesOf(layer)['~/']
+  // The whole overlay also has the files that the release brought to these paths.
+  const code = new AppDirectory(`${layer}/current/app`, home.user)
+  const exceptLinksTo = place.volumes.sourceOf(DATA_DIR) // what they lead to is in the volume already
+  return paths.map(path => {
+    const isInHome = path.startsWith('~/')
+    const own = SQLITE_SUFFIXES.map(suffix => (isInHome ? path.slice(2) : path) + suffix)
+    const read = (signal: AbortSignal) =>
+      packFiles(isInHome ? home : code, { paths: own, exceptLinksTo, signal })
+    return { into: isInHome ? '~' : '.', read }
+  })
+}
+
+/**
+ * Sets the written files of a layer aside, in which nothing runs any more. Never rejects.
+ * @returns false if the layer must stay
+ */
+export async function setLayerAside(
+  place: DataPlace,
+  layer: string,
+  release: Release | undefined,
+  leaving: Leaving,
+): Promise<boolean> {
+  if (existsSync(`${layer}/aside`)) return true
+  const directories = layerDirectoriesOf(layer)
+  const { user } = directories['']
+  const given = leaving.named[PROCESSES]
+  const found = await dataOfLayer(layer, release, given).catch(() => undefined)
+  const paths = found ? pathsToSave(found, PROCESSES, leaving) : Object.keys(directories)
+  const copy = (all: readonly string[]) => (files: AppDirectory, signal: AbortSignal) =>
+    copyPaths(directories, all, files, prefix => LAYER_PARTS[prefix] ?? '', signal)
+  try {
+    const isReleased = releasedFilesOf(layer)
+    const isScratch = scratchTest(withLayerPaths(release, given), paths)
+    const scratch = found
+      ? await findScratch(directories, entry => isScratch(entry.path) && !isReleased(entry))
+      : []
+    await saveData(place, { replica: PROCESSES, user, paths, copy: copy(paths) }, leaving)
+    await saveScratch(place, { replica: PROCESSES, user, paths: scratch, copy: copy(scratch) }, leaving)
+    // Another deploy may be about to use a layer that hasn't run yet.
+    if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
+      mkdirSync(`${layer}/aside`)
+    await run(['sync', layer])
+    return true
+  } catch (failure) {
+    leaving.onLine(`warning: written files stay in ${layer}: ${messageOf(failure)}`)
+    return false
+  }
+}
+
+/**
+ * Removes the containers that will not start again, and sets their written files aside.
+ * @param wanted the releases that run, or may run soon
+ * @param only the IDs of the containers that may go. Default: all
+ * @throws Docker's errors
+ */
+export async function setContainersAside(
+  place: DataPlace,
+  wanted: readonly Release[],
+  leaving: Leaving,
+  only?: readonly string[],
+): Promise<void> {
+  for (const [replica, containers] of await containersOf(place)) {
+    const name = fullNameOf(place.application, serviceOfReplica(replica))
+    const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
+    for (const [index, container] of containers.entries()) {
+      const isNeeded = index === 0 && services.some(service => isNeededBy(service, container))
+      if (only?.includes(container.Id) === false || container.State.Running || isNeeded) continue
+      await setContainerAside(
+        place,
+        replica,
+        container,
+        index === 0 ? leaving : { ...leaving, moved: [] },
+      ).catch(failure =>
+        leaving.onLine(
+          `warning: written files stay in the stopped container ${container.Id.slice(0, 12)}: ${messageOf(failure)}`,
+        ),
+      )
+    }
+  }
+}
+
+async function setContainerAside(
+  place: DataPlace,
+  replica: string,
+  container: InspectedContainer,
+  leaving: Leaving,
+): Promise<void> {
+  const { docker } = place.volumes
+  // A second try could fill the disk again.
+  if (isAside(container)) throw new Error('docker cp gets them, and docker rm --volumes deletes them')
+  const query = { name: ASIDE_PREFIX + container.Name.slice(1) }
+  await docker.tell('POST', `/containers/${container.Id}/rename`, { query })
+  const named = leaving.named[serviceOfReplica(replica)] ?? NO_PATHS
+  const found = await findContainerData(docker, container, named)
+  const left: WrittenPath[] = []
+  for (const each of found) {
+    const isPassedOn =
+      'volume' in each && (await listContainers(docker, { volume: [each.volume] })).length > 1
+    if (!isPassedOn) left.push(each)
+  }
+  const copyOut = async (all: readonly string[], files: AppDirectory, signal: AbortSignal) => {
+    for (const path of all)
+      await unpackFiles(readFromContainer(place, container, path, signal), files, {
+        into: `.${posix.dirname(path)}`,
+        signal,
+      })
+  }
+  const paths = pathsToSave(left, replica, leaving)
+  await saveData(
+    place,
+    { replica, user: undefined, paths, copy: (...to) => copyOut(paths, ...to) },
+    leaving,
+  )
+
+  const isScratch = scratchTest(
+    withOwnPaths(container, named),
+    pathsToSave(found, replica, { moved: [] }),
+  )
+  const { directories, files: others } = await scratchPlacesOf(docker, container, named)
+  const listed = await findScratch(
+    directories,
+    ({ path, bytes }) => bytes > 0 && isScratch(path),
+  ).catch(() => [])
+  const fetched = smallestOf(others.filter(({ path, bytes }) => bytes > 0 && isScratch(path)))
+  const copy = async (files: AppDirectory, signal: AbortSignal) => {
+    await copyPaths(directories, listed, files, prefix => `.${prefix}`, signal)
+    await copyOut(fetched, files, signal)
+  }
+  await saveScratch(place, { replica, user: undefined, paths: [...listed, ...fetched], copy }, leaving)
+  await removeContainer(docker, container)
+}
+
+interface Saved {
+  readonly replica: string
+  readonly user: string | undefined
+  readonly paths: readonly string[]
+  readonly copy: (files: AppDirectory, signal: AbortSignal) => Promise<void>
+}
+
+async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
+  const snapshot = await save(place, saved, 'set-aside')
+  if (snapshot === undefined) return
+  const { paths } = saved
+  const names = `${paths
+    .slice(0, 5)
+    .map(path => printable(path || '.'))
+    .join(', ')}${paths.length > 5 ? ', and more' : ''}`
+  const command = shell`muster volumes export ${snapshot.volume} DIRECTORY --snapshot ${shortIdOf(snapshot)}`
+  onLine(`set aside ${names}. To get these files: ${command}`)
+}
+
+/** These files are probably worthless, so a failure keeps neither the layer nor the container. */
+async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
+  await save(place, saved, 'scratch').catch(failure =>
+    onLine(
+      `warning: the caches, logs and temporary files of the old release are not kept: ${messageOf(failure)}`,
+    ),
+  )
+}
+
+async function save(
+  { stateDir, application, volumes }: DataPlace,
+  { replica, user, paths, copy }: Saved,
+  reason: 'set-aside' | 'scratch',
+) {
+  if (paths.length === 0) return undefined
+  const written = volumes.snapshots.list().filter(({ volume }) => isWrittenVolume(volume))
+  const sequence = Math.max(0, ...written.map(each => each.sequence)) + 1
+  const disk = new Disk(pathsOf(stateDir, application).folder, 'the copy')
+  const description = { volume: writtenVolumeOf(replica), generation: 0, sequence, reason }
+  return await volumes.snapshots.create(description, user, files =>
+    disk.watch(new AbortController().signal, signal => copy(files, signal)),
+  )
+}
+
+/** @param paths each begins with the key of one of `directories`. @param placeOf returns where the files of a directory go */
+async function copyPaths(
+  directories: Directories,
+  paths: readonly string[],
+  to: AppDirectory,
+  placeOf: (prefix: string) => string,
+  signal: AbortSignal,
+): Promise<void> {
+  const prefixes = Object.keys(directories).sort((a, b) => b.length - a.length)
+  const byPrefix = groupBy(paths, path => prefixes.find(prefix => path.startsWith(prefix)) ?? '')
+  for (const [prefix, directory] of Object.entries(directories)) {
+    const own = byPrefix.get(prefix)?.map(path => path.slice(prefix.length) || '.')
+    if (own)
+      await unpackFiles(packFiles(directory, { paths: own, signal }), to, {
+        into: placeOf(prefix),
+        signal,
+      })
+  }
+}
+
+/** Returns a test for the caches, logs and temporary files that are not below a path with data. */
+function scratchTest(named: NamedPaths, dataPaths: readonly string[]): (path: string) => boolean {
+  return path =>
+    classifyPath(path, named) === 'scratch' && !dataPaths.some(data => isWithin(data, path))
+}
+
+async function findScratch(
+  directories: Directories,
+  isWanted: (entry: FileEntry) => boolean,
+): Promise<string[]> {
+  const files: FileEntry[] = []
+  for await (const entry of listFiles(directories))
+    if (entry.type === 'f' && isWanted(entry) && files.push(entry) === SCRATCH.candidatesMax) break
+  return smallestOf(files)
+}
+
+function smallestOf(files: readonly { path: string; bytes: number }[]): string[] {
+  let total = 0
+  return files
+    .toSorted((a, b) => a.bytes - b.bytes)
+    .filter(({ bytes }) => (total += Math.max(bytes, BLOCK_BYTES)) <= SCRATCH.bytesMax)
+    .map(({ path }) => path)
+}
+
+/** Docker reads the files, confined to the container's own file system. */
+async function* readFromContainer(
+  { volumes }: DataPlace,
+  { Id }: InspectedContainer,
+  path: string,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
+  yield* await volumes.docker.stream('GET', `/containers/${Id}/archive`, {
+    query: { path },
+    signal,
+    timeoutMs: 0,
+  })
+}
+
+/** True if the last container of a replica can start again, or has a volume for its successor. */
+function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
+  const hasImage = [image, container.Image].includes(container.Config.Image)
+  return (
+    image !== undefined && !isAside(container) && (hasImage || anonymousVolumesOf(container).length > 0)
+  )
+}
+
+function pathsToSave(
+  found: readonly (WrittenPath & { files?: readonly string[] })[],
+  replica: string,
+  { moved }: Pick<Leaving, 'moved'>,
+): string[] {
+  const movedPaths = moved.flatMap(each => (each.replica === replica ? each.paths : []))
+  const left = found.filter(({ path }) => !movedPaths.some(each => isWithin(each, path)))
+  const paths = left.flatMap(({ path, kind, files = [path] }) => (kind === 'file' ? files : path))
+  return paths.filter(path => !paths.some(other => other !== path && isWithin(other, path)))
+}

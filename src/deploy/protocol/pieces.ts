@@ -1,0 +1,30 @@
+/** Cuts an archive into the pieces that `readArchive` and `writeArchive` carry. */
+import { promisify } from 'node:util'
+import { deflateRaw, inflateRaw } from 'node:zlib'
+import { PIECE_BYTES_MAX, type ResponseFor } from './operations.ts'
+
+export type Piece = ResponseFor<'readArchive'>
+
+export const LAST_PIECE: Piece = { size: 0 }
+
+/** Yields compressed pieces, but not `LAST_PIECE`. @param chunks each may have at most half of `PIECE_BYTES_MAX` */
+export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<Piece> {
+  let pending: Buffer[] = []
+  let size = 0
+  const take = async () => {
+    const piece = { payload: await promisify(deflateRaw)(Buffer.concat(pending), { level: 1 }), size }
+    pending = []
+    size = 0
+    return piece
+  }
+  for await (const chunk of chunks) {
+    pending.push(chunk)
+    if ((size += chunk.length) >= PIECE_BYTES_MAX / 2) yield await take()
+  }
+  if (size > 0) yield await take()
+}
+
+/** @throws if the piece is damaged, or larger than `PIECE_BYTES_MAX` */
+export function fromPiece(payload: Buffer): Promise<Buffer> {
+  return promisify(inflateRaw)(payload, { maxOutputLength: PIECE_BYTES_MAX })
+}

@@ -1,0 +1,234 @@
+/** Finds the files that a container wrote outside its named volumes. */
+import { posix } from 'node:path'
+import * as z from 'zod'
+import {
+  type DockerClient,
+  ignoreMissing,
+  type InspectedContainer,
+  startedAtMs,
+} from '../../../../base/docker/index.ts'
+import {
+  AppDirectory,
+  classifyPath,
+  directoriesAbove,
+  type FileEntry,
+  findSqliteFiles,
+  groupData,
+  isWithin,
+  listFiles,
+  type NamedPaths,
+  parseMount,
+  runsServerAt,
+  writable,
+  type WrittenGroup,
+  type WrittenPath,
+} from '../../../volumes/index.ts'
+import { anonymousVolumesOf, recordIn } from './containers.ts'
+
+const Changes = z.array(z.object({ Path: z.string(), Kind: z.int() })).nullable()
+const ADDED = 1
+const DELETED = 2
+/** A volume at one of these paths would hide the image's programs and settings. */
+const SYSTEM_DIRECTORY =
+  /^\/(etc|root|home|opt|srv|var(\/lib)?|(usr\/)?(local\/)?(s?bin|lib|etc|share)|usr)$/
+/** An image usually has code or migrations in these directories. */
+const CODE_DIRECTORY = /\/(app|src|dist|public|html|conf(ig|\.d)?|db|database|prisma)$/
+/** Each question to Docker about a file takes some milliseconds. */
+const QUESTIONS_MAX = 100
+/** At most this many caches and temporary files of a volume are searched for a SQLite header. */
+const SCRATCH_FILES_MAX = 100_000
+/** Docker fills a new volume from the image within this time. */
+const FILL_MS = 60_000
+
+/** Returns the data in a container's anonymous volumes and in its own file system. @throws Docker's errors */
+export async function findContainerData(
+  docker: DockerClient,
+  container: InspectedContainer,
+  named: NamedPaths,
+) {
+  const { data } = await searchLayer(docker, container, named)
+  return [...(await dataInVolumes(container, named)), ...data]
+}
+
+/** Returns the anonymous volumes that hold data. One that this agent can't read counts too, unless it is temporary. */
+export async function dataInVolumes(container: InspectedContainer, given: NamedPaths) {
+  const named = withOwnPaths(container, given)
+  const found: (WrittenPath & { volume: string })[] = []
+  for (const { Name: volume, Source, Destination: path } of anonymousVolumesOf(container)) {
+    const isInherited = container.HostConfig.Mounts?.some(mount => mount.Source === volume)
+    const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
+    // The next settings may keep only a part of the volume.
+    const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
+    const examples = await findExamples(
+      new AppDirectory(Source, undefined),
+      parts,
+      named,
+      isWritten,
+    ).catch(
+      () =>
+        new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
+    )
+    for (const part of parts) {
+      // Redis has its data in memory, and may write it only when it stops.
+      const willSave =
+        container.State.Running && named.kept.includes(path) && runsServerAt(container.Config, part)
+      const example = examples.get(part) ?? (willSave ? path : undefined)
+      if (example !== undefined) found.push({ path: part, example, kind: 'volume', volume })
+    }
+  }
+  return found
+}
+
+/**
+ * Sorts what `docker diff` lists.
+ * @returns `scratch`: the paths that are neither data nor `ephemeral`
+ * @throws Docker's errors
+ */
+export async function searchLayer(
+  docker: DockerClient,
+  container: InspectedContainer,
+  given: NamedPaths,
+) {
+  const { Id, Mounts, Config } = container
+  const named = withOwnPaths(container, given)
+  const changes = (await docker.ask('GET', `/containers/${Id}/changes`, Changes)) ?? []
+  const parents = new Set(changes.map(({ Path }) => posix.dirname(Path)))
+  const added = new Set(changes.flatMap(({ Path, Kind }) => (Kind === ADDED ? Path : [])))
+  const targets = Mounts.map(({ Destination }) => Destination)
+  const leaves = changes
+    .flatMap(({ Path, Kind }) => (Kind === DELETED || parents.has(Path) ? [] : Path))
+    .filter(path => !path.endsWith('/docker-init') && !targets.some(target => isWithin(target, path)))
+  const taken = new Set([Config.WorkingDir, ...targets.flatMap(directoriesAbove)])
+  const chooseDirectory = (directories: readonly string[]) =>
+    directories.find(
+      each =>
+        (added.has(each) || (each === directories.at(-1) && !CODE_DIRECTORY.test(each))) &&
+        !taken.has(each) &&
+        !SYSTEM_DIRECTORY.test(each),
+    )
+  const scratch = leaves.filter(path => classifyPath(path, named) === 'scratch')
+  const databases = await findDatabases(docker, container, scratch)
+  const groups = groupData(leaves, new Set(databases), named, chooseDirectory)
+  let questions = 0
+  const data: WrittenGroup[] = []
+  for (const group of groups)
+    for (const example of group.files)
+      if (++questions > QUESTIONS_MAX || (await readFileSize(docker, Id, example)) !== undefined) {
+        data.push({ ...group, example })
+        break
+      }
+  return { data, scratch }
+}
+
+/**
+ * Returns where a stopped container's caches, logs and temporary files can be read.
+ * @returns `directories` by the prefix of their paths, and the `files` that only Docker can read, with their sizes in bytes
+ */
+export async function scratchPlacesOf(
+  docker: DockerClient,
+  container: InspectedContainer,
+  named: NamedPaths,
+) {
+  const directories: Record<string, AppDirectory> = {}
+  for (const { Source, Destination } of anonymousVolumesOf(container))
+    directories[`${Destination}/`] = new AppDirectory(Source, undefined)
+  const layer = layerOf(container)
+  if (layer !== undefined) return { directories: { '/': layer, ...directories }, files: [] }
+  const { scratch } = await searchLayer(docker, container, named)
+  return { directories, files: await readFileSizes(docker, container.Id, scratch) }
+}
+
+/** Adds the `ephemeral` of the settings that started a container, and drops the paths at which it already has a volume. */
+export function withOwnPaths(
+  container: InspectedContainer,
+  { kept, ephemeral }: NamedPaths,
+): NamedPaths {
+  const all = [...ephemeral, ...(recordIn(container)?.ephemeral ?? [])]
+  const mounted = writable(container.HostConfig.Binds?.map(parseMount)).map(({ target }) => target)
+  return {
+    kept: kept.filter(path => !mounted.includes(path)),
+    ephemeral: all.map(path => posix.resolve('/', container.Config.WorkingDir ?? '', path)),
+  }
+}
+
+/** Maps each part of a volume that holds data to one of its files. @param parts the volume's own path comes last */
+async function findExamples(
+  directory: AppDirectory,
+  parts: readonly string[],
+  named: NamedPaths,
+  isWritten: (entry: FileEntry) => boolean,
+): Promise<Map<string, string>> {
+  const prefix = `${parts.at(-1)}/`
+  const examples = new Map<string, string>()
+  const add = (path: string) => examples.set(parts.find(part => isWithin(part, path)) ?? '', path)
+  const scratch: string[] = []
+  for await (const entry of listFiles({ [prefix]: directory })) {
+    if (entry.type !== 'f' || !isWritten(entry)) continue
+    const kind = classifyPath(entry.path, named)
+    if (kind === 'data' && add(entry.path).size === parts.length) return examples
+    if (kind === 'scratch' && scratch.length < SCRATCH_FILES_MAX)
+      scratch.push(entry.path.slice(prefix.length))
+  }
+  for (const path of await findSqliteFiles(directory, scratch)) add(prefix + path)
+  return examples
+}
+
+/** False for a file that Docker copied from the image when it created the volume. */
+function wasWritten({ modifiedMs, changedMs }: FileEntry, container: InspectedContainer): boolean {
+  const createdMs = Date.parse(container.Created)
+  return modifiedMs > createdMs || changedMs > Math.min(startedAtMs(container), createdMs + FILL_MS)
+}
+
+/** Returns those of some paths that have a SQLite header. */
+async function findDatabases(
+  docker: DockerClient,
+  container: InspectedContainer,
+  paths: readonly string[],
+) {
+  const layer = layerOf(container)
+  const found = layer && (await findSqliteFiles(layer, paths).catch(() => undefined))
+  if (found) return found
+  const databases: string[] = []
+  for (const { path, bytes } of await readFileSizes(docker, container.Id, paths)) {
+    if (bytes === 0 || bytes % 512 !== 0) continue
+    const archive = await docker.stream('GET', `/containers/${container.Id}/archive`, {
+      query: { path },
+    })
+    let start = ''
+    for await (const chunk of archive) if ((start += chunk.toString('latin1')).length > 8_192) break
+    if (/^(.{512})+SQLite format 3\0/s.test(start)) databases.push(path)
+  }
+  return databases
+}
+
+/** Returns the directory with the files that a container wrote. Only the storage driver overlay2 tells it. */
+function layerOf({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
+  const path = GraphDriver?.Data?.UpperDir
+  return path ? new AppDirectory(path, undefined) : undefined
+}
+
+/** Returns the regular files among the first `QUESTIONS_MAX` paths. Short paths come first, and compiled Python is skipped. */
+async function readFileSizes(docker: DockerClient, id: string, paths: readonly string[]) {
+  const likely = paths.filter(path => !path.endsWith('.pyc')).sort((a, b) => a.length - b.length)
+  const files: { path: string; bytes: number }[] = []
+  for (const path of likely.slice(0, QUESTIONS_MAX)) {
+    const bytes = await readFileSize(docker, id, path)
+    if (bytes !== undefined) files.push({ path, bytes })
+  }
+  return files
+}
+
+/** Returns undefined for a directory, a link or a socket. Docker sends Go's `FileMode`, whose high bits are the type. */
+async function readFileSize(
+  docker: DockerClient,
+  id: string,
+  path: string,
+): Promise<number | undefined> {
+  const response = await docker
+    .stream('HEAD', `/containers/${id}/archive`, { query: { path } })
+    .catch(ignoreMissing)
+  if (response === undefined) return undefined
+  const stat = Buffer.from(String(response.resume().headers['x-docker-container-path-stat']), 'base64')
+  const { mode, size } = z.object({ mode: z.int(), size: z.int() }).parse(JSON.parse(stat.toString()))
+  return mode < 2 ** 24 ? size : undefined
+}

@@ -1,0 +1,12 @@
+import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import { Volumes, type VolumeUser } from '../../volumes/index.ts'
+import type { ServiceSpec } from '../spec.ts'
+
+/** Describes a service for `VolumeGuard`. */
+export function volumeUserOf(spec: ServiceSpec, dockerSocket: string): VolumeUser {
+  const { name, replicaOf = name, mounts = [], application, applicationFolder, user = '' } = spec
+  if (application === undefined || applicationFolder === undefined)
+    return { service: replicaOf, mounts, volumes: undefined }
+  const volumes = new Volumes({ application, directory: applicationFolder, user, dockerSocket })
+  return { service: shortNameOf(replicaOf), mounts, volumes }
+}

@@ -1,0 +1,107 @@
+/** Reads a volume's files consistently while its services write to them. */
+import { PassThrough, Readable } from 'node:stream'
+import {
+  BASH,
+  deferred,
+  run,
+  scriptCommand,
+  streamInput,
+  streamOutput,
+} from '../../../base/tools/index.ts'
+import { type AppDirectory, FILE_CAPABILITIES, runConfined } from './app-directory.ts'
+import { listFiles, PACK } from './files.ts'
+import type { Container } from './private-server.ts'
+
+const SQLITE_PAGE_BYTES_MIN = 512
+/** Smaller holes cost too little to matter. */
+const HOLE_BYTES_MIN = 2 ** 20
+/** An application can create any number of databases, and their paths are held in memory. */
+const PATHS_BYTES_MAX = 64 * 2 ** 20
+/** The container resumes when the input ends, so it also resumes if this process is killed. */
+const PAUSE = `trap '' PIPE; docker --host "$0" pause "$1"; paused=$?; [ $paused != 0 ] || timeout 30 cat; status=$?
+  docker --host "$0" unpause "$1" >/dev/null && exit $((paused + status))`
+/** Files may change or vanish while they are read, but any other complaint is an error. `-C` switches to the copies after the other files. */
+const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
+  sort -z >/copies/replaced
+  tar -C /copies/sqlite -xf /copies/sparse.tar --numeric-owner --same-owner --same-permissions
+  cd /files
+  { find . -ignore_readdir_race ! -type b,c,s -print0 2>/copies/errors || [ $? = 1 ]; } | sort -z | comm -z -23 - /copies/replaced >/copies/others
+  (cd /copies/sqlite && find . -type f -print0) >/copies/special
+  ${PACK} --ignore-failed-read -T /copies/others -C /copies/sqlite -T /copies/special 2>>/copies/errors || [ $? = 1 ] ||
+    echo 'tar failed' >>/copies/errors
+  ! grep -vE ': (No such file or directory|File removed before we read it|file changed as we read it|File shrank by .*)$' /copies/errors >&2`
+
+/**
+ * Copies the SQLite databases and the sparse files of a volume. See `copy-special-files.sh` for the layout of `copies`.
+ * @returns the paths that the copies stand in for, such as `./db/shop.db-wal`, byte for byte as Latin-1
+ * @throws ProgramError
+ */
+export async function copySpecialFiles(
+  volume: AppDirectory,
+  copies: AppDirectory,
+  signal: AbortSignal,
+): Promise<string[]> {
+  // SQLite needs to write to the volume for its locks. A forged journal can make it delete any file that it sees.
+  const options = { write: { '/files': volume, '/copies': copies }, capabilities: FILE_CAPABILITIES }
+  const command = ['nice', ...scriptCommand('copy-special-files.sh')]
+  const output = streamOutput(
+    ({ output, signal: stopped }) =>
+      streamInput(
+        listCandidates(volume, stopped),
+        io => runConfined(command, { ...options, ...io, output }),
+        stopped,
+      ),
+    signal,
+  )
+  let text = ''
+  for await (const chunk of output)
+    if ((text += chunk.toString('latin1')).length > PATHS_BYTES_MAX)
+      throw new Error('the volume has too many SQLite databases and sparse files')
+  return text.split('\0').slice(0, -1)
+}
+
+/** Streams a volume as a tar archive, with consistent SQLite databases. @param copies an empty directory for those */
+export async function* packLiveFiles(
+  volume: AppDirectory,
+  copies: AppDirectory,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
+  const replaced = await copySpecialFiles(volume, copies, signal)
+  const input = () => Readable.from([Buffer.from(replaced.map(path => `${path}\0`).join(''), 'latin1')])
+  const options = {
+    read: { '/files': volume },
+    write: { '/copies': copies },
+    capabilities: FILE_CAPABILITIES,
+    failure: 'cannot read the files:',
+  }
+  const command = [...BASH, '-c', PACK_WITH_COPIES]
+  yield* streamOutput(io => runConfined(command, { ...options, ...io, input: input() }), signal)
+}
+
+/** Pauses a container during `work`, for at most 30 seconds. @throws if it takes longer, because the copy may then be torn */
+export async function whilePaused({ socket, id }: Container, work: () => Promise<void>): Promise<void> {
+  const input = new PassThrough()
+  const paused = deferred<void>()
+  const resumed = run(['sh', '-c', PAUSE, `unix://${socket}`, id], {
+    input,
+    onLine: () => paused.resolve(),
+    failure: 'the database cannot be paused, or copying it took more than 30 seconds',
+  })
+  try {
+    await Promise.race([paused.promise, resumed])
+    await work()
+  } finally {
+    input.end()
+    await resumed
+  }
+}
+
+async function* listCandidates(volume: AppDirectory, signal: AbortSignal): AsyncGenerator<Buffer> {
+  for await (const { type, rawPath, bytes, allocatedBytes } of listFiles({ '': volume }, signal)) {
+    if (type !== 'f' || bytes === 0) continue
+    const mayBeDatabase = bytes % SQLITE_PAGE_BYTES_MIN === 0
+    const isSparse = bytes > 2 * allocatedBytes + HOLE_BYTES_MIN
+    const kind = mayBeDatabase && isSparse ? 'b' : isSparse ? 's' : 'd'
+    if (mayBeDatabase || isSparse) yield Buffer.from(`${kind}${rawPath}\0`, 'latin1')
+  }
+}

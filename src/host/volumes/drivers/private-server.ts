@@ -1,0 +1,298 @@
+/** Runs a database server without a network, so that no client reaches it, and a hostile dump reaches nothing. */
+import { randomUUID } from 'node:crypto'
+import { createReadStream, readFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import * as z from 'zod'
+import { Created, inspect, listContainers } from '../../../base/docker/index.ts'
+import {
+  OOM_SCORES,
+  poll,
+  ProgramError,
+  run,
+  scriptCommand,
+  streamOutput,
+} from '../../../base/tools/index.ts'
+import { formatMount, isDumped, parseMount } from '../mounts.ts'
+import type { Engine } from '../schema.ts'
+import { AppDirectory, revealPath } from './app-directory.ts'
+import { hasFiles, listFiles } from './files.ts'
+import { renameOrDelete } from './rename-or-delete.ts'
+import type { Volumes } from './volumes.ts'
+
+/** The settings of a database service that its private server needs. */
+export interface PrivateServer {
+  readonly image: string
+  readonly engine: Engine
+  readonly command: readonly string[] | undefined
+  readonly entrypoint: readonly string[] | undefined
+  readonly user: string | undefined
+  readonly env: Readonly<Record<string, string>>
+  /** Its `volumes`, as Docker takes them. */
+  readonly volumes: readonly string[]
+  /** The server counts as ready only when it listens on this port. */
+  readonly port: number | undefined
+  /** Default: 10 minutes. */
+  readonly readyTimeoutMs: number | undefined
+  /** More keys of Docker's `HostConfig`. */
+  readonly security: object
+}
+
+/** What a private server gets in place of one of its volumes. */
+export interface ServerFiles {
+  readonly volume: string
+  readonly directory: AppDirectory | undefined
+  /** True if it gets the volume itself. */
+  readonly isLive: boolean
+  /** The path of a dump to load into the empty directory. */
+  readonly dump?: string
+}
+
+/** A running container, for `docker exec` and `docker pause`. */
+export interface Container {
+  readonly socket: string
+  readonly id: string
+}
+
+const LABEL = 'muster.private-server'
+/** The usual images run the scripts in this directory on a new database. A dump already has their results. */
+const INIT_DIRECTORY = '/docker-entrypoint-initdb.d'
+/** PostgreSQL, MySQL, MariaDB and MongoDB each have one such file for a whole server. */
+const SERVER_MARKER = /(^|\/)(global\/pg_control|ibdata1|WiredTiger)$/
+/** The dumps of the usual tools say so at their start, and say at their end that they are complete. */
+const DUMP_START = /^-- (PostgreSQL database|(MySQL|MariaDB) dump|account: |databases$)/m
+const DUMP_END = /^-- (end of the dump|PostgreSQL database (cluster )?dump complete|Dump completed)/m
+const READY_MS_MAX = 600_000
+/** A server can open its port before it has read its files, so it must stay up for this long. */
+const STABLE_MS = 2_000
+const STOP_S = 120
+const NOT_FOUND = 127
+
+const Changes = z.array(z.object({ Path: z.string() })).nullable()
+
+/** Returns the command that runs `postgres.sh` or `mysql.sh` in a database's container. */
+export function inDatabase({ socket, id }: Container, engine: Engine, ...args: string[]): string[] {
+  const script = scriptCommand(`${engine}.sh`, ...args)
+  return ['docker', `--host=unix://${socket}`, 'exec', '--interactive', id, ...script]
+}
+
+/** Streams a dump of all databases of a running server. */
+export function dumpFrom(container: Container, engine: Engine, signal: AbortSignal) {
+  const command = inDatabase(container, engine, 'dump')
+  return streamOutput(io => run(command, { ...io, failure: 'the dump failed:' }), signal)
+}
+
+/** Starts a server on files that no other server uses, and streams a dump of all its databases. */
+export async function* dumpFiles(
+  volumes: Volumes,
+  server: PrivateServer,
+  files: ServerFiles,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
+  await using container = await startServer(volumes, server, [files], signal)
+  yield* dumpFrom(container, server.engine, signal)
+  await container.stop()
+}
+
+/** Proves that a server works with some files, or loads a dump into them. @throws with the reason, and the server's last lines */
+export async function verifyServer(
+  volumes: Volumes,
+  server: PrivateServer,
+  files: readonly ServerFiles[],
+  signal: AbortSignal,
+): Promise<void> {
+  const loaded = files.find(({ dump }) => dump !== undefined)
+  if (loaded !== undefined) return await loadDump(volumes, server, loaded, files, signal)
+  const directories = files.flatMap(({ directory }) => directory ?? [])
+  const areFilled = await Promise.all(directories.map(hasFiles))
+  if (directories.length === files.length && !areFilled.includes(true)) return
+  const markersBefore = await countMarkers(directories)
+  await using container = await startServer(volumes, server, files, signal)
+  await container.stop()
+  const { Mounts } = await inspect(volumes.docker, container.id)
+  const anonymous = Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name))
+  const changes = await volumes.docker.ask('GET', `/containers/${container.id}/changes`, Changes)
+  const markers =
+    (await countMarkers(directories)) +
+    (await countMarkers(anonymous.map(({ Source }) => new AppDirectory(Source, undefined)))) +
+    (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
+  if (markers > markersBefore)
+    throw new Error(
+      `${server.image} created a new, empty database instead of using that data. It may look for its files at another path`,
+    )
+}
+
+/** Also removes the servers that a killed process or a power loss left behind. */
+export async function removePrivateServers({ docker, application }: Volumes): Promise<void> {
+  for (const { Id, Mounts } of await listContainers(docker, { label: [`${LABEL}=${application}`] })) {
+    await docker.tell('DELETE', `/containers/${Id}`, { query: { force: 1 } })
+    for (const { Name } of Mounts)
+      if (/^[0-9a-f]{64}$/.test(Name)) await renameOrDelete({ deleteDockerVolume: Name, docker })
+  }
+}
+
+async function loadDump(
+  volumes: Volumes,
+  server: PrivateServer,
+  { volume, directory, dump = '' }: ServerFiles,
+  files: readonly ServerFiles[],
+  signal: AbortSignal,
+): Promise<void> {
+  if (!isDumped(server.engine))
+    throw new Error(
+      `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB runs on it`,
+    )
+  const { head, tail } = await readEnds(dump)
+  if (head.startsWith('PGDMP'))
+    throw new Error('the dump is not SQL text. Convert it with: pg_restore --no-owner -f dump.sql FILE')
+  if (head.trim() === '' || (DUMP_START.test(head) && !DUMP_END.test(tail)))
+    throw new Error('the dump is incomplete')
+  // A dump of a whole server creates its databases. Any other dump goes into the database that the image creates.
+  const scope = /^(CREATE (DATABASE|ROLE) |-- account: |-- databases$)/m.test(head)
+    ? 'server'
+    : 'database'
+  const env = envForLoading(server.env, scope, head)
+  await using container = await startServer(volumes, { ...server, env }, files, signal)
+  await run(inDatabase(container, server.engine, 'load', scope), {
+    input: createReadStream(dump),
+    signal,
+    failure: `${server.image} cannot load the dump:`,
+  })
+  await container.stop()
+  if (directory === undefined || !(await hasFiles(directory)))
+    throw new Error(`${server.image} keeps its files outside the volume ${volume}`)
+}
+
+function envForLoading(env: PrivateServer['env'], scope: 'server' | 'database', head: string) {
+  const { POSTGRES_INITDB_WALDIR: _, ...others } = env
+  const result: Record<string, string> = {}
+  // From PostgreSQL 14 on, the image rejects such passwords by default.
+  if (head.includes(" PASSWORD 'md5")) result['POSTGRES_HOST_AUTH_METHOD'] = 'md5'
+  // Loading needs root, whose password still ends up being a random one.
+  for (const [name, value] of Object.entries(others))
+    if (name.endsWith('_RANDOM_ROOT_PASSWORD') && value)
+      result[name.replace('RANDOM_', '')] = randomUUID()
+    else if (name !== 'POSTGRES_DB_FILE' || scope === 'database') result[name] = value
+  return scope === 'server' ? { ...result, POSTGRES_DB: 'postgres' } : result
+}
+
+/** Resolves when the server is ready. Disposing of the result removes its container. */
+async function startServer(
+  volumes: Volumes,
+  server: PrivateServer,
+  files: readonly ServerFiles[],
+  signal: AbortSignal,
+) {
+  const { docker, dockerSocket: socket } = volumes
+  await removePrivateServers(volumes)
+  const body = containerOptionsOf(volumes, server, files)
+  const { Id: id } = await docker.ask('POST', '/containers/create', Created, { body })
+  const container = {
+    socket,
+    id,
+    stop: () => docker.tell('POST', `/containers/${id}/stop`, { query: { t: STOP_S }, timeoutMs: 0 }),
+    [Symbol.asyncDispose]: () => removePrivateServers(volumes),
+  }
+  try {
+    await docker.tell('POST', `/containers/${id}/start`)
+    if (await waitUntilReady(volumes, container, server, signal)) return container
+    const lines: string[] = []
+    const onLine = (line: string) => lines.push(line)
+    await run(['docker', `--host=unix://${socket}`, 'logs', '--tail=8', id], { onLine })
+    throw new ProgramError(`${server.image} does not start on that data:`, null, lines)
+  } catch (failure) {
+    await removePrivateServers(volumes)
+    throw failure
+  }
+}
+
+/** @returns false if the server exits, or isn't ready in time */
+async function waitUntilReady(
+  { docker }: Volumes,
+  container: Container,
+  { engine, port, readyTimeoutMs = READY_MS_MAX }: PrivateServer,
+  signal: AbortSignal,
+): Promise<boolean> {
+  let listensSinceMs: number | undefined
+  const look = async () => {
+    const { Running, Pid } = (await inspect(docker, container.id)).State
+    if (!Running) return 'exited'
+    const status = isDumped(engine)
+      ? await statusOf(inDatabase(container, engine, 'ready'), signal)
+      : NOT_FOUND
+    if (status !== NOT_FOUND) return status === 0 && 'ready'
+    // Without the usual client programs, an open port is all that we can see.
+    listensSinceMs =
+      port === undefined || isListening(Pid, port) ? (listensSinceMs ?? Date.now()) : undefined
+    return Date.now() >= (listensSinceMs ?? Infinity) + STABLE_MS && 'ready'
+  }
+  const result = await poll(look, { pauseMs: 300, timeoutMs: readyTimeoutMs + STABLE_MS, signal })
+  signal.throwIfAborted()
+  return result === 'ready'
+}
+
+function statusOf(command: readonly string[], signal: AbortSignal): Promise<number | null> {
+  return run(command, { signal }).then(
+    () => 0,
+    failure => (failure instanceof ProgramError ? failure.status : null),
+  )
+}
+
+/** Looks at the sockets in the network namespace of a process. */
+function isListening(pid: number, port: number): boolean {
+  const listener = new RegExp(`:${port.toString(16).padStart(4, '0')} 0+:0000 0A `, 'i')
+  return ['tcp', 'tcp6'].some(table => {
+    try {
+      return listener.test(readFileSync(`/proc/${pid}/net/${table}`, 'utf8'))
+    } catch {
+      return false // the process has just exited, or the kernel has no IPv6
+    }
+  })
+}
+
+function containerOptionsOf(volumes: Volumes, server: PrivateServer, files: readonly ServerFiles[]) {
+  const binds = server.volumes.map(parseMount).flatMap(mount => {
+    const own = files.find(({ volume }) => volumes.sourceOf(volume) === mount.volume)
+    if (own?.directory && !own.isLive)
+      return formatMount({ ...mount, volume: revealPath(own.directory) })
+    if (own) return formatMount(mount)
+    // The service may still be running on its other volumes, so this server gets only settings and certificates.
+    const isSetting = mount.isReadOnly || mount.target.startsWith('/etc/')
+    if (!isSetting || mount.target.startsWith(INIT_DIRECTORY)) return []
+    return formatMount({ ...mount, options: ['ro'] })
+  })
+  return {
+    Image: server.image,
+    Cmd: server.command,
+    Entrypoint: server.entrypoint,
+    User: server.user,
+    Env: Object.entries(server.env).map(pair => pair.join('=')),
+    Labels: { [LABEL]: volumes.application },
+    Healthcheck: { Test: ['NONE'] },
+    HostConfig: {
+      Init: true,
+      NetworkMode: 'none',
+      Binds: binds,
+      Tmpfs: { [INIT_DIRECTORY]: '' },
+      OomScoreAdj: OOM_SCORES.build,
+      LogConfig: { Type: 'json-file', Config: { 'max-size': '1m' } },
+      ...server.security,
+    },
+  }
+}
+
+async function countMarkers(directories: readonly AppDirectory[]): Promise<number> {
+  let count = 0
+  for (const directory of directories)
+    for await (const { path } of listFiles({ '': directory })) if (SERVER_MARKER.test(path)) count++
+  return count
+}
+
+async function readEnds(path: string): Promise<{ head: string; tail: string }> {
+  await using file = await open(path)
+  const read = async (position: number, length: number) => {
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, position)
+    return buffer.toString('latin1', 0, bytesRead)
+  }
+  const { size } = await file.stat()
+  return { head: await read(0, 2 ** 20), tail: await read(Math.max(0, size - 300), 300) }
+}

@@ -1,0 +1,35 @@
+/** No other code renames or deletes a volume's directory. `test/repository/architecture.test.ts` checks that. */
+import { existsSync, renameSync, rmdirSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { type DockerClient, ignoreMissing } from '../../../base/docker/index.ts'
+import { syncDirectory } from '../../../base/tools/index.ts'
+import { type AppDirectory, FILE_CAPABILITIES, revealPath, runConfined } from './app-directory.ts'
+
+export type DirectoryChange =
+  | { readonly rename: AppDirectory; readonly to: AppDirectory }
+  /** Deletes a directory with its contents. A missing directory is not an error. */
+  | { readonly delete: AppDirectory }
+  | { readonly deleteContents: AppDirectory }
+  /** Docker refuses this while a container has the volume. */
+  | { readonly deleteDockerVolume: string; readonly docker: DockerClient }
+
+/** A rename is on the disk when this resolves. @throws the system's error, ProgramError, or Docker's errors */
+export async function renameOrDelete(change: DirectoryChange): Promise<void> {
+  if ('deleteDockerVolume' in change) {
+    const { docker, deleteDockerVolume: name } = change
+    await docker.tell('DELETE', `/volumes/${name}`, { timeoutMs: 0 }).catch(ignoreMissing)
+  } else if ('rename' in change) {
+    const paths = [revealPath(change.rename), revealPath(change.to)] as const
+    renameSync(...paths)
+    for (const path of paths) await syncDirectory(dirname(path))
+  } else {
+    const directory = 'delete' in change ? change.delete : change.deleteContents
+    if (!existsSync(revealPath(directory))) return
+    await runConfined(['find', '/files', '-mindepth', '1', '-ignore_readdir_race', '-delete'], {
+      write: { '/files': directory },
+      capabilities: FILE_CAPABILITIES,
+      failure: 'cannot delete the files:',
+    })
+    if ('delete' in change) rmdirSync(revealPath(directory))
+  }
+}

@@ -1,0 +1,196 @@
+/**
+ * The snapshots that are plain directories: contents that a commit replaced, and files that a deploy set aside. Each is
+ * `snapshots/ID`, with `files/` and `snapshot.json`, so it stays usable even if every other file of Muster is lost.
+ */
+import { randomBytes } from 'node:crypto'
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  symlinkSync,
+  unlinkSync,
+} from 'node:fs'
+import { dirname } from 'node:path'
+import {
+  findAccount,
+  groupBy,
+  hasCode,
+  readProcess,
+  run,
+  syncDirectory,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import { DirectorySnapshot } from '../schema.ts'
+import { AppDirectory, revealPath } from './app-directory.ts'
+import { hasFiles, measure } from './files.ts'
+import { renameOrDelete } from './rename-or-delete.ts'
+
+export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'atMs' | 'bytes'>
+
+/** A directory that is deleted when its scope ends. */
+export interface TemporaryDirectory extends AsyncDisposable {
+  readonly directory: AppDirectory
+}
+
+const IMAGE_CHANGES_KEPT = 2
+const SCRATCH = { keptMs: 7 * 86_400_000, totalBytesMax: 256 * 2 ** 20, countMax: 50 }
+
+export class DirectorySnapshots {
+  readonly #root: string
+
+  /** @param root a directory that only root can enter. It is created when it is needed */
+  constructor(root: string) {
+    this.#root = root
+  }
+
+  /** Lists the snapshots, the newest first. */
+  list(): DirectorySnapshot[] {
+    return namesIn(`${this.#root}/snapshots`)
+      .flatMap(id => readSnapshot(this.#pathOf(id)) ?? [])
+      .sort((a, b) => b.generation - a.generation || b.sequence - a.sequence)
+  }
+
+  filesOf({ id }: DirectorySnapshot, user: string | undefined): AppDirectory {
+    return new AppDirectory(`${this.#pathOf(id)}/files`, user)
+  }
+
+  /**
+   * Creates a snapshot. It appears in the list only once it is complete and on the disk.
+   * @returns undefined if `fill` wrote no files
+   */
+  async create(
+    description: SnapshotDescription,
+    user: string | undefined,
+    fill: (files: AppDirectory) => Promise<void>,
+  ): Promise<DirectorySnapshot | undefined> {
+    await using temporary = await this.temporary(undefined)
+    const path = revealPath(temporary.directory)
+    await fill(makeDirectory(`${path}/files`, user))
+    await describeSnapshot(path, description)
+    await run(['sync', '-f', path])
+    return await this.take(path)
+  }
+
+  /**
+   * Moves a directory that `describeSnapshot` has prepared into the list. It is never copied: if it is on another disk,
+   * it stays on that disk, and the list gets a symlink. It is safe to repeat this after a crash.
+   * @param elsewhere directories on that other disk, in order of preference
+   * @returns undefined if it has no files. It is then left where it is
+   */
+  async take(path: string, elsewhere: readonly string[] = []): Promise<DirectorySnapshot | undefined> {
+    const files = new AppDirectory(`${path}/files`, undefined)
+    if (!(await hasFiles(files))) return undefined
+    const described = readSnapshot(path)
+    if (described === undefined) throw new Error(`${path} has data, but no description. Move it away`)
+    const bytes = await measure(files)
+    const snapshot = { ...described, bytes: Number.isFinite(bytes) ? bytes : 0 }
+    // The size is only for display, so a full disk must not stop the rest.
+    await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot)).catch(() => undefined)
+    const listed = this.#pathOf(snapshot.id)
+    const targets = [listed, ...elsewhere.map(parent => `${parent}/${snapshot.id}`)]
+    for (const target of targets) {
+      for (const each of [listed, target]) mkdirSync(dirname(each), { recursive: true, mode: 0o700 })
+      removeLink(listed)
+      if (target !== listed) symlinkSync(target, listed)
+      await syncDirectory(dirname(listed))
+      try {
+        await renameOrDelete({ rename: rootDirectory(path), to: rootDirectory(target) })
+        break
+      } catch (failure) {
+        if (!hasCode(failure, 'EXDEV') || target === targets.at(-1)) throw failure
+      }
+    }
+    return snapshot
+  }
+
+  /** The description goes first, so that a half-deleted snapshot is never listed. */
+  async delete(id: string): Promise<void> {
+    const listed = this.#pathOf(id)
+    const path = realpathSync(listed)
+    unlinkSync(`${path}/snapshot.json`)
+    await syncDirectory(path)
+    await renameOrDelete({ delete: rootDirectory(path) })
+    removeLink(listed)
+  }
+
+  /** Deletes the snapshots that are kept only for a while. All others stay until the operator deletes them. */
+  async deleteExpired(nowMs: number): Promise<void> {
+    const all = this.list()
+    const copies = all.filter(({ reason }) => reason === 'image-change')
+    const expired = [...groupBy(copies, ({ volume }) => volume).values()].flatMap(same =>
+      same.slice(IMAGE_CHANGES_KEPT),
+    )
+    let totalBytes = 0
+    for (const [index, snapshot] of all.filter(({ reason }) => reason === 'scratch').entries()) {
+      totalBytes += snapshot.bytes
+      const isOverLimit = totalBytes > SCRATCH.totalBytesMax || index >= SCRATCH.countMax
+      if (isOverLimit || nowMs > snapshot.atMs + SCRATCH.keptMs) expired.push(snapshot)
+    }
+    for (const { id } of expired) await this.delete(id)
+  }
+
+  /** Makes an empty directory on the disk of Muster's state, and deletes those that killed processes left there. */
+  async temporary(user: string | undefined): Promise<TemporaryDirectory> {
+    const parent = `${this.#root}/temporary`
+    mkdirSync(parent, { recursive: true, mode: 0o700 })
+    for (const name of namesIn(parent))
+      if (readProcess(Number.parseInt(name, 10)) === undefined)
+        await renameOrDelete({ delete: rootDirectory(`${parent}/${name}`) }).catch(() => undefined)
+    const directory = makeDirectory(`${parent}/${process.pid}.${randomBytes(6).toString('hex')}`, user)
+    return { directory, [Symbol.asyncDispose]: () => renameOrDelete({ delete: directory }) }
+  }
+
+  #pathOf(id: string): string {
+    return `${this.#root}/snapshots/${id}`
+  }
+}
+
+/** True for the snapshots that only the operator deletes, because they may have the only copy of a write. */
+export function isKeptForGood({ reason }: Pick<DirectorySnapshot, 'reason'>): boolean {
+  return reason !== 'image-change' && reason !== 'scratch'
+}
+
+/** Gives a future snapshot its ID, by writing `snapshot.json` into the directory at `path`. */
+export async function describeSnapshot(path: string, description: SnapshotDescription): Promise<void> {
+  const snapshot = { ...description, id: randomBytes(32).toString('hex'), atMs: Date.now(), bytes: 0 }
+  await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot))
+}
+
+/** Makes a directory that belongs to `user`, or to root for a container's files. */
+export function makeDirectory(path: string, user: string | undefined): AppDirectory {
+  mkdirSync(path, 0o755)
+  if (user !== undefined) {
+    const account = findAccount(user)
+    if (account === undefined) throw new Error(`there is no user ${user}`)
+    chownSync(path, account.uid, account.gid)
+  }
+  return new AppDirectory(path, user)
+}
+
+/** Returns a directory of root that has an application's files somewhere below it. */
+export function rootDirectory(path: string): AppDirectory {
+  return new AppDirectory(path, undefined)
+}
+
+function readSnapshot(path: string): DirectorySnapshot | undefined {
+  try {
+    return DirectorySnapshot.parse(JSON.parse(readFileSync(`${path}/snapshot.json`, 'utf8')))
+  } catch {
+    return undefined
+  }
+}
+
+function removeLink(path: string): void {
+  try {
+    unlinkSync(path)
+  } catch (failure) {
+    if (!hasCode(failure, 'ENOENT')) throw failure
+  }
+}
+
+function namesIn(path: string): string[] {
+  return existsSync(path) ? readdirSync(path) : []
+}

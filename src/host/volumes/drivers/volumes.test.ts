@@ -1,0 +1,193 @@
+/**
+ * Lost volumes, bind mounts, and the snapshots that replacements leave.
+ * @module-tag root
+ */
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { folderWith } from '../../../../test/support/folder-with.ts'
+import {
+  buildTar,
+  chunksOf,
+  readTree,
+  shellIn,
+  startIdleDocker,
+  USER,
+  volumesIn,
+  writeFiles,
+} from '../../../../test/support/volume-host.ts'
+import { DATA_DIR } from '../mounts.ts'
+import type { Reason } from '../schema.ts'
+import { revealPath } from './app-directory.ts'
+import { copyFiles } from './files.ts'
+import { VolumeGuard } from './guard.ts'
+import { Replacement, type Source } from './replacement.ts'
+import { makeDirectory } from './snapshots.ts'
+import { fromArchive, fromItself, fromWrittenFiles } from './sources.ts'
+import { VolumeLostError } from './volumes.ts'
+
+const { signal } = new AbortController()
+const DEPLOY = { stop: 1, release: 'r', movedFiles: [] }
+
+async function makeHost() {
+  const root = folderWith({})
+  writeFiles(`${root}/data`, { page: 'original' })
+  const volumes = volumesIn(root, await startIdleDocker())
+  await volumes.open(DATA_DIR)
+  const replacement = new Replacement(volumes)
+  const commit = (volume = DATA_DIR, reason: Reason = 'replaced') =>
+    replacement.commit([{ volume, images: [], replaced: { reason, generation: 1 } }], DEPLOY)
+  const replace = async (source: Source, reason?: Reason, volume = DATA_DIR) => {
+    await replacement.stage(volume, source, signal)
+    await commit(volume, reason)
+    await replacement.settle(true)
+  }
+  const readSnapshots = () =>
+    volumes.snapshots
+      .list()
+      .map(each => readTree(revealPath(volumes.snapshots.filesOf(each, USER)))['page'])
+  const guard = new VolumeGuard(volumes.docker)
+  const serviceWith = (engine: 'files' | 'postgres') => ({
+    service: 'db',
+    volumes,
+    mounts: [{ volume: DATA_DIR, target: '/data', isReadOnly: false, engine }],
+  })
+  const start = () => guard.start(serviceWith('files'), async () => 'started')
+  const runServer = () => guard.noteRunning(serviceWith('postgres'), undefined, {})
+  const sh = shellIn(root)
+  return { root, sh, volumes, replacement, commit, replace, readSnapshots, start, runServer }
+}
+
+function fromPage(text: string): Source {
+  return fromArchive({ format: 'tar', chunks: chunksOf(buildTar([{ name: 'page', text }])) })
+}
+
+describe.for([
+  ['is missing', 'rm -r data'],
+  ['was replaced by a new directory', 'rm -r data; mkdir data; echo image >data/page'],
+  ['was emptied under a database server', 'rm data/page; mkdir data/empty'],
+] as const)('a volume that %s', ([, lose]) => {
+  async function loseVolume() {
+    const host = await makeHost()
+    if (lose.startsWith('rm data/page')) await host.runServer()
+    host.sh(lose)
+    return host
+  }
+
+  test('starts no service until the operator accepts the loss (V15)', async () => {
+    const { volumes, start } = await loseVolume()
+    await expect(start()).rejects.toThrow(VolumeLostError)
+    await volumes.create(DATA_DIR)
+    await expect(start()).rejects.toThrow('muster restore --volume DATA_DIR')
+    await volumes.create(DATA_DIR, true)
+    expect(await start()).toBe('started')
+  })
+
+  test('stays lost if a restore fails or is undone, and works after one that succeeds (V16)', async () => {
+    const { root, replacement, commit, replace, start } = await loseVolume()
+    const interrupted = () => Promise.reject(new Error('interrupted'))
+    await expect(replace(interrupted)).rejects.toThrow('interrupted')
+    await expect(start()).rejects.toThrow(VolumeLostError)
+
+    await replacement.stage(DATA_DIR, fromPage('undone'), signal)
+    await commit()
+    await replacement.settle(false)
+    await expect(start()).rejects.toThrow(VolumeLostError)
+
+    await replace(fromPage('restored'))
+    expect(await start()).toBe('started')
+    expect(readTree(`${root}/data`)).toEqual({ page: 'restored' })
+  })
+
+  test('is not made valid by a copy of itself (V15)', async () => {
+    const { volumes, replace } = await loseVolume()
+    await expect(replace(fromItself(volumes))).rejects.toThrow(VolumeLostError)
+  })
+})
+
+test('an application may empty its own volume (V15)', async () => {
+  const { sh, start } = await makeHost()
+  sh('rm data/page')
+  expect(await start()).toBe('started')
+})
+
+test.for([true, false])(
+  'an empty DATA_DIR that the agent creates between the two renames does not stop settle(%s)',
+  async isFinal => {
+    const { root, sh, volumes, replacement, commit, start } = await makeHost()
+    await replacement.stage(DATA_DIR, fromPage('new'), signal)
+    await commit()
+    sh('mv data data.muster-staging/files')
+    volumes.createDataDir()
+    await replacement.settle(isFinal)
+    expect(await start()).toBe('started')
+    expect(readTree(`${root}/data`)).toEqual({ page: isFinal ? 'new' : 'original' })
+  },
+)
+
+test('a bind mount is replaced only while it has no files (V17)', async () => {
+  const { root, sh, volumes, replacement, commit, replace } = await makeHost()
+  const mounted = `${root}/mounted`
+  await replacement.stage(mounted, fromPage('staging'), signal)
+  sh('echo -n production >mounted/page')
+  await expect(commit(mounted)).rejects.toThrow('bind-mount-has-files')
+  await replacement.settle(false)
+  await expect(replace(fromPage('staging'), 'replaced', mounted)).rejects.toThrow(
+    'bind-mount-has-files',
+  )
+  await expect(volumes.delete(mounted)).rejects.toThrow('never deletes a bind mount')
+  expect(readTree(mounted)).toEqual({ page: 'production' })
+
+  sh('rm mounted/page')
+  await replace(fromPage('staging'), 'replaced', mounted)
+  expect(readTree(mounted)).toEqual({ page: 'staging' })
+})
+
+test('nothing is staged next to a bind mount whose parent another user can change (S53)', async () => {
+  const { root, sh, replace } = await makeHost()
+  sh(`mkdir -p home/mounted; chown ${USER} home`)
+  const replaced = replace(fromPage('new'), 'replaced', `${root}/home/mounted`)
+  await expect(replaced).rejects.toThrow('unsafe-parent')
+})
+
+test('after two restores, the original is still listed, and can be restored (V21)', async () => {
+  const { root, volumes, replace, readSnapshots } = await makeHost()
+  await replace(fromPage('first'))
+  await replace(fromPage('second'))
+  expect(readSnapshots()).toEqual(['first', 'original'])
+  const { snapshots } = volumes
+  for (const original of snapshots.list().slice(-1))
+    await replace(({ files }) => copyFiles(snapshots.filesOf(original, USER), files))
+  expect(readTree(`${root}/data`)).toEqual({ page: 'original' })
+  expect(readSnapshots()).toEqual(['second', 'first', 'original'])
+})
+
+test('only the last two copies from image changes are kept, and they displace no other snapshot (V21)', async () => {
+  const { replace, readSnapshots } = await makeHost()
+  await replace(fromPage('17.1'))
+  for (const version of ['17.2', '17.3', '17.4']) await replace(fromPage(version), 'image-change')
+  expect(readSnapshots()).toEqual(['17.3', '17.2', 'original'])
+})
+
+test('a written database does not get the log of the database that it overwrites', async () => {
+  const { root, volumes, replace } = await makeHost()
+  writeFiles(`${root}/data`, { 'db/a': 'old', 'db/a-wal': 'old', 'db/b-wal': 'other' })
+  const read = () => chunksOf(buildTar([{ name: 'a', text: 'new' }]))
+  await replace(fromWrittenFiles(volumes, [{ into: 'db', read }]))
+  expect(readTree(`${root}/data/db`)).toEqual({ a: 'new', 'b-wal': 'other' })
+})
+
+test("a container's volume keeps its owner if there are no written files to add", async () => {
+  const { root, sh, volumes } = await makeHost()
+  sh('mkdir -m 750 mounted staged; chown 70:71 mounted')
+  const files = makeDirectory(`${root}/staged/files`, undefined)
+  const staged = { volume: `${root}/mounted`, files, dump: '', disk: `${root}/staged` }
+  await fromWrittenFiles(volumes, [])(staged, signal)
+  expect(sh('stat -c "%u:%g %a" staged/files')).toBe('70:71 750')
+})
+
+test('a volume can be replaced on a host where root has the umask 077', async () => {
+  const { root, replace } = await makeHost()
+  const umask = process.umask(0o077)
+  onTestFinished(() => void process.umask(umask))
+  await replace(fromPage('new'))
+  expect(readTree(`${root}/data`)).toEqual({ page: 'new' })
+})

@@ -1,0 +1,314 @@
+/** The volumes of one application on this host, and their records. Both the agent and `muster receive` use it. */
+import { chmodSync, existsSync, mkdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import {
+  DockerClient,
+  ignoreMissing,
+  InspectedVolume,
+  listContainers,
+} from '../../../base/docker/index.ts'
+import {
+  foreignEntriesOf,
+  hasCode,
+  MusterError,
+  shell,
+  systemClock,
+  waitForLock,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { DATA_DIR, isBindMount, isWithin, plainPath } from '../mounts.ts'
+import { type Identity, Records, type VolumeRecord } from '../schema.ts'
+import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
+import { hasFiles, measureMissingRoom } from './files.ts'
+import { renameOrDelete } from './rename-or-delete.ts'
+import { DirectorySnapshots, makeDirectory } from './snapshots.ts'
+
+export interface VolumesOptions {
+  readonly application: string
+  /** The application's directory in Muster's state. */
+  readonly directory: string
+  /** The user of the application's processes. */
+  readonly user: string
+  readonly dockerSocket: string
+}
+
+export interface VolumeState {
+  readonly name: string
+  readonly exists: boolean
+  /** Undefined if the volume is missing, or if another volume driver of Docker manages it. */
+  readonly directory: AppDirectory | undefined
+  /** True if the volume has a record, but is missing, is another directory now, or was emptied under a database server. */
+  readonly isLost: boolean
+  readonly record: VolumeRecord | undefined
+}
+
+/** Why a volume's contents can't be replaced by a rename. */
+export type Obstacle = 'bind-mount-has-files' | 'mount-point' | 'other-driver' | 'unsafe-parent'
+
+export class VolumeLostError extends MusterError {
+  readonly code = 'VOLUME_LOST'
+
+  constructor(volume: string) {
+    super(
+      `the volume ${volume} is lost: its directory is missing, was replaced, or no longer has its database. ` +
+        `If it is on a separate disk, mount that disk. Otherwise run this in the application's directory: ${shell`muster restore --volume ${volume}`}`,
+    )
+  }
+}
+
+const DockerVolumes = z.object({ Volumes: z.array(InspectedVolume).nullish() })
+const DELETED: Identity = { born: 'deleted', inode: '' }
+const LOCK_WAIT_MS = 30_000
+
+export class Volumes {
+  readonly application: string
+  readonly docker: DockerClient
+  readonly dockerSocket: string
+  readonly snapshots: DirectorySnapshots
+  readonly #options: VolumesOptions
+  readonly #root: string
+
+  constructor(options: VolumesOptions) {
+    this.application = options.application
+    this.dockerSocket = options.dockerSocket
+    this.docker = new DockerClient(options.dockerSocket)
+    this.#options = options
+    this.#root = `${options.directory}/volumes`
+    this.snapshots = new DirectorySnapshots(this.#root)
+  }
+
+  /** Returns what a container mounts for a volume: Docker's name for it, or a path. */
+  sourceOf(name: string): string {
+    if (name === DATA_DIR) return dataDirOf(this.#options.directory)
+    return isBindMount(name) ? name : fullNameOf(this.application, name)
+  }
+
+  /** Returns the owner of a volume's files, as `AppDirectory` takes it. */
+  userOf(name: string): string | undefined {
+    return name === DATA_DIR ? this.#options.user : undefined
+  }
+
+  /** Changes nothing. @throws Docker's errors, or an error if the records are damaged */
+  async inspect(name: string): Promise<VolumeState> {
+    const record = this.readRecords().volumes.find(each => each.name === name)
+    const { directory, identity } = await this.#locate(name)
+    const isReplaced = record !== undefined && !isSameDirectory(record.identity, identity)
+    const isEmptied = record?.hadData && directory !== undefined && !(await hasFiles(directory))
+    return {
+      name,
+      exists: identity !== undefined,
+      directory,
+      isLost: isReplaced || !!isEmptied,
+      record,
+    }
+  }
+
+  /** Lists the names of the application's volumes in Docker, including those that Muster didn't create. */
+  async listInDocker(signal: AbortSignal): Promise<string[]> {
+    const prefix = this.sourceOf('')
+    const { Volumes: all } = await this.docker.ask('GET', '/volumes', DockerVolumes, { signal })
+    return (all ?? []).flatMap(({ Name }) => (Name.startsWith(prefix) ? Name.slice(prefix.length) : []))
+  }
+
+  /**
+   * Creates a volume's directory if it is missing, and records a volume that has no record yet. A lost volume stays lost.
+   * @param acceptsLoss true records whatever is there now. Only the operator's consent may lead to that
+   */
+  async create(name: string, acceptsLoss = false): Promise<void> {
+    const source = this.sourceOf(name)
+    if (name === DATA_DIR) this.createDataDir()
+    else if (isBindMount(source)) {
+      if (!existsSync(source)) mkdirSync(source, { recursive: true })
+    } else await this.docker.tell('POST', '/volumes/create', { body: { Name: source } })
+    const { record, isLost } = await this.inspect(name)
+    const { identity } = await this.#locate(name)
+    if (identity === undefined || (record !== undefined && !(isLost && acceptsLoss))) return
+    const sequence = record?.sequence ?? 0
+    await this.updateRecords(records =>
+      withRecord(records, { name, identity, hadData: false, images: [], sequence }),
+    )
+  }
+
+  /** Creates the directory of `DATA_DIR` if it is missing, without recording it as a volume. */
+  createDataDir(): void {
+    const path = this.sourceOf(DATA_DIR)
+    if (existsSync(path)) return
+    makeDirectory(path, this.#options.user)
+    chmodSync(path, 0o2700) // new files get the user's own group, instead of their writable layer's
+  }
+
+  /**
+   * Call this before anything starts on a volume, or reads it as the application's data.
+   * @throws VolumeLostError, or an error if a commit was interrupted
+   */
+  async open(name: string): Promise<VolumeState> {
+    if (this.readRecords().commit?.volumes.some(({ next }) => next.name === name))
+      throw new Error(`the contents of the volume ${name} are being replaced. Run muster deploy`)
+    const state = await this.inspect(name)
+    if (state.isLost) throw new VolumeLostError(name)
+    if (state.record !== undefined) return state
+    await this.create(name)
+    return await this.inspect(name)
+  }
+
+  /** @throws if a container can write to the volume now. Processes aren't checked, because a deploy kills them */
+  async assertNoWriter(name: string): Promise<void> {
+    const [writer] = name === DATA_DIR ? [] : await listWriters(this.docker, this.sourceOf(name))
+    if (writer !== undefined)
+      throw new Error(`the container ${writer.Name.slice(1)} still uses the volume ${name}. Stop it`)
+  }
+
+  /** Changes a volume's record, if it has one. */
+  async update(name: string, change: (record: VolumeRecord) => Partial<VolumeRecord>): Promise<void> {
+    await this.updateRecords(records => {
+      const record = records.volumes.find(each => each.name === name)
+      return record ? withRecord(records, { ...record, ...change(record) }) : records
+    })
+  }
+
+  /** Returns the sequence number for a volume's next snapshot. @param known the highest one that the caller has seen */
+  async takeSequenceNumber(name: string, known = 0): Promise<number> {
+    let sequence = known + 1
+    await this.update(name, record => {
+      sequence = Math.max(known, record.sequence) + 1
+      return { sequence }
+    })
+    return sequence
+  }
+
+  /** Returns what keeps a rename from replacing a volume's directory, if anything does. */
+  async findObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
+    if (exists && directory === undefined) return 'other-driver'
+    const path = directory ? revealPath(directory) : this.sourceOf(name)
+    if (isBindMount(name) && directory && (await hasFiles(directory))) return 'bind-mount-has-files'
+    if (readMountPoints().includes(path)) return 'mount-point'
+    return isBindMount(name) && (await this.hasUnsafeParent(path)) ? 'unsafe-parent' : undefined
+  }
+
+  /** True if a container or a user other than root can change the directory above a path, where new contents would be staged. */
+  async hasUnsafeParent(path: string): Promise<boolean> {
+    const parent = dirname(path)
+    const mounts = (await listContainers(this.docker, {})).flatMap(({ Mounts }) => Mounts)
+    const isMounted = mounts.some(
+      ({ RW, Source }) => RW && Source && isWithin(realPath(Source), parent),
+    )
+    return isMounted || foreignEntriesOf(`${parent}/any`).length > 0
+  }
+
+  /** Returns how many bytes are missing for a copy of a volume, either next to it or among the snapshots. */
+  async measureMissingRoom(
+    { directory }: VolumeState,
+    where: 'staging' | 'snapshots',
+  ): Promise<number> {
+    if (directory === undefined) return 0
+    const path = where === 'staging' ? revealPath(directory) : this.#options.directory
+    return await measureMissingRoom(directory, path)
+  }
+
+  /** Returns where a volume is, as text for people. */
+  describeLocation({ directory }: VolumeState): string | undefined {
+    return directory && revealPath(directory)
+  }
+
+  /** True if a bind mount of this application and one of another application have files in common. */
+  overlaps(name: string, other: string): boolean {
+    const [own, theirs] = [name, other].map(realPath) as [string, string]
+    return [name, other].every(isBindMount) && (isWithin(own, theirs) || isWithin(theirs, own))
+  }
+
+  /** Deletes a volume for good. Its record stays, so the volume counts as lost even if the deletion is interrupted. */
+  async delete(name: string): Promise<void> {
+    if (isBindMount(name)) throw new Error('Muster never deletes a bind mount')
+    const { directory } = await this.inspect(name)
+    await this.update(name, () => ({ identity: DELETED }))
+    // The processes need DATA_DIR even if they keep nothing in it.
+    if (name === DATA_DIR) await (directory && renameOrDelete({ deleteContents: directory }))
+    else await renameOrDelete({ deleteDockerVolume: this.sourceOf(name), docker: this.docker })
+  }
+
+  /** @throws if the file is damaged */
+  readRecords(): Records {
+    const path = `${this.#root}/records.json`
+    try {
+      return Records.parse(JSON.parse(readFileSync(path, 'utf8')))
+    } catch (cause) {
+      if (hasCode(cause, 'ENOENT')) return { volumes: [] }
+      const advice = 'If it is damaged, check that each volume has its data, and then delete the file'
+      throw new Error(`cannot read ${path}. ${advice}`, { cause })
+    }
+  }
+
+  /** Writes nothing if nothing changes, so that a database also starts on a full disk. */
+  async updateRecords(change: (records: Records) => Records): Promise<void> {
+    const before = this.readRecords()
+    if (isDeepStrictEqual(change(before), before)) return
+    mkdirSync(this.#root, { recursive: true, mode: 0o700 })
+    using lock = await waitForLock(`${this.#root}/records.lock`, LOCK_WAIT_MS, systemClock)
+    if (lock === undefined) throw new Error(`another process keeps ${this.#root}/records.lock locked`)
+    await writeFileAtomic(`${this.#root}/records.json`, JSON.stringify(change(this.readRecords())))
+  }
+
+  async #locate(name: string): Promise<{ directory?: AppDirectory; identity?: Identity }> {
+    let path = this.sourceOf(name)
+    if (!isBindMount(path)) {
+      const volume = await this.docker
+        .ask('GET', `/volumes/${path}`, InspectedVolume)
+        .catch(ignoreMissing)
+      if (volume === undefined) return {}
+      if (volume.Driver !== 'local' || Object.keys(volume.Options ?? {}).length > 0)
+        return { identity: { born: volume.CreatedAt, inode: '' } }
+      path = volume.Mountpoint
+    }
+    const identity = readIdentity(path)
+    if (identity === undefined) return {}
+    // An operator may replace a single mounted file with each edit, so it has no identity.
+    if (!statSync(path).isDirectory()) return { identity: { born: 'file', inode: '' } }
+    return { directory: new AppDirectory(realpathSync(path), this.userOf(name)), identity }
+  }
+}
+
+/** Returns the path of `DATA_DIR`, for the settings of processes. Never open it: `Volumes.inspect` has the directory. */
+export function dataDirOf(applicationDirectory: string): string {
+  return `${applicationDirectory}/data`
+}
+
+/** Lists the running containers that can write to a volume, including those that Muster didn't start. */
+export async function listWriters(docker: DockerClient, source: string) {
+  const filter = {
+    status: ['running', 'paused', 'restarting'],
+    ...(!isBindMount(source) && { volume: [source] }),
+  }
+  const isIt = ({ Name, Source }: { Name: string; Source: string }) =>
+    isBindMount(source) ? realPath(Source) === realPath(source) : Name === source
+  return (await listContainers(docker, filter)).flatMap(container =>
+    container.Mounts.filter(mount => mount.RW && isIt(mount)).map(mount => ({
+      ...container,
+      target: mount.Destination,
+    })),
+  )
+}
+
+export function readIdentity(path: string): Identity | undefined {
+  const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
+  return stats && { born: String(stats.birthtimeNs), inode: String(stats.ino) }
+}
+
+/** ext4 gives a new directory the inode of the one that was just deleted, and overlayfs changes inodes at each mount. So the creation time decides, if there is one. */
+export function isSameDirectory(recorded: Identity, found: Identity | undefined): boolean {
+  if (found === undefined) return false
+  const hasTimes = recorded.born !== '0' && found.born !== '0'
+  return hasTimes ? recorded.born === found.born : recorded.inode === found.inode
+}
+
+export function withRecord(records: Records, record: VolumeRecord): Records {
+  const isKnown = records.volumes.some(({ name }) => name === record.name)
+  const volumes = records.volumes.map(each => (each.name === record.name ? record : each))
+  return { ...records, volumes: isKnown ? volumes : [...volumes, record] }
+}
+
+function realPath(path: string): string {
+  return existsSync(path) ? realpathSync(path) : plainPath(path)
+}

@@ -1,0 +1,144 @@
+/** Reads a container's `volumes`, and detects which of them belong to a database server. Pure. */
+import { createHash } from 'node:crypto'
+import { posix } from 'node:path'
+import type { Engine } from './schema.ts'
+
+/** The name of the volume that all of an application's processes share. */
+export const DATA_DIR = 'DATA_DIR'
+
+/** One line of `volumes`, such as `data:/var/lib/app:ro`. */
+export interface Mount {
+  /** The name of a volume, or the path of a bind mount. */
+  readonly volume: string
+  readonly target: string
+  readonly isReadOnly: boolean
+  /** Docker's options, such as `ro` and `z`. */
+  readonly options: readonly string[]
+}
+
+/** A service's use of a volume. A release stores these, so that hosts neither parse nor detect anything. */
+export interface DataMount extends Omit<Mount, 'options'> {
+  /** `files`, unless this service is the volume's database server. */
+  readonly engine: Engine
+}
+
+/** The settings that detection reads. */
+export interface MountSettings {
+  readonly image?: string | undefined
+  readonly command?: string | readonly string[] | undefined
+  readonly entrypoint?: string | readonly string[] | undefined
+  readonly volumes?: readonly string[] | undefined
+  readonly engine?: Engine | undefined
+  readonly env?: unknown
+}
+
+/** These host paths have sockets, devices and settings, but no data. */
+const SYSTEM_PATH = /^\/((var\/)?run|dev|proc|sys|etc\/(localtime|timezone))(\/|$)/
+/** Where the usual images of PostgreSQL, MySQL, MariaDB, MongoDB and Redis keep their files. */
+const SERVER_DIRECTORY =
+  /^\/(var\/lib\/(postgresql(\/data|\/\d+\/\w+)?|mysql)|data\/db|bitnami\/(postgresql|mysql|mariadb|mongodb|redis)(\/data)?)$/
+const SERVER_COMMAND =
+  /^$|^-|(^|(-c|exec|&&|;|\.sh) +["']?)(\S*\/)?(postgres|mysqld|mariadbd|mongod|(redis|valkey)-server)\b/
+const SERVER_AT_END =
+  /(?<=(?:^|&&|;|(?<!\\)\n)\s*)(?=(?:\S*\/)?(?:postgres|mysqld|mariadbd|mongod|(?:redis|valkey)-server)(?: (?:\\\n|[^;&|\n])*)?\s*$)/
+/** The usual images read these environment variables only when they create a database. */
+const CREDENTIAL =
+  /^(POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(ROOT_)?(PASSWORD|USER|USERNAME|DB|DATABASE)$/
+
+export function parseMount(line: string): Mount {
+  const [volume = '', target = '', flags] = line.split(':')
+  const options = flags?.split(',') ?? []
+  return {
+    // A leading `./` is what makes a relative path a bind mount.
+    volume: volume.startsWith('.') ? volume : plainPath(volume),
+    target: plainPath(target),
+    isReadOnly: options.includes('ro'),
+    options,
+  }
+}
+
+export function formatMount({ volume, target, options }: Omit<Mount, 'isReadOnly'>): string {
+  return [volume, target, ...(options.length > 0 ? [options.join(',')] : [])].join(':')
+}
+
+export function isBindMount(volume: string): boolean {
+  return volume.startsWith('/')
+}
+
+/**
+ * Returns the mounts of a container that can hold data. The setting `engine` overrides what is detected. It applies to
+ * the mounts that look like a database's, or to all writable mounts if none does.
+ */
+export function detectDataMounts(settings: MountSettings): DataMount[] {
+  const mounts = (settings.volumes ?? [])
+    .map(parseMount)
+    .filter(({ volume }) => !SYSTEM_PATH.test(volume) && !volume.startsWith('.'))
+    .map(({ volume, target, isReadOnly }) => ({ volume, target, isReadOnly }))
+    .map(mount => ({ ...mount, engine: detectEngine(mount, settings) }))
+  const { engine } = settings
+  if (engine === undefined) return mounts
+  const chosen = mounts.some(isServerMount) ? mounts.filter(isServerMount) : writable(mounts)
+  return mounts.map(mount => (chosen.includes(mount) ? { ...mount, engine } : mount))
+}
+
+export function writable<T extends { readonly isReadOnly: boolean }>(mounts: readonly T[] = []): T[] {
+  return mounts.filter(({ isReadOnly }) => !isReadOnly)
+}
+
+export function isServerMount({ engine }: { readonly engine: Engine }): boolean {
+  return engine !== 'files'
+}
+
+export function isDumped(engine: Engine | undefined): engine is 'postgres' | 'mysql' {
+  return engine === 'postgres' || engine === 'mysql'
+}
+
+/** Makes a database server replace the shell that starts it. A shell doesn't forward the stop signal, so Redis would lose its unsaved data. */
+export function withExec(words: readonly string[]): readonly string[] {
+  const [shell = '', option = '', script = '', ...others] = words
+  if (!/(^|\/)(ba|da|a)?sh$/.test(shell) || !/^-\w*c$/.test(option)) return words
+  return [shell, option, script.replace(SERVER_AT_END, 'exec '), ...others]
+}
+
+/**
+ * Returns SHA-256 digests of the environment variables whose change would not reach an existing database.
+ * @param secrets the contents of the container's secret files, by path. The images also read NAME from the file in NAME_FILE
+ */
+export function credentialsOf(
+  settings: MountSettings,
+  secrets: Readonly<Record<string, string>>,
+): Record<string, string> {
+  const digests = Object.entries(envOf(settings)).flatMap(([key, text]) => {
+    const name = key.replace(/_FILE$/, '')
+    const value = name === key ? text : secrets[text]?.replace(/\n+$/, '')
+    if (!CREDENTIAL.test(name) || value === undefined) return []
+    return [[name, createHash('sha256').update(value).digest('hex')]]
+  })
+  return Object.fromEntries(digests)
+}
+
+/** True if `path` is `directory`, or is below it. */
+export function isWithin(directory: string, path: string): boolean {
+  const start = posix.normalize(`${directory}/`)
+  return start === './' || posix.normalize(`${path}/`).startsWith(start)
+}
+
+/** Normalizes a path, and removes a trailing slash. */
+export function plainPath(path: string): string {
+  return posix.normalize(path).replace(/(.)\/$/, '$1')
+}
+
+export function envOf({ env = {} }: MountSettings): Record<string, string> {
+  return env as Record<string, string>
+}
+
+function detectEngine({ target, isReadOnly }: Omit<Mount, 'options'>, settings: MountSettings): Engine {
+  const { image = '', command = [], entrypoint = [] } = settings
+  const commandLine = [command].flat().join(' ') || [entrypoint].flat().join(' ')
+  if (isReadOnly || !SERVER_COMMAND.test(commandLine.trim())) return 'files'
+  if (isWithin(target, envOf(settings)['PGDATA'] ?? '')) return 'postgres'
+  if (target === '/var/lib/mysql') return 'mysql'
+  if (SERVER_DIRECTORY.test(target))
+    return isWithin('/var/lib/postgresql', target) ? 'postgres' : 'paused'
+  return target === '/data' && /(^|\/)(redis|valkey|postgres)([:@]|$)/.test(image) ? 'paused' : 'files'
+}

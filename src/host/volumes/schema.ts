@@ -1,0 +1,86 @@
+/** What a host stores about the volumes of one application. */
+import * as z from 'zod'
+
+/**
+ * How a consistent copy of a volume is made: by a dump (`postgres`, `mysql`), by copying its files while the container is
+ * paused (`paused`), or by copying its files as they are, with special care for SQLite (`files`).
+ */
+export const Engine = z.enum(
+  ['postgres', 'mysql', 'paused', 'files'],
+  'takes postgres, mysql, paused or files',
+)
+export type Engine = z.output<typeof Engine>
+
+/** Tells a directory from a new one at the same path. `born` is its creation time, or `0` if the file system has none. */
+export const Identity = z.object({ born: z.string(), inode: z.string() })
+export type Identity = z.output<typeof Identity>
+
+/** A pulled image that a service has run on a volume's present contents. */
+export const VolumeImage = z.object({
+  service: z.string(),
+  name: z.string(),
+  id: z.string(),
+  isServer: z.boolean(),
+})
+export type VolumeImage = z.output<typeof VolumeImage>
+
+export const VolumeRecord = z.object({
+  name: z.string(),
+  identity: Identity,
+  /** True once a database server has had files here. From then on, an empty volume counts as lost. */
+  hadData: z.boolean().default(false),
+  images: z.array(VolumeImage).default([]),
+  /** The result of `credentialsOf` for the database server that ran here last. */
+  credentials: z.record(z.string(), z.string()).optional(),
+  /** The sequence number of the volume's last snapshot. */
+  sequence: z.int().default(0),
+})
+export type VolumeRecord = z.output<typeof VolumeRecord>
+
+/**
+ * Why Muster keeps a directory as a snapshot:
+ * - `replaced`: a restore, import, move or upgrade replaced these contents.
+ * - `image-change`: a new image got a copy of these contents. The last two of each volume are kept.
+ * - `removed`: the application was removed.
+ * - `set-aside`: a service wrote this data outside its volumes.
+ * - `scratch`: a service wrote these caches, logs and temporary files. They are kept for a week.
+ */
+export const Reason = z.enum(['replaced', 'image-change', 'removed', 'set-aside', 'scratch'])
+export type Reason = z.output<typeof Reason>
+
+/** The contents of `snapshot.json`, which describes the directory `files` next to it. */
+export const DirectorySnapshot = z.object({
+  id: z.hex().length(64),
+  volume: z.string(),
+  /** 0 if no completed deploy used these files as a volume. */
+  generation: z.int(),
+  sequence: z.int(),
+  atMs: z.int(),
+  bytes: z.number(),
+  reason: Reason,
+  /** The image of the database server that wrote these files. */
+  image: z.string().optional(),
+  /** For the reason `removed`: the number of the deploy that removed the application. */
+  removal: z.int().optional(),
+})
+export type DirectorySnapshot = z.output<typeof DirectorySnapshot>
+
+/** Files that a replica wrote outside its volumes, and that a commit brought into one. */
+export const MovedFiles = z.object({ replica: z.string(), paths: z.array(z.string()).readonly() })
+export type MovedFiles = z.output<typeof MovedFiles>
+
+/** A commit that has begun, and that is neither final nor undone. */
+export const PendingCommit = z.object({
+  /** The number of the deploy that stopped the application. The commit is final once a later deploy has recorded it. */
+  stop: z.int(),
+  /** The ID of the release that the new contents are for. */
+  release: z.string(),
+  /** `path` is absent if the volume keeps its directory. `next` is its record after the commit. */
+  volumes: z.array(z.object({ path: z.string().optional(), next: VolumeRecord })),
+  movedFiles: z.array(MovedFiles).readonly(),
+})
+export type PendingCommit = z.output<typeof PendingCommit>
+
+/** The contents of `records.json`. One file has all records, so that one write commits several volumes. */
+export const Records = z.object({ volumes: z.array(VolumeRecord), commit: PendingCommit.optional() })
+export type Records = z.output<typeof Records>

@@ -1,0 +1,52 @@
+/** Finds the volumes and the containers of one application on this host. */
+import { join } from 'node:path'
+import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
+import { groupBy } from '../../../base/tools/index.ts'
+import { applicationOf, shortNameOf } from '../../../cluster/tags/tags.ts'
+import { hasRun, LABELS } from '../../../host/supervisor/index.ts'
+import { type Container, Volumes } from '../../../host/volumes/index.ts'
+import { pathsOf, userOf } from '../schema.ts'
+import { serverOn } from '../volumes.ts'
+import { readRunning } from './files.ts'
+
+/** One application on this host. */
+export interface DataPlace {
+  readonly stateDir: string
+  readonly application: string
+  readonly volumes: Volumes
+}
+
+export function dataPlaceOf(
+  stateDir: string,
+  application: string,
+  dockerSocket = '/var/run/docker.sock',
+): DataPlace {
+  const { folder: directory } = pathsOf(stateDir, application)
+  const volumes = new Volumes({ application, directory, user: userOf(application), dockerSocket })
+  return { stateDir, application, volumes }
+}
+
+/** Maps each replica, such as `web.2`, to its containers, the last started first. @throws Docker's errors */
+export async function containersOf({ stateDir, application, volumes }: DataPlace) {
+  const all = await listContainers(volumes.docker, {
+    label: [`${LABELS.agent}=${join(stateDir, 'services')}`],
+    name: [`${application}_`],
+  })
+  const keyOf = ({ Config }: InspectedContainer) => Config.Labels?.[LABELS.service] ?? ''
+  const own = all.filter(
+    each =>
+      hasRun(each) && applicationOf(keyOf(each)) === application && !keyOf(each).endsWith('.predeploy'),
+  )
+  return groupBy(own, each => shortNameOf(keyOf(each)).replace(/\.(b|run)$/, ''))
+}
+
+/** Returns the container in which a volume's database server is running, if it is. @throws Docker's errors */
+export async function findRunningServer(
+  place: DataPlace,
+  volume: string,
+): Promise<Container | undefined> {
+  const server = serverOn(volume, readRunning(place.stateDir, place.application))
+  if (server === undefined) return undefined
+  const [container] = (await containersOf(place)).get(shortNameOf(server.name)) ?? []
+  return container?.State.Running ? { socket: place.volumes.dockerSocket, id: container.Id } : undefined
+}

@@ -1,0 +1,134 @@
+/** Looks for the dangers to one application's data that no backup task sees, while there is still time to act. */
+import { statfsSync } from 'node:fs'
+import { shorten, sumOf } from '../../../base/tools/index.ts'
+import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import {
+  adviceFor,
+  type DataPlace,
+  findWrittenFiles,
+  namedPathsIn,
+  PROCESSES,
+  yamlList,
+} from '../../applications/index.ts'
+import type { Release, WrittenFiles } from '../../applications/schema.ts'
+import { latestOf } from '../rules.ts'
+import type { BackupAlert } from '../sentences.ts'
+import type { Repository } from './repository.ts'
+
+/** The pause between two looks at the volumes. The pause between two searches begins with it, and doubles. */
+const LOOK_MS = 30_000
+const PATHS_MAX = 5
+/** Snapshots below this share of the disk aren't to blame if it is full. */
+const LARGE_SHARE = 1 / 20
+
+/** A watch lasts for one deploy, so its alerts end with the next one. */
+export class DataWatch {
+  readonly #place: DataPlace
+  readonly #repository: Repository
+  readonly #release: Release | undefined
+  readonly #ip: string
+  readonly #intervalMs: number
+  #aboutVolumes: BackupAlert[] = []
+  #aboutWrittenFiles: BackupAlert[] = []
+  #lookAtMs: number
+  #searchAtMs: number
+  #searchPauseMs = LOOK_MS
+
+  /** @param options.intervalMs the longest pause between two searches for data outside the volumes */
+  constructor(
+    place: DataPlace,
+    repository: Repository,
+    options: { release: Release | undefined; ip: string; intervalMs: number; nowMs: number },
+  ) {
+    this.#place = place
+    this.#repository = repository
+    this.#release = options.release
+    this.#ip = options.ip
+    this.#intervalMs = options.intervalMs
+    this.#lookAtMs = this.#searchAtMs = options.nowMs + LOOK_MS
+  }
+
+  alerts(): BackupAlert[] {
+    return [...this.#aboutVolumes, ...this.#aboutWrittenFiles]
+  }
+
+  isDue(nowMs: number): boolean {
+    return nowMs >= this.#lookAtMs
+  }
+
+  /** Makes the next `look` due now, including its search. */
+  request(): void {
+    this.#lookAtMs = this.#searchAtMs = 0
+  }
+
+  /** @throws the system's errors */
+  async look(nowMs: number, wallMs: number): Promise<void> {
+    const searches = nowMs >= this.#searchAtMs
+    this.#lookAtMs = nowMs + LOOK_MS
+    if (searches)
+      this.#searchAtMs = nowMs + Math.min((this.#searchPauseMs *= 2), this.#intervalMs - LOOK_MS)
+    this.#aboutVolumes = [...(await this.#findLostVolumes()), ...this.#checkSnapshotSize()]
+    if (!searches) return
+    const release = this.#release
+    const written = release?.origin ? await findWrittenFiles(this.#place, namedPathsIn(release)) : []
+    this.#aboutWrittenFiles = written.flatMap(each => this.#alertFor(each))
+    await this.#place.volumes.snapshots.deleteExpired(wallMs)
+  }
+
+  async #findLostVolumes(): Promise<BackupAlert[]> {
+    const { application, volumes } = this.#place
+    const own = this.#release?.origin
+      ? (this.#release.volumes ?? []).filter(({ ip }) => ip === this.#ip)
+      : []
+    const alerts: BackupAlert[] = []
+    for (const volume of own) {
+      // If Docker doesn't answer, another alert says so.
+      const state = await volumes.inspect(volume.name).catch(() => undefined)
+      if (!state?.isLost) continue
+      alerts.push({ code: 'volume-lost', application, volume: volume.name })
+      const latest = latestOf(this.#repository.catalog.snapshots, volume)
+      if (latest !== undefined) await this.#repository.pin(latest.id).catch(() => undefined)
+    }
+    return alerts
+  }
+
+  #checkSnapshotSize(): BackupAlert[] {
+    const { application, stateDir, volumes } = this.#place
+    const all = this.#repository.listAll(volumes, this.#ip)
+    const bytes = sumOf(
+      all.filter(({ isPinned, reason }) => isPinned || reason),
+      'bytes',
+    )
+    const { blocks, bavail, bsize } = statfsSync(stateDir)
+    return bytes > Math.max(bavail, blocks * LARGE_SHARE) * bsize
+      ? [{ code: 'snapshots-large', application, bytes }]
+      : []
+  }
+
+  /** A search that fails raises no alert. The next deploy stops and explains it. */
+  #alertFor({ replica, paths }: WrittenFiles): BackupAlert[] {
+    const { origin, settings } = this.#release ?? {}
+    const services = origin?.services.map(({ written }) => written) ?? []
+    const shown = paths.slice(0, PATHS_MAX)
+    const advice = adviceFor(
+      services,
+      Object.keys(settings?.services ?? {}).map(shortNameOf),
+      replica,
+      shown,
+    )
+    if (shown.length === 0 || advice === undefined) return []
+    const { service, keep } = advice
+    const line =
+      keep.length > 0 ? `${replica === PROCESSES ? 'data' : 'volumes'}: ${yamlList(keep)}` : undefined
+    const names = shown.map(({ example }) => JSON.stringify(shorten(example, 200)))
+    return [
+      {
+        code: 'data-outside-volume',
+        application: this.#place.application,
+        service,
+        paths: names,
+        line,
+      },
+    ]
+  }
+}

@@ -1,0 +1,79 @@
+/** Makes one list of an application's snapshots, wherever they are. Pure. */
+import { formatBytes } from '../../base/tools/index.ts'
+import type { Snapshot } from './schema.ts'
+
+/** The snapshots on one host, or those that a host has found in `backup.repository`. */
+export interface Place {
+  readonly host: string
+  readonly isOffsite: boolean
+  readonly snapshots: readonly Snapshot[]
+}
+
+/** One copy of a snapshot. restic gives each copy another `id`. */
+export interface Copy extends Omit<Place, 'snapshots'> {
+  readonly id: string
+}
+
+/** Its `id` is the one that people see. */
+export type ListedSnapshot = Snapshot & { readonly copies: readonly Copy[] }
+
+const SHORT_ID_LENGTH = 8
+
+/**
+ * Lists each snapshot once, in the order of `byNewest`. A snapshot that falsely claims to be a copy is listed by itself.
+ * @param places the most trusted first. The copies of each snapshot keep that order
+ */
+export function joinCopies(places: readonly Place[]): ListedSnapshot[] {
+  const listed = new Map<string, ListedSnapshot>()
+  for (const { host, isOffsite, snapshots } of places)
+    for (const snapshot of snapshots) {
+      const copy = { id: snapshot.id, host, isOffsite }
+      const known = listed.get(idOf(snapshot))
+      const here = known?.copies.find(each => (isOffsite ? each.isOffsite : each.host === host))
+      if (here?.id === copy.id) continue // two hosts have listed the same bucket
+      if (known && !here && isSame(known, snapshot)) {
+        const untilMs = Math.max(known.untilMs, snapshot.untilMs)
+        const isPinned = known.isPinned || snapshot.isPinned
+        listed.set(known.id, { ...known, untilMs, isPinned, copies: [...known.copies, copy] })
+      } else {
+        const id = known ? snapshot.id : idOf(snapshot)
+        if (!listed.has(id)) listed.set(id, { ...snapshot, id, original: undefined, copies: [copy] })
+      }
+    }
+  return [...listed.values()].sort(byNewest)
+}
+
+/** Orders the snapshots of a volume by generation and sequence number, because a clock can be wrong. */
+export function byNewest(a: Snapshot, b: Snapshot): number {
+  return b.generation - a.generation || b.sequence - a.sequence
+}
+
+/** Returns the ID that all copies of a snapshot share. */
+export function idOf({ id, original }: Snapshot): string {
+  return original ?? id
+}
+
+export function shortIdOf({ id }: Pick<Snapshot, 'id'>): string {
+  return id.slice(0, SHORT_ID_LENGTH)
+}
+
+/** Returns the cells of a snapshot's row, in the order of `SNAPSHOT_COLUMNS`. */
+export function snapshotRow(snapshot: ListedSnapshot): string[] {
+  const { volume, generation, sequence, atMs, bytes, copies, reason, isPinned } = snapshot
+  return [
+    shortIdOf(snapshot),
+    volume,
+    `${generation}.${sequence}`,
+    new Date(atMs).toISOString().replace(/\.\d+/, ''),
+    formatBytes(bytes),
+    copies.map(({ host, isOffsite }) => (isOffsite ? 'backup.repository' : host)).join(', '),
+    [reason ?? 'backup', ...(isPinned ? ['pinned'] : [])].join(', '),
+  ]
+}
+
+export const SNAPSHOT_COLUMNS = ['ID', 'VOLUME', 'NUMBER', 'TIME', 'SIZE', 'LOCATION', 'KIND']
+
+function isSame(a: Snapshot, b: Snapshot): boolean {
+  const keys = ['volume', 'ip', 'generation', 'sequence', 'method', 'atMs', 'bytes'] as const
+  return keys.every(key => a[key] === b[key])
+}
