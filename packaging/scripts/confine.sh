@@ -1,12 +1,12 @@
 #!/bin/sh
-# unshare --mount --pid --net --ipc --fork --kill-child sh confine.sh USER CAPABILITIES [ro|rw SOURCE TARGET]… -- COMMAND…
+# unshare --mount --pid --net --ipc --fork --kill-child sh confine.sh CAPABILITIES [ro|rw SOURCE INODE TARGET]… -- COMMAND…
 #
 # Runs a command in a root directory that contains only the system's programs, read-only, and the given directories.
 # The kernel follows no symlink in those directories. The command has no network, and sees no other process.
+# Unless INODE is empty, it is the DEVICE:INODE that SOURCE must have.
 set -eu
-uid=$(id -u -- "$1") gid=$(id -g -- "$1") capabilities=$2
-shift 2
-# With a stricter umask, USER could not enter the directories of the new root.
+capabilities=$1
+shift
 umask 022
 
 # /sys exists on every host and never contains a volume, so the new root can cover it.
@@ -28,11 +28,16 @@ done
 [ -z "$links" ] || cp -P $links .
 
 while [ "$1" != -- ]; do
-  mkdir -p ".$3"
-  mount -n --bind -o "$1,nosuid,nodev,noexec,nosymfollow" -- "$2" ".$3"
-  shift 3
+  mkdir -p ".$4"
+  mount -n --bind -o "$1,nosuid,nodev,noexec,nosymfollow" -- "$2" ".$4"
+  # This looks at the mount, which nobody else can change, instead of at the path.
+  if [ -n "$3" ] && [ "$(stat -c %d:%i ".$4")" != "$3" ]; then
+    echo "$2 was replaced by another directory" >&2
+    exit 125
+  fi
+  shift 4
 done
 
 # No exec: this shell stays the first process of the namespace, so that everything in it dies with the caller.
-chroot . setpriv --reuid "$uid" --regid "$gid" --clear-groups --no-new-privs \
-  --bounding-set "$capabilities" --inh-caps "$capabilities" --ambient-caps "$capabilities" "$@" || exit
+chroot . setpriv --clear-groups --no-new-privs \
+  --bounding-set "$capabilities" --inh-caps -all "$@" || exit

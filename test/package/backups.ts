@@ -189,7 +189,7 @@ async function migration(): Promise<void> {
       until ${client} "SELECT 1 FROM ${isDumping}" | grep 1; do sleep 0.1; done
       ${client} 'DROP TABLE large; SELECT 42' >dropped.$pid 2>&1 &
       timeout 20 sh -c "until grep 42 dropped.$pid; do sleep 0.1; done"; kill -CONT $pid || :`)
-    assert.match(await failed, /the snapshot of data has failed/)
+    assert.match(await failed, /the snapshot of data failed/)
     assert(
       (await list()).split('\n').every(id => before.includes(id)),
       'a FAILED dump is a snapshot',

@@ -76,7 +76,12 @@ test('a purge keeps all data, says where it is, and leaves nothing else', { tags
   ]
   expect(purge(others, 'mkdir apps/shop/data')).toEqual([])
 
-  const kept = ['data/notes.db', 'volumes.json', 'volumes/snapshots/1/files/old']
+  const kept = [
+    'data.muster-staging/replaced/files/notes.db',
+    'data/notes.db',
+    'volumes.json',
+    'volumes/snapshots/1/files/old',
+  ]
   const layers = [
     'a.1/current/home/key',
     'b.2/current/app/copied',
@@ -88,7 +93,9 @@ test('a purge keeps all data, says where it is, and leaves nothing else', { tags
   const setup = `cd apps/shop/layers; ln -s a.1 a; ln -s current/app b.2/files; cd a.1; mkdir files work current/app
     mount -t overlay -o lowerdir=../../trees/a,upperdir=files,workdir=work overlay current/app; echo x >current/app/page`
   expect(purge([...others, ...files.map(path => `apps/shop/${path}`)], setup)).toEqual([
-    ...['aside', 'data', 'volumes', 'volumes.json'].map(path => `muster: kept data: ${path}`),
+    ...['aside', 'data', 'data.muster-staging', 'volumes', 'volumes.json'].map(
+      path => `muster: kept data: ${path}`,
+    ),
     'aside/old/file',
     'aside/processes.a.1/files/page',
     'aside/processes.a.1/home/key',

@@ -98,3 +98,10 @@ test.for([
   const root = folderWith({ 'empty.sql': '', 'app.db': 'x' })
   expect(() => checkImportPath(`${root}/${name}`)).toThrow(message)
 })
+
+test("an import doesn't send the file that a symlink in an export leads to", async () => {
+  const root = folderWith({ 'home/key': 'secret' })
+  await save(buildTar([symlink('a.sql', `${root}/home/key`)]), `${root}/out`)
+  const { chunks } = await openLocalArchive(`${root}/out`, true, signal)
+  expect(String(await buffer(chunks))).not.toContain('secret')
+})

@@ -1,5 +1,5 @@
 /** Reads an import from the operator's machine, and writes an export there. Both stream. They use the system's `tar`, be it GNU's or BSD's. */
-import { createReadStream, existsSync, readdirSync, statSync } from 'node:fs'
+import { createReadStream, existsSync, lstatSync, readdirSync, statSync } from 'node:fs'
 import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rename, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream'
@@ -40,7 +40,9 @@ export async function openLocalArchive(
         .filter(name => name !== '.DS_Store')
         .sort()
     : []
-  if (isDirectory && !(takesDumps && names.every(name => DUMP.test(name)))) {
+  // An export from a compromised host can have symlinks to the operator's own files.
+  const isDump = (name: string) => DUMP.test(name) && lstatSync(join(path, name)).isFile()
+  if (isDirectory && !(takesDumps && names.every(isDump))) {
     const tar = ['tar', '-c', '-f', '-', '-C', path, '.']
     const chunks = streamOutput(
       io => run(tar, { ...io, env: TAR_ENV, failure: `cannot read ${path}:` }),

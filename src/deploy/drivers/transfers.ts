@@ -125,9 +125,7 @@ async function stage(
   work.output.progress(`reading the volume ${volume}`, to)
   switch (source.kind) {
     case 'in-place':
-      return
     case 'copy':
-      return void (await call(work, to, 'stage', { volume, source: { kind: 'copy' } }))
     case 'written':
       return void (await call(work, to, 'stage', { volume, source }))
     case 'files':
@@ -202,7 +200,7 @@ function adviceAfter({ volume, source }: Transfer, { output }: Work): string[] {
     ]
   if (!isDumped(source.method)) return []
   return [
-    'To restore the rest, export the dump, correct it in an editor, and import it:',
+    'To restore this snapshot anyway, export the dump, correct it in an editor, and import it:',
     `  ${shell`muster volumes export ${volume} ../dump --snapshot ${shortIdOf(source)}`}${fileOption}`,
     `  ${shell`muster volumes import ${volume} ../dump`}${fileOption}`,
   ]

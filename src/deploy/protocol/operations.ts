@@ -210,6 +210,7 @@ export const OPERATIONS = {
       source: z.discriminatedUnion('kind', [
         SnapshotCopy.extend({ kind: z.literal('snapshot') }),
         z.object({ kind: z.enum(['copy', 'dump']) }),
+        z.object({ kind: z.literal('in-place') }),
         MovedFiles.extend({ kind: z.literal('written') }),
       ]),
     },
@@ -227,7 +228,7 @@ export const OPERATIONS = {
   /** Stages the archive that `writeArchive` sends. With `importFor`, its files go to the user of that release's container. */
   beginWrite: operation({ volume, format, importFor: Id.optional() }, {}),
   writeArchive: operation(piece, {}),
-  /** Starts the release's database servers on these volumes: on their staged contents, or else in place. */
+  /** Starts the release's database servers on these volumes: on their staged contents. */
   verify: operation({ volumes: z.array(volume).readonly(), release: Id }, {}),
   /** `stop` is the number of the deploy that stopped the application. `reason` and `generation` describe the replaced contents. */
   commit: operation(

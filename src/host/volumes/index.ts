@@ -9,7 +9,6 @@
 export {
   AppDirectory,
   type Confinement,
-  FILE_CAPABILITIES,
   runConfined,
 } from './drivers/app-directory.ts'
 export {
@@ -48,7 +47,6 @@ export {
 export {
   dataDirOf,
   type Obstacle,
-  VolumeLostError,
   Volumes,
   type VolumeState,
 } from './drivers/volumes.ts'

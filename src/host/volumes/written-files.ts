@@ -43,7 +43,8 @@ const SCRATCH = [
   /(^|\/)\.(\w+_history|lesshst|viminfo|wget-hsts|mongodb)(\/|$)/,
 ]
 /** Databases that are not SQLite, such as those of H2 and bbolt, have these names too. */
-const TEMPORARY_DATABASE = /(^\/(var\/)?tmp|(^|\/)logs?)\/(?!.*cache).*\.(db|sqlite3?)$/i
+const DATABASE_NAME = /\.(db|sqlite3?)$/i
+const TEMPORARY_OR_LOGS = /(^\/(var\/)?tmp|(^|\/)logs?)\//i
 /** An application can nest directories thousands of levels deep, and no operator would name such a path. */
 const DEPTH_MAX = 16
 
@@ -52,7 +53,8 @@ export function classifyPath(path: string, { kept, ephemeral }: NamedPaths): Fil
   if (kept.some(directory => isWithin(directory, path))) return 'data'
   const main = mainFileOf(path)
   if (ephemeral.some(directory => isWithin(directory, main))) return 'ephemeral'
-  return SCRATCH.some(rule => rule.test(path)) && !TEMPORARY_DATABASE.test(main) ? 'scratch' : 'data'
+  const isDatabase = DATABASE_NAME.test(main) && TEMPORARY_OR_LOGS.test(main) && !/cache/i.test(main)
+  return SCRATCH.some(rule => rule.test(path)) && !isDatabase ? 'scratch' : 'data'
 }
 
 /** Chooses one of the directories above a file, which are listed from the top. Returns undefined if each has code. */

@@ -46,14 +46,14 @@ const sources = {
     const { snapshots } = new Volumes({ application: 'wiki', directory: fixtures, user, dockerSocket })
     const [snapshot] = snapshots.list()
     if (snapshot === undefined) throw new Error('the fixtures have no snapshot')
-    return copyFiles(snapshots.filesOf(snapshot, files.user), files, signal)
+    return copyFiles(snapshots.filesOf(snapshot), files, signal)
   },
   'a restic snapshot': ({ files }) => {
     const stores = { repository: new Repository(fixtures, 'wiki'), volumes }
     return restoreFiles(stores, { id: 'latest' }, files, signal)
   },
   'another host': staged => {
-    const chunks = packFiles(new AppDirectory(`${fixtures}/new`, user))
+    const chunks = packFiles(new AppDirectory(`${fixtures}/new`))
     return fromArchive({ format: 'tar', chunks })(staged, signal)
   },
   'an archive': staged =>
@@ -64,7 +64,7 @@ const sources = {
     await runConfined(['sh', '-ec', upgrade], { write: { '/files': staged.files } })
   },
   'written files': fromWrittenFiles(volumes, [
-    { into: 'uploads', read: () => packFiles(new AppDirectory(`${fixtures}/written`, user)) },
+    { into: 'uploads', read: () => packFiles(new AppDirectory(`${fixtures}/written`)) },
   ]),
 } satisfies Record<string, Source>
 

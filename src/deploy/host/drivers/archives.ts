@@ -52,7 +52,7 @@ export async function openArchive(
   if (local && !server)
     return {
       format: 'tar',
-      chunks: packFiles(stores.volumes.snapshots.filesOf(local, undefined), { signal }),
+      chunks: packFiles(stores.volumes.snapshots.filesOf(local), { signal }),
     }
   const chunks = fromTemporaryCopy(stores, volume, signal, {
     fill: (files, watched) => copySnapshot(stores, snapshot, files, watched),
@@ -147,7 +147,7 @@ async function* fromTemporaryCopy(
     read: (copy: AppDirectory) => AsyncIterable<Buffer>
   },
 ): AsyncGenerator<Buffer> {
-  await using temporary = await volumes.snapshots.temporary(volumes.userOf(volume))
+  await using temporary = await volumes.snapshots.temporary()
   const disk = new Disk(pathsOf(stateDir, application).folder, 'a temporary copy')
   await disk.watch(signal, watched => steps.fill(temporary.directory, watched))
   yield* steps.read(temporary.directory)
@@ -161,7 +161,7 @@ async function copySnapshot(
 ) {
   const { snapshots } = stores.volumes
   const local = snapshots.list().find(({ id }) => id === snapshot.id)
-  if (local) await copyFiles(snapshots.filesOf(local, files.user), files, signal)
+  if (local) await copyFiles(snapshots.filesOf(local), files, signal)
   else
     await restoreFiles(stores, { id: snapshot.id, offsite: offsiteOf(stores, snapshot) }, files, signal)
 }

@@ -91,7 +91,7 @@ export async function runBuild<T>(
   await killAll(application, user, BUILD_LABEL) // those of a deploy that was killed
   const since = `${layer}/since-${cacheKeyOf(code, commands)}`
   const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHES_MS
-  await (keepsCaches ? removeBuilt(user, ...scratch, result) : removeBuilt(user, layer))
+  await (keepsCaches ? removeBuilt(...scratch, result) : removeBuilt(layer))
   let isFull = false
   try {
     for (const folder of [since, ...scratch.slice(1)]) mkdirSync(folder, { recursive: true })
@@ -104,10 +104,10 @@ export async function runBuild<T>(
       for (const command of commands) await runCommand(command, { ...options, signal })
       await takeResult(result, { ...options, signal })
     })
-    await removeBuilt(user, ...scratch)
+    await removeBuilt(...scratch)
     return await onBuilt(`${result}/files`)
   } finally {
-    await removeBuilt(user, ...scratch, result, ...(isFull ? [layer] : []))
+    await removeBuilt(...scratch, result, ...(isFull ? [layer] : []))
   }
 }
 
@@ -123,8 +123,8 @@ export async function killAll(application: string, user: Account, label?: string
     throw new Error(`processes of ${application} do not end. Reboot this host`)
 }
 
-async function removeBuilt({ name }: Account, ...paths: readonly string[]): Promise<void> {
-  for (const path of paths) await renameOrDelete({ delete: new AppDirectory(path, name) })
+async function removeBuilt(...paths: readonly string[]): Promise<void> {
+  for (const path of paths) await renameOrDelete({ delete: new AppDirectory(path) })
 }
 
 /** A dependency can poison a cache, and few tools would notice. So caches end with any change of the dependencies, as a Dockerfile's layers do. */

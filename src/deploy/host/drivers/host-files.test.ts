@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, mkdirSync, readdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, test } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
@@ -12,12 +12,6 @@ import { HostFiles } from './host-files.ts'
 const ID = 65_431
 const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
 const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)]
-
-// The test must not add a user to this machine.
-vi.mock('../../../replicas/applications/schema.ts', async original => ({
-  ...(await original<object>()),
-  userOf: () => 'nobody',
-}))
 
 afterEach(endAll)
 

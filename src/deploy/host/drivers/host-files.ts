@@ -228,8 +228,7 @@ export class HostFiles {
   /** Deletes PHP's sessions, which outlast a release. */
   async deleteSessions(): Promise<void> {
     const sessions = sessionsFolderOf(this.#application)
-    if (sessions !== undefined)
-      await renameOrDelete({ delete: new AppDirectory(sessions, this.#user().name) })
+    if (sessions !== undefined) await renameOrDelete({ delete: new AppDirectory(sessions) })
   }
 
   /** Keeps the agent from running the services of the complete deploy. */
@@ -251,7 +250,7 @@ export class HostFiles {
   /** Deletes the caches of the builds. */
   async forgetBuilds({ signal }: Work): Promise<void> {
     using _lock = await lockBuild(this.paths.layer('build'), signal)
-    await renameOrDelete({ delete: new AppDirectory(this.paths.layer('build'), undefined) })
+    await renameOrDelete({ delete: new AppDirectory(this.paths.layer('build')) })
   }
 
   /** Removes what a deploy has left that has failed, or whose laptop is gone. */

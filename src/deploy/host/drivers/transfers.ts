@@ -94,6 +94,7 @@ export class Transfers {
 
   async stage({ volume, source }: RequestFor<'stage'>, work: Work): Promise<void> {
     await this.#takeLock(work)
+    if (source.kind === 'in-place') return this.#replacement.stageInPlace(volume)
     await this.#stage(volume, await this.#sourceOf(volume, source), work.signal)
     if (source.kind === 'written') this.#moved.set(volume, source)
   }
@@ -153,8 +154,6 @@ export class Transfers {
     const { complete, offers } = readSaved(this.#stores.stateDir, this.#stores.application)
     if (complete[0]?.number !== stop || offers.length > 0)
       throw new Error('another deploy has come in between')
-    // A new connection has staged nothing, and must not record the old contents as the new ones.
-    if (this.#lock === undefined) throw new Error('the connection was lost in the meantime')
     const release = this.#read(id)
     const changes = []
     for (const { volume, ...replaced } of volumes)
@@ -192,7 +191,10 @@ export class Transfers {
     if (pending === undefined || this.#isRecorded(pending)) await this.settle(() => {})
   }
 
-  async #sourceOf(volume: string, source: RequestFor<'stage'>['source']): Promise<Source> {
+  async #sourceOf(
+    volume: string,
+    source: Exclude<RequestFor<'stage'>['source'], { kind: 'in-place' }>,
+  ): Promise<Source> {
     const stores = this.#stores
     switch (source.kind) {
       case 'snapshot':

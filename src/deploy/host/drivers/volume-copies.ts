@@ -22,7 +22,7 @@ export async function keepCopy(
   if (missing > 0) throw new Error(`the disk lacks ${formatBytes(missing)} for a copy of ${volume}`)
   const sequence = await volumes.takeSequenceNumber(volume)
   const image = record?.images.find(({ isServer }) => isServer)?.name
-  return await volumes.snapshots.create({ ...description, sequence, image }, directory.user, files =>
+  return await volumes.snapshots.create({ ...description, sequence, image }, files =>
     copyFiles(directory, files),
   )
 }

@@ -200,5 +200,5 @@ async function emptyTmp(layer: string): Promise<void> {
 
 async function deleteLayer(layer: string): Promise<void> {
   await unmount(layer)
-  await renameOrDelete({ delete: new AppDirectory(layer, layerDirectoriesOf(layer)[''].user) })
+  await renameOrDelete({ delete: new AppDirectory(layer) })
 }

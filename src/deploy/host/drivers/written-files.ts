@@ -63,7 +63,7 @@ const SQLITE_SUFFIXES = ['', '-wal', '-shm', '-journal']
 /** The directories of a snapshot that has the files of processes, by the prefix of their paths. */
 const LAYER_PARTS: Readonly<Record<string, string>> = { '': 'code', '~/': 'home', '/tmp/': 'tmp' }
 /** The limits of one snapshot of caches, logs and temporary files. Small files come first. */
-const SCRATCH = { bytesMax: 64 * 2 ** 20, candidatesMax: 200_000 }
+const SCRATCH = { bytesMax: 64 * 2 ** 20, pathsLengthMax: 8_000_000 }
 const BLOCK_BYTES = 4_096
 
 /** Returns the archives with which some written paths go into a volume. @throws if their layer or container is gone */
@@ -86,7 +86,7 @@ export async function readWrittenFiles(
   mountLayer(layer)
   const home = layerDirectoriesOf(layer)['~/']
   // The whole overlay also has the files that the release brought to these paths.
-  const code = new AppDirectory(`${layer}/current/app`, home.user)
+  const code = new AppDirectory(`${layer}/current/app`)
   const exceptLinksTo = place.volumes.sourceOf(DATA_DIR) // what they lead to is in the volume already
   return paths.map(path => {
     const isInHome = path.startsWith('~/')
@@ -109,7 +109,6 @@ export async function setLayerAside(
 ): Promise<boolean> {
   if (existsSync(`${layer}/aside`)) return true
   const directories = layerDirectoriesOf(layer)
-  const { user } = directories['']
   const given = leaving.named[PROCESSES]
   const found = await dataOfLayer(layer, release, given).catch(() => undefined)
   const paths = found ? pathsToSave(found, PROCESSES, leaving) : Object.keys(directories)
@@ -121,8 +120,8 @@ export async function setLayerAside(
     const scratch = found
       ? await findScratch(directories, entry => isScratch(entry.path) && !isReleased(entry))
       : []
-    await saveData(place, { replica: PROCESSES, user, paths, copy: copy(paths) }, leaving)
-    await saveScratch(place, { replica: PROCESSES, user, paths: scratch, copy: copy(scratch) }, leaving)
+    await saveData(place, { replica: PROCESSES, paths, copy: copy(paths) }, leaving)
+    await saveScratch(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, leaving)
     // Another deploy may be about to use a layer that hasn't run yet.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
       mkdirSync(`${layer}/aside`)
@@ -193,11 +192,7 @@ async function setContainerAside(
       })
   }
   const paths = pathsToSave(left, replica, leaving)
-  await saveData(
-    place,
-    { replica, user: undefined, paths, copy: (...to) => copyOut(paths, ...to) },
-    leaving,
-  )
+  await saveData(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, leaving)
 
   const isScratch = scratchTest(
     withOwnPaths(container, named),
@@ -213,13 +208,12 @@ async function setContainerAside(
     await copyPaths(directories, listed, files, prefix => `.${prefix}`, signal)
     await copyOut(fetched, files, signal)
   }
-  await saveScratch(place, { replica, user: undefined, paths: [...listed, ...fetched], copy }, leaving)
+  await saveScratch(place, { replica, paths: [...listed, ...fetched], copy }, leaving)
   await removeContainer(docker, container)
 }
 
 interface Saved {
   readonly replica: string
-  readonly user: string | undefined
   readonly paths: readonly string[]
   readonly copy: (files: AppDirectory, signal: AbortSignal) => Promise<void>
 }
@@ -247,7 +241,7 @@ async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving):
 
 async function save(
   { stateDir, application, volumes }: DataPlace,
-  { replica, user, paths, copy }: Saved,
+  { replica, paths, copy }: Saved,
   reason: 'set-aside' | 'scratch',
 ) {
   if (paths.length === 0) return undefined
@@ -255,7 +249,7 @@ async function save(
   const sequence = Math.max(0, ...written.map(each => each.sequence)) + 1
   const disk = new Disk(pathsOf(stateDir, application).folder, 'the copy')
   const description = { volume: writtenVolumeOf(replica), generation: 0, sequence, reason }
-  return await volumes.snapshots.create(description, user, files =>
+  return await volumes.snapshots.create(description, files =>
     disk.watch(new AbortController().signal, signal => copy(files, signal)),
   )
 }
@@ -290,9 +284,13 @@ async function findScratch(
   directories: Directories,
   isWanted: (entry: FileEntry) => boolean,
 ): Promise<string[]> {
-  const files: FileEntry[] = []
-  for await (const entry of listFiles(directories))
-    if (entry.type === 'f' && isWanted(entry) && files.push(entry) === SCRATCH.candidatesMax) break
+  const files: { path: string; bytes: number }[] = []
+  let length = 0
+  for await (const entry of listFiles(directories)) {
+    if (entry.type !== 'f' || !isWanted(entry)) continue
+    if ((length += entry.path.length) > SCRATCH.pathsLengthMax) break
+    files.push({ path: entry.path, bytes: entry.bytes })
+  }
   return smallestOf(files)
 }
 

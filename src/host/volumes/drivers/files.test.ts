@@ -2,9 +2,9 @@
  * An application, or whoever made an archive, tries to reach files outside its directory.
  * @module-tag root
  */
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
@@ -31,13 +31,9 @@ import { fromArchive, fromWrittenFiles } from './sources.ts'
 
 const { signal } = new AbortController()
 const SECRET = 'SQLite format 3\0top secret'.padEnd(512)
-const OWNERS = [
-  ['a process', USER],
-  ['a container', undefined],
-] as const
 
 /** The neighbour has the same user, so only the confinement protects its files. */
-function makeHost(user: string | undefined) {
+function makeHost() {
   const root = folderWith({ 'outside/root-only/secret': SECRET })
   const sh = shellIn(root)
   writeFiles(`${root}/outside/neighbour`, { secret: SECRET })
@@ -49,8 +45,8 @@ function makeHost(user: string | undefined) {
   return {
     root,
     sh,
-    data: new AppDirectory(`${root}/data`, user),
-    makeEmpty: (name = `empty-${++count}`) => makeDirectory(`${root}/${name}`, user),
+    data: new AppDirectory(`${root}/data`),
+    makeEmpty: (name = `empty-${++count}`) => makeDirectory(`${root}/${name}`),
     expectOutsideUntouched: () => expect(describeOutside()).toBe(before),
   }
 }
@@ -72,7 +68,7 @@ async function leakedBy(chunks: AsyncIterable<Buffer>): Promise<string> {
   return text
 }
 
-describe.for(OWNERS)('the files of %s', ([, user]) => {
+describe("an application's files", () => {
   test.for([
     ['an absolute symlink to a directory of root', 'ln -s "$PWD/outside/root-only" data/link'],
     ["an absolute symlink to a neighbour's directory", 'ln -s "$PWD/outside/neighbour" data/link'],
@@ -82,7 +78,7 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
       'mkdir data/a; ln -s .. data/a/up; ln -s a/up/../outside/neighbour data/link',
     ],
   ] as const)('%s leads no operation outside (S53)', async ([, plant]) => {
-    const { root, sh, data, makeEmpty, expectOutsideUntouched } = makeHost(user)
+    const { root, sh, data, makeEmpty, expectOutsideUntouched } = makeHost()
     sh(`${plant}; ln -s link/secret data/file; chown -hR ${USER} data`)
     expect(readFileSync(`${root}/data/file`, 'latin1')).toBe(SECRET)
     const tree = readTree(`${root}/data`)
@@ -102,14 +98,14 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
       unpackFiles(chunksOf(buildTar([{ name, text: 'evil' }])), data, { into })
     await expect(unpack('secret', 'link')).rejects.toThrow('cannot unpack')
     await expect(unpack('link/secret', '.')).rejects.toThrow('cannot unpack')
-    await adoptFiles(data, '7:7')
+    await adoptFiles(data, { ids: '7:7', mode: '755' })
     await renameOrDelete({ delete: data })
     expect(existsSync(`${root}/data`)).toBe(false)
     expectOutsideUntouched()
   })
 
   test('a directory that is swapped for a symlink during a copy leaks nothing (S53)', async () => {
-    const { root, sh, data, expectOutsideUntouched } = makeHost(user)
+    const { root, sh, data, expectOutsideUntouched } = makeHost()
     sh(`mkdir data/d; head -c 8M /dev/urandom >data/d/large; echo own >data/d/secret`)
     // The large file fills the pipe, so `tar` waits there with the next path already listed.
     const chunks = packFiles(data, { paths: ['d/large', 'd/secret'] })
@@ -120,7 +116,7 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
   })
 
   test('a directory that is swapped for a symlink while it is filled gets nothing written outside (S53)', async () => {
-    const { root, sh, data, expectOutsideUntouched } = makeHost(user)
+    const { root, sh, data, expectOutsideUntouched } = makeHost()
     async function* swapHalfway() {
       const padding = 'x'.repeat(20_480)
       const archive = buildTar([
@@ -138,7 +134,7 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
   })
 
   test('a working directory that a neighbour moves out of the volume does not lead to its files (S53)', async () => {
-    const { root, sh, data } = makeHost(user)
+    const { root, sh, data } = makeHost()
     sh(`mkdir -m 777 data/d`)
     const script = `cd /files/d; touch entered; until [ -e moved ]; do sleep 0.01; done
       cat ../secret; echo evil >../planted; echo done`
@@ -150,7 +146,7 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
   })
 
   test('a confined program can change nothing that it may only read, and sees nothing of the host (S53)', async () => {
-    const { root, data } = makeHost(user)
+    const { root, data } = makeHost()
     const script = `for path in /files/new /usr/new; do touch $path && echo $path; done
       for path in ${root} /etc /proc /root; do [ ! -e $path ] || echo $path; done
       mount -o remount,rw /files && echo remounted; chroot /usr true && echo chroot; :`
@@ -158,9 +154,9 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
   })
 
   test('links, modes, holes and odd names survive a copy and an archive', async () => {
-    const { sh, data, makeEmpty } = makeHost(user)
+    const { sh, data, makeEmpty } = makeHost()
     sh(String.raw`cd data; mkdir -m 500 closed; ln page hard; mkfifo fifo; ln -s nowhere dangling
-      truncate -s 50M sparse; touch -- $'a\nb' $'\xff' -rf 'c\d'; chmod 400 page; chown -hR ${user ?? '70:71'} .`)
+      truncate -s 50M sparse; touch -- $'a\nb' $'\xff' -rf 'c\d'; chmod 400 page; chown -hR 70:71 .`)
     const describeFiles = (name: string) =>
       sh(`cd ${name}; find . -printf '%p %y %m %U %n %l %Ts\n' | sort; du -sm`)
     await copyFiles(data, makeEmpty('copied'))
@@ -171,7 +167,7 @@ describe.for(OWNERS)('the files of %s', ([, user]) => {
   })
 
   test('packing some paths skips the missing ones, and links into the volume', async () => {
-    const { root, sh, data, makeEmpty } = makeHost(user)
+    const { root, sh, data, makeEmpty } = makeHost()
     sh('mkdir data/d; echo -n a >data/d/a; ln -s /volume/x data/d/link')
     const chunks = packFiles(data, { paths: ['missing', 'd', 'gone/too'], exceptLinksTo: '/volume' })
     await unpackFiles(chunks, makeEmpty('packed'))
@@ -183,7 +179,7 @@ test.for([
   ['a directory', 'link/secret'],
   ['a file', 'file'],
 ] as const)('written files are not merged through a symlink to %s (S53)', async ([, name]) => {
-  const { root, sh, expectOutsideUntouched } = makeHost(USER)
+  const { root, sh, expectOutsideUntouched } = makeHost()
   sh(`ln -s ${root}/outside/neighbour data/link; ln -s link/secret data/file; chown -hR ${USER} data`)
   sh('ln -s link/secret data/file-wal')
   const volumes = volumesIn(root)
@@ -195,10 +191,45 @@ test.for([
   expectOutsideUntouched()
 })
 
+test('an application cannot stop a confined program with a signal (S53)', async () => {
+  const { root, data } = makeHost()
+  const script = 'touch /files/started; until [ -e /files/done ]; do sleep 0.01; done'
+  const running = runConfined(['sh', '-c', script, 'waiter'], { write: { '/files': data } })
+  await until(() => existsSync(`${root}/data/started`))
+  const [pid] = processIds().filter(each => /^sh -c touch .* waiter $/.test(readCommandLine(each)))
+  const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+  const attempt = spawnSync('sh', ['-c', `kill -0 ${pid}`], {
+    uid: USER_ID,
+    cwd: '/',
+    encoding: 'utf8',
+  })
+  writeFileSync(`${root}/data/done`, '')
+  await running
+  expect(attempt.stderr).toContain('not permitted')
+  expect(status).toMatch(/^CapPrm:\s+0+1b$/m) // CHOWN, DAC_OVERRIDE, FOWNER and FSETID
+})
+
+test('a bind mount that is swapped for a symlink after it was opened leaks nothing (S53)', async () => {
+  const { root, sh } = makeHost()
+  sh('mkdir mounted')
+  const { directory } = await volumesIn(root).open(`${root}/mounted`)
+  sh('rmdir mounted; ln -s outside/root-only mounted')
+  await expect(textOf(packFiles(directory as AppDirectory))).rejects.toThrow(
+    'replaced by another directory',
+  )
+})
+
+test('a path that is too long to be copied fails a live export, instead of being left out', async () => {
+  const { sh, data, makeEmpty } = makeHost()
+  sh('cd data; name=$(printf %0250d); for _ in {1..17}; do mkdir $name; cd $name; done; echo x >page')
+  onTestFinished(() => renameOrDelete({ delete: data }))
+  await expect(textOf(packLiveFiles(data, makeEmpty(), signal))).rejects.toThrow('too long')
+})
+
 test('a confined program dies with its caller', async () => {
-  const { root } = makeHost(USER)
+  const { root } = makeHost()
   const program = `import { AppDirectory, runConfined } from '${import.meta.dirname}/app-directory.ts'
-    const write = { '/files': new AppDirectory('${root}/data', '${USER}') }
+    const write = { '/files': new AppDirectory('${root}/data') }
     await runConfined(['sh', '-c', 'setsid tail -f "$0" & tail -f "$0"', '/files/page'], { write })`
   const caller = spawn(process.execPath, ['--import=tsx', '--input-type=module'], { stdio: 'pipe' })
   onTestFinished(() => void caller.kill('SIGKILL'))
@@ -234,7 +265,7 @@ describe('a hostile archive', () => {
   const REFUSAL = 'cannot unpack the archive'
 
   test.for(Object.entries(ARCHIVES))('with %s is refused, and changes nothing', async ([, make]) => {
-    const { root, makeEmpty, expectOutsideUntouched } = makeHost(undefined)
+    const { root, makeEmpty, expectOutsideUntouched } = makeHost()
     const archive = make(`${root}/outside/neighbour`)
     await expect(unpackFiles(chunksOf(archive), makeEmpty())).rejects.toThrow(REFUSAL)
 
@@ -251,16 +282,15 @@ describe('a hostile archive', () => {
       yield tar()
       throw new Error('the connection was lost')
     }
-    const unpacked = unpackFiles(failAtEnd(), makeHost(USER).makeEmpty())
+    const unpacked = unpackFiles(failAtEnd(), makeHost().makeEmpty())
     await expect(unpacked).rejects.toThrow('the connection was lost')
   })
 
   test.for([
-    ['a process', USER, undefined, USER_ID],
-    ['a container', undefined, undefined, 0],
-    ['a container with a user', undefined, '70:70', 70],
-  ] as const)('cannot give %s a setuid program', async ([, user, owner, uid]) => {
-    const { root, sh, makeEmpty } = makeHost(user)
+    ['a container', undefined, 0],
+    ['a container with a user', '70:70', 70],
+  ] as const)('cannot give %s a setuid program', async ([, owner, uid]) => {
+    const { root, sh, makeEmpty } = makeHost()
     const chunks = chunksOf(tar({ name: 'shell', text: 'x', mode: 0o6755 }))
     const staged = { volume: 'any', files: makeEmpty('staged'), dump: '', disk: root }
     await fromArchive({ format: 'tar', chunks }, owner)(staged, signal)

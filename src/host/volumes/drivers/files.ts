@@ -1,7 +1,7 @@
 /** Searches, measures, reads and writes an application's files. Each function runs a confined program. */
 import { existsSync, statfsSync } from 'node:fs'
-import { BASH, ProgramError, streamInput, streamOutput } from '../../../base/tools/index.ts'
-import { type AppDirectory, FILE_CAPABILITIES, revealPath, runConfined } from './app-directory.ts'
+import { BASH, printable, ProgramError, streamInput, streamOutput } from '../../../base/tools/index.ts'
+import { type AppDirectory, revealPath, runConfined } from './app-directory.ts'
 
 export interface FileEntry {
   /** The key of its directory. */
@@ -19,8 +19,9 @@ export interface FileEntry {
   readonly changedMs: number
 }
 
-/** Searching and measuring must also cover what an application has made unreadable for itself. */
-const SURVEY = { capabilities: FILE_CAPABILITIES, ignoresMounts: true }
+const SURVEY = { ignoresMounts: true }
+/** The kernel takes paths of up to 4,095 bytes, so neither `tar` nor restic could read a file with a much longer one. */
+const PATH_BYTES_MAX = 4_000
 const SURVEY_MS_MAX = 60_000
 /** A copy leaves at least this much of its disk free, or its own size if that is less. */
 const RESERVE_BYTES = 256 * 2 ** 20
@@ -32,7 +33,7 @@ export const PACK = `${TAR} --create --sparse --format=posix --null --no-recursi
 /**
  * Lists everything in some directories. Missing directories, and files that vanish in the meantime, are skipped.
  * @param directories maps a prefix for the paths, such as `~/`, to each directory
- * @throws ProgramError, or the reason of `signal`
+ * @throws if a path is too long, ProgramError, or the reason of `signal`
  */
 export async function* listFiles(
   directories: Readonly<Record<string, AppDirectory>>,
@@ -61,6 +62,13 @@ export async function* listFiles(
   )) {
     const lines = (rest + chunk.toString('latin1')).split('\0')
     rest = lines.pop() ?? ''
+    const long = [...lines, rest].find(line => line.length > PATH_BYTES_MAX)
+    if (long !== undefined) {
+      const start = printable(parseEntry(long, prefixes).path.slice(0, 60))
+      throw new Error(
+        `the path that begins with ${start} is too long to be copied. Delete or move those files`,
+      )
+    }
     for (const line of lines) yield parseEntry(line, prefixes)
   }
 }
@@ -168,12 +176,11 @@ export async function unpackFiles(
   directory: AppDirectory,
   { into = '.', signal }: { into?: string; signal?: AbortSignal | undefined } = {},
 ): Promise<void> {
-  const owners = directory.user === undefined ? '--same-owner' : '--no-same-owner'
   const quiet = '--warning=no-timestamp --warning=no-unknown-keyword'
   // A directory gets its mode last, because a read-only directory's files may be anywhere in the archive.
   // `tar` accepts an archive that is cut between two entries, but with `--block-number` it prints how the archive ended.
   // `cat` reads what follows that end, so that a failure of the sender can't go unnoticed.
-  const extract = `${TAR} ${owners} ${quiet} --extract --same-permissions --delay-directory-restore --block-number`
+  const extract = `${TAR} ${quiet} --extract --same-owner --same-permissions --delay-directory-restore --block-number`
   const script = `set -e; mkdir -p "/files/$0"; cd "/files/$0"
     end=$(${extract})
     case $end in *'Block of NULs'*) cat >/dev/null ;; *) echo 'this is not a complete tar archive' >&2; exit 1 ;; esac`
@@ -198,28 +205,23 @@ export async function copyFiles(from: AppDirectory, to: AppDirectory, signal?: A
   await runConfined([...BASH, '-o', 'pipefail', '-c', script], {
     read: { '/from': from },
     write: { '/to': to },
-    capabilities: FILE_CAPABILITIES,
     failure: 'cannot copy the files:',
     signal,
   })
 }
 
 /**
- * Makes files from another host or from an archive safe to use: it removes device nodes and setuid bits, and gives the
- * files of processes to their user, whose ID differs from host to host.
- * @param owner `UID:GID` for a container's files. Default: they keep their owners
+ * Makes files from another host or from an archive safe to use, by removing device nodes and setuid bits.
+ * @param owner their new owner as `UID:GID`, and the mode of their directory. Default: both stay as they are
  */
-export async function adoptFiles(directory: AppDirectory, owner?: string): Promise<void> {
-  const isOfProcesses = directory.user !== undefined
-  const steps = [
-    'find /files -type b,c -delete -o -type f -perm /6000 -exec chmod ug-s {} +',
-    ...(isOfProcesses ? ['chown -hR "$(id -u):$(id -g)" /files', 'chmod 2700 /files'] : []),
-    ...(!isOfProcesses && owner !== undefined ? ['chown -hR "$0" /files', 'chmod 755 /files'] : []),
-  ]
-  await runConfined(['sh', '-ec', steps.join('\n'), owner ?? ''], {
-    write: { '/files': directory },
-    capabilities: FILE_CAPABILITIES,
-  })
+export async function adoptFiles(
+  directory: AppDirectory,
+  owner?: { ids: string; mode: string },
+): Promise<void> {
+  const script = `find /files -type b,c -delete -o -type f -perm /6000 -exec chmod ug-s {} +
+    [ $# = 0 ] || { chown -hR "$1" /files; chmod "$2" /files; }`
+  const args = owner ? [owner.ids, owner.mode] : []
+  await runConfined(['sh', '-ec', script, 'adopt', ...args], { write: { '/files': directory } })
 }
 
 function parseEntry(line: string, prefixes: readonly string[]): FileEntry {

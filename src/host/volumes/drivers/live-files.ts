@@ -8,7 +8,7 @@ import {
   streamInput,
   streamOutput,
 } from '../../../base/tools/index.ts'
-import { type AppDirectory, FILE_CAPABILITIES, runConfined } from './app-directory.ts'
+import { type AppDirectory, runConfined } from './app-directory.ts'
 import { listFiles, PACK } from './files.ts'
 import type { Container } from './private-server.ts'
 
@@ -42,7 +42,7 @@ export async function copySpecialFiles(
   signal: AbortSignal,
 ): Promise<string[]> {
   // SQLite needs to write to the volume for its locks. A forged journal can make it delete any file that it sees.
-  const options = { write: { '/files': volume, '/copies': copies }, capabilities: FILE_CAPABILITIES }
+  const options = { write: { '/files': volume, '/copies': copies } }
   const command = ['nice', ...scriptCommand('copy-special-files.sh')]
   const output = streamOutput(
     ({ output, signal: stopped }) =>
@@ -71,7 +71,6 @@ export async function* packLiveFiles(
   const options = {
     read: { '/files': volume },
     write: { '/copies': copies },
-    capabilities: FILE_CAPABILITIES,
     failure: 'cannot read the files:',
   }
   const command = [...BASH, '-c', PACK_WITH_COPIES]

@@ -113,7 +113,7 @@ export async function verifyServer(
   const changes = await volumes.docker.ask('GET', `/containers/${container.id}/changes`, Changes)
   const markers =
     (await countMarkers(directories)) +
-    (await countMarkers(anonymous.map(({ Source }) => new AppDirectory(Source, undefined)))) +
+    (await countMarkers(anonymous.map(({ Source }) => new AppDirectory(Source)))) +
     (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
   if (markers > markersBefore)
     throw new Error(

@@ -3,7 +3,7 @@ import { existsSync, renameSync, rmdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { type DockerClient, ignoreMissing } from '../../../base/docker/index.ts'
 import { syncDirectory } from '../../../base/tools/index.ts'
-import { type AppDirectory, FILE_CAPABILITIES, revealPath, runConfined } from './app-directory.ts'
+import { type AppDirectory, revealPath, runConfined } from './app-directory.ts'
 
 export type DirectoryChange =
   | { readonly rename: AppDirectory; readonly to: AppDirectory }
@@ -27,7 +27,6 @@ export async function renameOrDelete(change: DirectoryChange): Promise<void> {
     if (!existsSync(revealPath(directory))) return
     await runConfined(['find', '/files', '-mindepth', '1', '-ignore_readdir_race', '-delete'], {
       write: { '/files': directory },
-      capabilities: FILE_CAPABILITIES,
       failure: 'cannot delete the files:',
     })
     if ('delete' in change) rmdirSync(revealPath(directory))

@@ -14,7 +14,6 @@ import {
   shellIn,
   startIdleDocker,
   type Tree,
-  USER,
   volumesIn,
   writeFiles,
 } from '../../../../test/support/volume-host.ts'
@@ -54,8 +53,7 @@ beforeAll(async () => {
   shellIn(fixtures)('tar -cf new.tar -C new .')
   await volumesIn(fixtures).snapshots.create(
     { volume: DATA_DIR, generation: 1, sequence: 1, reason: 'replaced' },
-    USER,
-    files => copyFiles(new AppDirectory(`${fixtures}/new`, USER), files),
+    files => copyFiles(new AppDirectory(`${fixtures}/new`), files),
   )
   // A bundle starts ten times faster than the source. It finds Muster's scripts through these links.
   for (const name of ['bin', 'packaging']) symlinkSync(`${ownFolder()}/${name}`, `${fixtures}/${name}`)
@@ -84,7 +82,7 @@ describe('after a kill at any step, a volume has its complete old or its complet
     const repository = new Repository(fixtures, 'wiki')
     await repository.writeSettings({ password: 'a'.repeat(32), exclude: [], include: [], sources: {} })
     const numbers = { generation: 1, sequence: 1, bytes: 0, atMs: 0, untilMs: 0, storedMs: 0 }
-    const directory = new AppDirectory(`${fixtures}/new`, USER)
+    const directory = new AppDirectory(`${fixtures}/new`)
     await takeSnapshot(
       repository,
       { volume: DATA_DIR, ip: '::1', method: 'files', ...numbers },
@@ -139,7 +137,7 @@ async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: bo
   expect(readAll(), where).toEqual(isNew ? after : before)
   expect(readdirSync(directory).join(), where).not.toContain('staging')
   const { snapshots } = volumes
-  const kept = snapshots.list().map(each => readTree(revealPath(snapshots.filesOf(each, USER))))
+  const kept = snapshots.list().map(each => readTree(revealPath(snapshots.filesOf(each))))
   expect(kept, where).toEqual(isNew ? [before[0]] : [])
   return { steps, wasPending }
 }

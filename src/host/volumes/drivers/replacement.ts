@@ -17,7 +17,7 @@ import { AppDirectory, revealPath } from './app-directory.ts'
 import { hasFiles } from './files.ts'
 import { type PrivateServer, type ServerFiles, verifyServer } from './private-server.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
-import { describeSnapshot, makeDirectory, rootDirectory } from './snapshots.ts'
+import { describeSnapshot, makeDirectory } from './snapshots.ts'
 import { isSameDirectory, readIdentity, type Volumes, withRecord } from './volumes.ts'
 
 /** Where a source puts the new contents. It fills either `files` or `dump`. */
@@ -47,8 +47,8 @@ const SUFFIX = '.muster-staging'
 /** The caller must make sure that only one `Replacement` works on an application at a time. */
 export class Replacement {
   readonly #volumes: Volumes
-  /** Maps each staged volume to the path of its present directory. */
-  readonly #staged = new Map<string, string>()
+  /** Maps each staged volume to the path of its present directory, or to undefined if it keeps its contents. */
+  readonly #staged = new Map<string, string | undefined>()
 
   constructor(volumes: Volumes) {
     this.#volumes = volumes
@@ -62,9 +62,11 @@ export class Replacement {
     const path = await this.#findReplaceable(volume)
     await this.#clear(volume, path)
     mkdirSync(path + SUFFIX, 0o700)
-    makeDirectory(`${path}${SUFFIX}/files`, this.#volumes.userOf(volume))
+    makeDirectory(`${path}${SUFFIX}/files`)
     try {
-      await source(this.#stagedAt(volume, path), signal)
+      const staged = this.#stagedAt(volume, path)
+      await source(staged, signal)
+      if (volume === DATA_DIR) await this.#volumes.giveToProcesses(staged.files)
     } catch (failure) {
       await this.#clear(volume, path)
       throw failure
@@ -72,15 +74,20 @@ export class Replacement {
     this.#staged.set(volume, path)
   }
 
+  /** Lets `verify` and `commit` use a volume's present contents, for a new image that can't get a copy. */
+  stageInPlace(volume: string): void {
+    this.#staged.set(volume, undefined)
+  }
+
   /**
    * Starts a database server on the staged contents, without a network, and loads a staged dump.
-   * @param volumes the server's volumes. For one that is not staged, it runs on the present contents
+   * @param volumes the server's volumes
    * @throws if the server doesn't accept the data
    */
   async verify(server: PrivateServer, volumes: readonly string[], signal: AbortSignal): Promise<void> {
     const files: ServerFiles[] = []
     for (const volume of volumes) {
-      const path = this.#staged.get(volume)
+      const path = this.#findStaged(volume)
       if (path === undefined) {
         const { directory } = await this.#volumes.open(volume)
         await this.#volumes.assertNoWriter(volume)
@@ -95,8 +102,8 @@ export class Replacement {
   }
 
   /**
-   * Swaps the staged contents in. Nothing starts on these volumes until `settle`. A volume that is not staged keeps its
-   * directory, and only gets its new images.
+   * Swaps the staged contents in. Nothing starts on these volumes until `settle`. A volume that is staged in place
+   * keeps its directory, and only gets its new images.
    * @throws if a container still writes to a volume, or if a rename fails. `settle` then undoes what was done
    */
   async commit(changes: readonly Change[], deploy: Omit<PendingCommit, 'volumes'>): Promise<void> {
@@ -139,7 +146,7 @@ export class Replacement {
     const sequence = await this.#volumes.takeSequenceNumber(volume)
     const { record } = await this.#volumes.inspect(volume)
     assert(record !== undefined, 'a volume is recorded before it is committed')
-    const path = this.#staged.get(volume)
+    const path = this.#findStaged(volume)
     if (path === undefined) return { next: { ...record, images: [...images] } }
     if ((await this.#findReplaceable(volume)) !== path)
       throw new Error(`the volume ${volume} has moved`)
@@ -156,6 +163,15 @@ export class Replacement {
     assert(identity !== undefined, 'staged files exist')
     const hadData = images.some(({ isServer }) => isServer) && (await hasFiles(files))
     return { path, next: { name: volume, identity, hadData, images: [...images], sequence } }
+  }
+
+  /** A process that replaces a killed one knows nothing of what that one staged, and must not take the old contents for the new ones. */
+  #findStaged(volume: string): string | undefined {
+    if (!this.#staged.has(volume))
+      throw new Error(
+        `the new contents of ${volume} are gone, because the connection was lost in the meantime`,
+      )
+    return this.#staged.get(volume)
   }
 
   async #findReplaceable(volume: string): Promise<string> {
@@ -188,12 +204,12 @@ export class Replacement {
     const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
     const elsewhere = [...dockerRoot, `${path}.muster-snapshots`]
     const snapshot = await this.#volumes.snapshots.take(`${path}${SUFFIX}/replaced`, elsewhere)
-    await renameOrDelete({ delete: rootDirectory(path + SUFFIX) })
+    await renameOrDelete({ delete: new AppDirectory(path + SUFFIX) })
     return snapshot
   }
 
   #stagedAt(volume: string, path: string): Staged {
-    const files = new AppDirectory(`${path}${SUFFIX}/files`, this.#volumes.userOf(volume))
+    const files = new AppDirectory(`${path}${SUFFIX}/files`)
     return { volume, files, dump: `${path}${SUFFIX}/dump.sql`, disk: path + SUFFIX }
   }
 }
@@ -217,9 +233,9 @@ async function swapBack(path: string, next: VolumeRecord): Promise<void> {
 
 function directoriesAt(path: string) {
   return {
-    live: rootDirectory(path),
-    staged: rootDirectory(`${path}${SUFFIX}/files`),
-    replaced: rootDirectory(`${path}${SUFFIX}/replaced/files`),
+    live: new AppDirectory(path),
+    staged: new AppDirectory(`${path}${SUFFIX}/files`),
+    replaced: new AppDirectory(`${path}${SUFFIX}/replaced/files`),
   }
 }
 

@@ -4,7 +4,6 @@
  */
 import { randomBytes } from 'node:crypto'
 import {
-  chownSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -15,7 +14,6 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import {
-  findAccount,
   groupBy,
   hasCode,
   readProcess,
@@ -53,8 +51,8 @@ export class DirectorySnapshots {
       .sort((a, b) => b.generation - a.generation || b.sequence - a.sequence)
   }
 
-  filesOf({ id }: DirectorySnapshot, user: string | undefined): AppDirectory {
-    return new AppDirectory(`${this.#pathOf(id)}/files`, user)
+  filesOf({ id }: DirectorySnapshot): AppDirectory {
+    return new AppDirectory(`${this.#pathOf(id)}/files`)
   }
 
   /**
@@ -63,12 +61,11 @@ export class DirectorySnapshots {
    */
   async create(
     description: SnapshotDescription,
-    user: string | undefined,
     fill: (files: AppDirectory) => Promise<void>,
   ): Promise<DirectorySnapshot | undefined> {
-    await using temporary = await this.temporary(undefined)
+    await using temporary = await this.temporary()
     const path = revealPath(temporary.directory)
-    await fill(makeDirectory(`${path}/files`, user))
+    await fill(makeDirectory(`${path}/files`))
     await describeSnapshot(path, description)
     await run(['sync', '-f', path])
     return await this.take(path)
@@ -81,7 +78,7 @@ export class DirectorySnapshots {
    * @returns undefined if it has no files. It is then left where it is
    */
   async take(path: string, elsewhere: readonly string[] = []): Promise<DirectorySnapshot | undefined> {
-    const files = new AppDirectory(`${path}/files`, undefined)
+    const files = new AppDirectory(`${path}/files`)
     if (!(await hasFiles(files))) return undefined
     const described = readSnapshot(path)
     if (described === undefined) throw new Error(`${path} has data, but no description. Move it away`)
@@ -97,7 +94,7 @@ export class DirectorySnapshots {
       if (target !== listed) symlinkSync(target, listed)
       await syncDirectory(dirname(listed))
       try {
-        await renameOrDelete({ rename: rootDirectory(path), to: rootDirectory(target) })
+        await renameOrDelete({ rename: new AppDirectory(path), to: new AppDirectory(target) })
         break
       } catch (failure) {
         if (!hasCode(failure, 'EXDEV') || target === targets.at(-1)) throw failure
@@ -112,7 +109,7 @@ export class DirectorySnapshots {
     const path = realpathSync(listed)
     unlinkSync(`${path}/snapshot.json`)
     await syncDirectory(path)
-    await renameOrDelete({ delete: rootDirectory(path) })
+    await renameOrDelete({ delete: new AppDirectory(path) })
     removeLink(listed)
   }
 
@@ -133,13 +130,13 @@ export class DirectorySnapshots {
   }
 
   /** Makes an empty directory on the disk of Muster's state, and deletes those that killed processes left there. */
-  async temporary(user: string | undefined): Promise<TemporaryDirectory> {
+  async temporary(): Promise<TemporaryDirectory> {
     const parent = `${this.#root}/temporary`
     mkdirSync(parent, { recursive: true, mode: 0o700 })
     for (const name of namesIn(parent))
       if (readProcess(Number.parseInt(name, 10)) === undefined)
-        await renameOrDelete({ delete: rootDirectory(`${parent}/${name}`) }).catch(() => undefined)
-    const directory = makeDirectory(`${parent}/${process.pid}.${randomBytes(6).toString('hex')}`, user)
+        await renameOrDelete({ delete: new AppDirectory(`${parent}/${name}`) }).catch(() => undefined)
+    const directory = makeDirectory(`${parent}/${process.pid}.${randomBytes(6).toString('hex')}`)
     return { directory, [Symbol.asyncDispose]: () => renameOrDelete({ delete: directory }) }
   }
 
@@ -159,20 +156,9 @@ export async function describeSnapshot(path: string, description: SnapshotDescri
   await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot))
 }
 
-/** Makes a directory that belongs to `user`, or to root for a container's files. */
-export function makeDirectory(path: string, user: string | undefined): AppDirectory {
+export function makeDirectory(path: string): AppDirectory {
   mkdirSync(path, 0o755)
-  if (user !== undefined) {
-    const account = findAccount(user)
-    if (account === undefined) throw new Error(`there is no user ${user}`)
-    chownSync(path, account.uid, account.gid)
-  }
-  return new AppDirectory(path, user)
-}
-
-/** Returns a directory of root that has an application's files somewhere below it. */
-export function rootDirectory(path: string): AppDirectory {
-  return new AppDirectory(path, undefined)
+  return new AppDirectory(path)
 }
 
 function readSnapshot(path: string): DirectorySnapshot | undefined {

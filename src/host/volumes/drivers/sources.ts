@@ -38,7 +38,7 @@ export function fromArchive({ format, chunks }: Archive, owner?: string): Source
     if (format === 'sql')
       return await pipeline(chunks, createWriteStream(dump, { mode: 0o600 }), { signal })
     await unpackFiles(chunks, files, { signal })
-    await adoptFiles(files, owner)
+    await adoptFiles(files, owner ? { ids: owner, mode: '755' } : undefined)
   }
 }
 
@@ -60,7 +60,7 @@ export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArc
     const { files, disk } = staged
     await fromItself(volumes)(staged, signal)
     if (archives.length === 0) return
-    const written = makeDirectory(`${disk}/written`, files.user)
+    const written = makeDirectory(`${disk}/written`)
     for (const { into, read } of archives) await unpackFiles(read(signal), written, { into, signal })
     await runConfined([...BASH, '-c', MERGE], {
       read: { '/written': written },
@@ -68,7 +68,6 @@ export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArc
       failure: 'cannot add the written files to the volume:',
       signal,
     })
-    if (files.user !== undefined) await adoptFiles(files)
   }
 }
 

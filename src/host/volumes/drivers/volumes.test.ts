@@ -41,9 +41,7 @@ async function makeHost() {
     await replacement.settle(true)
   }
   const readSnapshots = () =>
-    volumes.snapshots
-      .list()
-      .map(each => readTree(revealPath(volumes.snapshots.filesOf(each, USER)))['page'])
+    volumes.snapshots.list().map(each => readTree(revealPath(volumes.snapshots.filesOf(each)))['page'])
   const guard = new VolumeGuard(volumes.docker)
   const serviceWith = (engine: 'files' | 'postgres') => ({
     service: 'db',
@@ -123,6 +121,19 @@ test.for([true, false])(
   },
 )
 
+test('a process that has staged nothing cannot commit the old contents as the new ones', async () => {
+  const { volumes, commit } = await makeHost()
+  await new Replacement(volumes).stage(DATA_DIR, fromPage('new'), signal)
+  await expect(commit()).rejects.toThrow('the connection was lost')
+})
+
+test("imported files belong to the processes' user, and cannot be setuid programs", async () => {
+  const { sh, replace } = await makeHost()
+  const chunks = chunksOf(buildTar([{ name: 'shell', text: 'x', mode: 0o6755 }]))
+  await replace(fromArchive({ format: 'tar', chunks }))
+  expect(sh('stat -c "%a %U" data data/shell')).toBe(`2700 ${USER}\n755 ${USER}`)
+})
+
 test('a bind mount is replaced only while it has no files (V17)', async () => {
   const { root, sh, volumes, replacement, commit, replace } = await makeHost()
   const mounted = `${root}/mounted`
@@ -155,7 +166,7 @@ test('after two restores, the original is still listed, and can be restored (V21
   expect(readSnapshots()).toEqual(['first', 'original'])
   const { snapshots } = volumes
   for (const original of snapshots.list().slice(-1))
-    await replace(({ files }) => copyFiles(snapshots.filesOf(original, USER), files))
+    await replace(({ files }) => copyFiles(snapshots.filesOf(original), files))
   expect(readTree(`${root}/data`)).toEqual({ page: 'original' })
   expect(readSnapshots()).toEqual(['second', 'first', 'original'])
 })
@@ -178,7 +189,7 @@ test('a written database does not get the log of the database that it overwrites
 test("a container's volume keeps its owner if there are no written files to add", async () => {
   const { root, sh, volumes } = await makeHost()
   sh('mkdir -m 750 mounted staged; chown 70:71 mounted')
-  const files = makeDirectory(`${root}/staged/files`, undefined)
+  const files = makeDirectory(`${root}/staged/files`)
   const staged = { volume: `${root}/mounted`, files, dump: '', disk: `${root}/staged` }
   await fromWrittenFiles(volumes, [])(staged, signal)
   expect(sh('stat -c "%u:%g %a" staged/files')).toBe('70:71 750')

@@ -1,5 +1,14 @@
 /** The volumes of one application on this host, and their records. Both the agent and `muster receive` use it. */
-import { chmodSync, existsSync, mkdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import {
+  type BigIntStats,
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  realpathSync,
+  statSync,
+} from 'node:fs'
 import { dirname } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -10,6 +19,7 @@ import {
   listContainers,
 } from '../../../base/docker/index.ts'
 import {
+  findAccount,
   foreignEntriesOf,
   hasCode,
   MusterError,
@@ -22,9 +32,9 @@ import { fullNameOf } from '../../../cluster/tags/tags.ts'
 import { DATA_DIR, isBindMount, isWithin, plainPath } from '../mounts.ts'
 import { type Identity, Records, type VolumeRecord } from '../schema.ts'
 import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
-import { hasFiles, measureMissingRoom } from './files.ts'
+import { adoptFiles, hasFiles, measureMissingRoom } from './files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
-import { DirectorySnapshots, makeDirectory } from './snapshots.ts'
+import { DirectorySnapshots } from './snapshots.ts'
 
 export interface VolumesOptions {
   readonly application: string
@@ -61,6 +71,8 @@ export class VolumeLostError extends MusterError {
 
 const DockerVolumes = z.object({ Volumes: z.array(InspectedVolume).nullish() })
 const DELETED: Identity = { born: 'deleted', inode: '' }
+/** With the setgid bit, new files get the user's own group, instead of their writable layer's. */
+const DATA_DIR_MODE = 0o2700
 const LOCK_WAIT_MS = 30_000
 
 export class Volumes {
@@ -86,9 +98,10 @@ export class Volumes {
     return isBindMount(name) ? name : fullNameOf(this.application, name)
   }
 
-  /** Returns the owner of a volume's files, as `AppDirectory` takes it. */
-  userOf(name: string): string | undefined {
-    return name === DATA_DIR ? this.#options.user : undefined
+  /** Gives files to the user of the application's processes, whose ID differs from host to host. */
+  async giveToProcesses(directory: AppDirectory): Promise<void> {
+    const { uid, gid } = this.#findAccount()
+    await adoptFiles(directory, { ids: `${uid}:${gid}`, mode: DATA_DIR_MODE.toString(8) })
   }
 
   /** Changes nothing. @throws Docker's errors, or an error if the records are damaged */
@@ -136,8 +149,10 @@ export class Volumes {
   createDataDir(): void {
     const path = this.sourceOf(DATA_DIR)
     if (existsSync(path)) return
-    makeDirectory(path, this.#options.user)
-    chmodSync(path, 0o2700) // new files get the user's own group, instead of their writable layer's
+    const { uid, gid } = this.#findAccount()
+    mkdirSync(path)
+    chownSync(path, uid, gid)
+    chmodSync(path, DATA_DIR_MODE)
   }
 
   /**
@@ -251,6 +266,12 @@ export class Volumes {
     await writeFileAtomic(`${this.#root}/records.json`, JSON.stringify(change(this.readRecords())))
   }
 
+  #findAccount() {
+    const account = findAccount(this.#options.user)
+    if (account === undefined) throw new Error(`there is no user ${this.#options.user}`)
+    return account
+  }
+
   async #locate(name: string): Promise<{ directory?: AppDirectory; identity?: Identity }> {
     let path = this.sourceOf(name)
     if (!isBindMount(path)) {
@@ -262,11 +283,13 @@ export class Volumes {
         return { identity: { born: volume.CreatedAt, inode: '' } }
       path = volume.Mountpoint
     }
-    const identity = readIdentity(path)
-    if (identity === undefined) return {}
+    const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
+    if (stats === undefined) return {}
     // An operator may replace a single mounted file with each edit, so it has no identity.
-    if (!statSync(path).isDirectory()) return { identity: { born: 'file', inode: '' } }
-    return { directory: new AppDirectory(realpathSync(path), this.userOf(name)), identity }
+    if (!stats.isDirectory()) return { identity: { born: 'file', inode: '' } }
+    // An application may control the parent of a bind mount, and could replace it with a symlink.
+    const inode = isBindMount(name) ? `${stats.dev}:${stats.ino}` : ''
+    return { directory: new AppDirectory(realpathSync(path), inode), identity: identityOf(stats) }
   }
 }
 
@@ -293,7 +316,7 @@ export async function listWriters(docker: DockerClient, source: string) {
 
 export function readIdentity(path: string): Identity | undefined {
   const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
-  return stats && { born: String(stats.birthtimeNs), inode: String(stats.ino) }
+  return stats && identityOf(stats)
 }
 
 /** ext4 gives a new directory the inode of the one that was just deleted, and overlayfs changes inodes at each mount. So the creation time decides, if there is one. */
@@ -307,6 +330,10 @@ export function withRecord(records: Records, record: VolumeRecord): Records {
   const isKnown = records.volumes.some(({ name }) => name === record.name)
   const volumes = records.volumes.map(each => (each.name === record.name ? record : each))
   return { ...records, volumes: isKnown ? volumes : [...volumes, record] }
+}
+
+function identityOf({ birthtimeNs, ino }: BigIntStats): Identity {
+  return { born: String(birthtimeNs), inode: String(ino) }
 }
 
 function realPath(path: string): string {

@@ -7,7 +7,7 @@ import { applicationOf } from '../../../cluster/tags/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
 import { AppDirectory, measure } from '../../../host/volumes/index.ts'
 import { applicationsIn } from './files.ts'
-import { pathsOf, userOf } from '../schema.ts'
+import { pathsOf } from '../schema.ts'
 
 /** The warning begins and ends at these shares of the disk. A large disk has room for long even then. */
 const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
@@ -68,7 +68,7 @@ export class DiskWatch {
       if (isHere(folder))
         users.push({
           name,
-          amount: await measure(new AppDirectory(folder, userOf(name)), unit, signal),
+          amount: await measure(new AppDirectory(folder), unit, signal),
         })
     }
     for (const path of others)

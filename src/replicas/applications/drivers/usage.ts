@@ -4,7 +4,7 @@ import { NotFoundError } from '../../../cluster/api/index.ts'
 import { readSliceUsage } from '../../../host/supervisor/index.ts'
 import { AppDirectory, DATA_DIR, measure } from '../../../host/volumes/index.ts'
 import type { OwnUsage } from '../responses.ts'
-import { pathsOf, userOf } from '../schema.ts'
+import { pathsOf } from '../schema.ts'
 import { dataPlaceOf } from './data-place.ts'
 import { applicationsIn } from './files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
@@ -65,7 +65,7 @@ export class UsageMeter {
   async #count(application: string, measured: Measured): Promise<void> {
     const { stateDir, ip, clock, dockerSocket } = this.#deps
     const place = dataPlaceOf(stateDir, application, dockerSocket)
-    const home = new AppDirectory(pathsOf(stateDir, application).folder, userOf(application))
+    const home = new AppDirectory(pathsOf(stateDir, application).folder)
     const count = async () => {
       const signal = AbortSignal.timeout(COUNT_MS.max)
       const volumes: { name: string; bytes: number }[] = []

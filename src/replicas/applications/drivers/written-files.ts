@@ -1,6 +1,6 @@
 /** Finds the data that an application wrote outside its volumes. It changes nothing. */
-import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
-import { basename, resolve } from 'node:path'
+import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, type Stats } from 'node:fs'
+import { resolve } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
 import { findContainerData, isAside } from '../../../host/supervisor/index.ts'
@@ -15,7 +15,7 @@ import {
   type WrittenGroup,
   type WrittenPath,
 } from '../../../host/volumes/index.ts'
-import { isProcessTree, pathsOf, type Release, userOf, type WrittenFiles } from '../schema.ts'
+import { isProcessTree, pathsOf, type Release, type WrittenFiles } from '../schema.ts'
 import {
   type NamedByService,
   namedPathsIn,
@@ -26,8 +26,8 @@ import {
 import { containersOf, type DataPlace } from './data-place.ts'
 import { readCompleteReleases } from './files.ts'
 
-/** At most this many caches and temporary files are searched for a SQLite header, plus those whose size fits SQLite's pages. */
-const SCRATCH_FILES_MAX = 50_000
+/** Caches and temporary files are searched for a SQLite header until their paths have this total length. It doubles for those whose size fits SQLite's pages. */
+const SCRATCH_LENGTH_MAX = 2_000_000
 const PATHS_MAX = 1_000
 /** A folder with such a file must change with each release, so it cannot be kept as a whole. An index often only hides a folder. */
 const CODE =
@@ -87,11 +87,10 @@ export function lastLayerOf(place: DataPlace): string | undefined {
 
 /** Returns the directories of a writable layer in which processes write, by the prefix that their paths have for people. */
 export function layerDirectoriesOf(layer: string) {
-  const user = userOf(basename(resolve(layer, '../..')))
   return {
-    '': new AppDirectory(`${layer}/files`, user),
-    '~/': new AppDirectory(`${layer}/current/home`, user),
-    '/tmp/': new AppDirectory(`${layer}/current/tmp`, user),
+    '': new AppDirectory(`${layer}/files`),
+    '~/': new AppDirectory(`${layer}/current/home`),
+    '/tmp/': new AppDirectory(`${layer}/current/tmp`),
   }
 }
 
@@ -114,7 +113,8 @@ export async function dataOfLayer(
   const isReleased = releasedFilesOf(layer)
   const chooseDirectory = folderChooserFor(`${layer}/lower`)
   const files: string[] = []
-  const scratch: FileEntry[] = []
+  const scratch: Pick<FileEntry, 'prefix' | 'path'>[] = []
+  let scratchLength = 0
   const folders = new Set<string>()
   for await (const entry of listFiles(directories)) {
     if (entry.type !== 'f') continue
@@ -128,7 +128,9 @@ export async function dataOfLayer(
     )
       continue
     if (group === undefined) {
-      if (scratch.length < SCRATCH_FILES_MAX * (bytes % 512 === 0 ? 2 : 1)) scratch.push(entry)
+      if (scratchLength > SCRATCH_LENGTH_MAX * (bytes % 512 === 0 ? 2 : 1)) continue
+      scratch.push({ prefix, path })
+      scratchLength += path.length
       continue
     }
     if ((prefix === '' && /^~(\/|$)/.test(path)) || group.path.includes('\uFFFD'))
@@ -163,8 +165,7 @@ export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
     existsSync(`${layer}/assets`) ? readFileSync(`${layer}/assets`, 'utf8').split('\0') : [],
   )
   const isIn = (tree: string, { path, bytes, modifiedMs }: FileEntry) => {
-    const released = `${folder}/${tree}/files/${path}`
-    const stats = existsSync(released) ? lstatSync(released, { throwIfNoEntry: false }) : undefined
+    const stats = statInTree(`${folder}/${tree}/files`, path)
     return stats?.size === bytes && Math.floor(stats.mtimeMs / 1_000) === Math.floor(modifiedMs / 1_000)
   }
   return entry =>
@@ -175,7 +176,7 @@ export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
 function folderChooserFor(tree: string) {
   const known = new Map<string, 'empty' | 'files' | 'code'>()
   const contentOf = (folder: string): 'empty' | 'files' | 'code' => {
-    if (!existsSync(`${tree}/${folder}/.`)) return 'empty'
+    if (!statInTree(tree, folder)?.isDirectory()) return 'empty'
     const all = known.has(folder)
       ? [known.get(folder)]
       : readdirSync(`${tree}/${folder}`, { withFileTypes: true }).map(entry => {
@@ -193,4 +194,17 @@ function folderChooserFor(tree: string) {
         !folder.startsWith('/') &&
         (contentOf(folder) === 'empty' || (folder === folders.at(-1) && contentOf(folder) === 'files')),
     )
+}
+
+/** Follows no symlink in a release's files, because a build can leave any. Nothing changes those files, so there is no race. */
+function statInTree(tree: string, path: string): Stats | undefined {
+  let stats: Stats | undefined
+  let current = tree
+  for (const name of path.split('/')) {
+    current += `/${name}`
+    if (stats?.isDirectory() === false) return undefined
+    stats = lstatSync(current, { throwIfNoEntry: false })
+    if (stats === undefined) return undefined
+  }
+  return stats
 }

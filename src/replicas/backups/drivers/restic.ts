@@ -8,12 +8,7 @@ import {
   type RunOptions,
   withOomScore,
 } from '../../../base/tools/index.ts'
-import {
-  AppDirectory,
-  type Confinement,
-  FILE_CAPABILITIES,
-  runConfined,
-} from '../../../host/volumes/index.ts'
+import { AppDirectory, type Confinement, runConfined } from '../../../host/volumes/index.ts'
 import { byNewest } from '../listing.ts'
 import { type Location, Snapshot } from '../schema.ts'
 
@@ -72,9 +67,8 @@ export async function runConfinedOn(
   command: readonly string[],
   { temporary, ...confinement }: Confinement & { readonly temporary: AppDirectory },
 ): Promise<void> {
-  const repository = new AppDirectory(location.repository, temporary.user)
+  const repository = new AppDirectory(location.repository)
   await runConfined(command, {
-    capabilities: FILE_CAPABILITIES,
     ...confinement,
     write: { '/repository': repository, '/tmp': temporary, ...confinement.write },
     env: variablesFor({ ...location, repository: '/repository' }),

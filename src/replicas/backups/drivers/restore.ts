@@ -4,7 +4,6 @@ import { streamOutput } from '../../../base/tools/index.ts'
 import {
   adoptFiles,
   type AppDirectory,
-  FILE_CAPABILITIES,
   runConfined,
   type Volumes,
 } from '../../../host/volumes/index.ts'
@@ -13,7 +12,7 @@ import type { Repository } from './repository.ts'
 import { RESTIC, runConfinedOn, runOn } from './restic.ts'
 
 /** A container can create device nodes and file capabilities, and restic would fail on them. `adoptFiles` deletes the devices. */
-const RESTORE_CAPABILITIES = [...FILE_CAPABILITIES, 'mknod', 'setfcap']
+const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /** See `copy-special-files.sh`. The databases are copied over, because they are on another mount. */
 const ADD_COPIES = `cd /copies && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
   cd sqlite && find . -type f -exec cp -a --parents --no-preserve=links --remove-destination -t /files {} +`
@@ -36,8 +35,8 @@ export async function restoreFiles(
   signal: AbortSignal,
 ): Promise<void> {
   await using fetched = offsite && (await fetchSnapshot(repository, offsite, id, signal))
-  await using target = await volumes.snapshots.temporary(files.user)
-  await using copies = await volumes.snapshots.temporary(files.user)
+  await using target = await volumes.snapshots.temporary()
+  await using copies = await volumes.snapshots.temporary()
   const restore = [...RESTIC, 'restore', '--no-lock', '--target=/tmp', fetched ? 'latest' : id]
   await runConfinedOn(fetched?.location ?? repository.location, restore, {
     temporary: target.directory,
@@ -48,7 +47,6 @@ export async function restoreFiles(
   await runConfined(['sh', '-c', ADD_COPIES], {
     read: { '/copies': copies.directory },
     write: { '/files': files },
-    capabilities: FILE_CAPABILITIES,
     failure: 'cannot restore the databases and sparse files:',
     signal,
   })

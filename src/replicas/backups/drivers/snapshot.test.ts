@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
-import { shellIn, USER, volumesIn } from '../../../../test/support/volume-host.ts'
+import { shellIn, volumesIn } from '../../../../test/support/volume-host.ts'
 import { makeDirectory } from '../../../host/volumes/drivers/snapshots.ts'
 import { AppDirectory, packLiveFiles, unpackFiles } from '../../../host/volumes/index.ts'
 import { Repository } from './repository.ts'
@@ -47,14 +47,11 @@ const throughRestic: Copy = async (root, directory, to) => {
 }
 
 const throughArchive: Copy = async (root, from, to) => {
-  await using copies = await volumesIn(root).snapshots.temporary(from.user)
+  await using copies = await volumesIn(root).snapshots.temporary()
   await unpackFiles(packLiveFiles(from, copies.directory, signal), to)
 }
 
-describe.for([
-  ['a process', USER, `${USER}:`],
-  ['a container', undefined, '70:71'],
-] as const)('the files of %s', ([, user, owner]) => {
+describe('awkward files', () => {
   test.for([
     ['a snapshot', throughRestic],
     ['a live export', throughArchive],
@@ -63,9 +60,9 @@ describe.for([
     async ([, copy]) => {
       const root = folderWith({})
       const sh = shellIn(root)
-      sh(`mkdir data; (cd data; ${AWKWARD_FILES}); chown -hR ${owner} data; chmod 2700 data`)
+      sh(`mkdir data; (cd data; ${AWKWARD_FILES}); chown -hR 70:71 data; chmod 2700 data`)
       const before = sh(`cd data; ${DESCRIBE}`)
-      await copy(root, new AppDirectory(`${root}/data`, user), makeDirectory(`${root}/out`, user))
+      await copy(root, new AppDirectory(`${root}/data`), makeDirectory(`${root}/out`))
       expect(sh(`cd out; ${DESCRIBE}`)).toBe(before)
       expect(sh(`cd data; ${DESCRIBE}`)).toBe(before)
       expect(Number.parseInt(sh('du -sm out'), 10)).toBeLessThan(4)

@@ -30,7 +30,7 @@ const DUMP = '{ "${@:1:$0}" || kill -KILL 0; } | "${@:$0+1}"'
 /** restic's status is 3 if it couldn't read a file, which is no fault if the file has only vanished in the meantime. */
 const BACK_UP_FILES = `cat >/tmp/exclude; status=0
   "$@" --exclude-file=/tmp/exclude files copies 2>/tmp/errors || status=$?
-  if [ $status = 3 ] && ! grep -qvE 'no such file|^Warning|^$' /tmp/errors; then exit 0; fi
+  if [ $status = 3 ] && ! grep -qvE ': no such file or directory$|^Warning|^$' /tmp/errors; then exit 0; fi
   tail -n 5 /tmp/errors >&2; exit $status`
 /** These files change although the data doesn't. */
 const RESTLESS = /-shm$|(^|\/)pg_stat_tmp(\/|$)/
@@ -109,8 +109,8 @@ async function backUpFiles(
   signal: AbortSignal,
 ): Promise<void> {
   await repository.create(signal)
-  await using copies = await volumes.snapshots.temporary(directory.user)
-  await using temporary = await volumes.snapshots.temporary(directory.user)
+  await using copies = await volumes.snapshots.temporary()
+  await using temporary = await volumes.snapshots.temporary()
   const replaced = await copySpecialFiles(directory, copies.directory, signal)
   const patterns = replaced.map(path => `${literalPattern(`/files${path.slice(1)}`)}\n`)
   await runConfinedOn(repository.location, ['sh', '-c', BACK_UP_FILES, 'restic', ...command], {

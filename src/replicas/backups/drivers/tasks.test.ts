@@ -62,7 +62,6 @@ async function host(hasBucket = false) {
   const restore = (from?: Parameters<typeof restoreFiles>[1]) => {
     const files = new AppDirectory(
       sh(`mkdir -p out/files; chown ${USER} out/files; realpath out/files`),
-      USER,
     )
     const { id = '' } = repository.catalog.snapshots[0] ?? {}
     return restoreFiles({ repository, volumes: store }, from ?? { id }, files, signal)

@@ -35,8 +35,8 @@ const SYSTEM_DIRECTORY =
 const CODE_DIRECTORY = /\/(app|src|dist|public|html|conf(ig|\.d)?|db|database|prisma)$/
 /** Each question to Docker about a file takes some milliseconds. */
 const QUESTIONS_MAX = 100
-/** At most this many caches and temporary files of a volume are searched for a SQLite header. */
-const SCRATCH_FILES_MAX = 100_000
+/** The caches and temporary files of a volume are searched for a SQLite header until their paths have this total length. */
+const SCRATCH_LENGTH_MAX = 4_000_000
 /** Docker fills a new volume from the image within this time. */
 const FILL_MS = 60_000
 
@@ -59,12 +59,7 @@ export async function dataInVolumes(container: InspectedContainer, given: NamedP
     const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
     // The next settings may keep only a part of the volume.
     const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
-    const examples = await findExamples(
-      new AppDirectory(Source, undefined),
-      parts,
-      named,
-      isWritten,
-    ).catch(
+    const examples = await findExamples(new AppDirectory(Source), parts, named, isWritten).catch(
       () =>
         new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
     )
@@ -131,7 +126,7 @@ export async function scratchPlacesOf(
 ) {
   const directories: Record<string, AppDirectory> = {}
   for (const { Source, Destination } of anonymousVolumesOf(container))
-    directories[`${Destination}/`] = new AppDirectory(Source, undefined)
+    directories[`${Destination}/`] = new AppDirectory(Source)
   const layer = layerOf(container)
   if (layer !== undefined) return { directories: { '/': layer, ...directories }, files: [] }
   const { scratch } = await searchLayer(docker, container, named)
@@ -162,11 +157,12 @@ async function findExamples(
   const examples = new Map<string, string>()
   const add = (path: string) => examples.set(parts.find(part => isWithin(part, path)) ?? '', path)
   const scratch: string[] = []
+  let scratchLength = 0
   for await (const entry of listFiles({ [prefix]: directory })) {
     if (entry.type !== 'f' || !isWritten(entry)) continue
     const kind = classifyPath(entry.path, named)
     if (kind === 'data' && add(entry.path).size === parts.length) return examples
-    if (kind === 'scratch' && scratch.length < SCRATCH_FILES_MAX)
+    if (kind === 'scratch' && (scratchLength += entry.path.length) < SCRATCH_LENGTH_MAX)
       scratch.push(entry.path.slice(prefix.length))
   }
   for (const path of await findSqliteFiles(directory, scratch)) add(prefix + path)
@@ -204,7 +200,7 @@ async function findDatabases(
 /** Returns the directory with the files that a container wrote. Only the storage driver overlay2 tells it. */
 function layerOf({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
   const path = GraphDriver?.Data?.UpperDir
-  return path ? new AppDirectory(path, undefined) : undefined
+  return path ? new AppDirectory(path) : undefined
 }
 
 /** Returns the regular files among the first `QUESTIONS_MAX` paths. Short paths come first, and compiled Python is skipped. */

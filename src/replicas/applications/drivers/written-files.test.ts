@@ -1,0 +1,27 @@
+/**
+ * The search for data in a writable layer, on real directories.
+ * @module-tag root
+ */
+import { expect, test } from 'vitest'
+import { folderWith } from '../../../../test/support/folder-with.ts'
+import { shellIn } from '../../../../test/support/volume-host.ts'
+import { dataOfLayer } from './written-files.ts'
+
+/** @param script runs in the layer, where `files` has the written files and `lower` has those of the release */
+async function search(script: string): Promise<string[]> {
+  const layer = `${folderWith({ 'trees/app.0/files/app.js': '', 'layers/a.1/files/.log': '' })}/layers/a.1`
+  shellIn(layer)(`ln -s ../../trees/app.0/files lower; ${script}`)
+  return (await dataOfLayer(layer, undefined)).map(({ kind, path }) => `${kind} ${path}`)
+}
+
+test('a SQLite database is data under any name (V18)', async () => {
+  const script = `mkdir files/cache; cd files; echo x >orders.log
+    printf 'SQLite format 3\\0' | tee cache/app.db >app.cache`
+  expect(await search(script)).toEqual(['file app.cache', 'folder cache'])
+})
+
+test("a symlink in the release doesn't make the search look into another directory (S53)", async () => {
+  const script = `mkdir -p secret/d files/link/d; touch secret/d/code.js; echo x >files/link/d/a
+    ln -s "$PWD/secret" lower/link`
+  expect(await search(script)).toEqual(['folder link'])
+})
