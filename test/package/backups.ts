@@ -249,7 +249,7 @@ async function outside(): Promise<void> {
   await setUpHosts(HOSTS)
   await restoreFromBucket(shop)
   assert.match(await blog.type('deploy', 2), /To bring it back: muster restore/)
-  process.env['BACKUP_PASSWORD'] = 'another one'
+  process.env['BACKUP_PASSWORD'] = 'another long password'
   assert.match(await blog.type('restore --yes', 2), /wrong password/)
   assert.match(await shop.type('deploy', 1), /cannot use backup.repository.*wrong password/)
   process.env['BACKUP_PASSWORD'] = 'a long password'

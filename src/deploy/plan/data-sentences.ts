@@ -95,9 +95,7 @@ export const DATA_REFUSALS = {
   ) =>
     [
       `no host has a record of the volume ${volume}, so Muster can't tell which snapshot is the right one. Anyone who could write to the backups may have added some. These are the ${count > candidates.length ? `latest ${candidates.length} of ${count} ` : ''}candidates, with the latest last:`,
-      ...[SNAPSHOT_COLUMNS, ...candidates.map(snapshotRow).reverse()].map(
-        row => `  ${printable(row.join('  '))}`,
-      ),
+      ...tableLines([SNAPSHOT_COLUMNS, ...candidates.map(snapshotRow).reverse()]),
       `Name one snapshot for each volume: muster restore${fileOption} --snapshot ID`,
     ].join('\n'),
   'volume-not-replaceable': (
@@ -286,6 +284,19 @@ function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[
     ...exports.map(pair => `  ${shell`muster volumes export ${pair}`}${fileOption}`),
     `  ${shell`muster volumes import ${imports.flat()}`}${abandon}${fileOption}`,
   ]
+}
+
+function tableLines(rows: readonly Names[]): string[] {
+  const widthOf = (column: number) => Math.max(...rows.map(row => row[column]?.length ?? 0))
+  return rows.map(
+    row =>
+      `  ${printable(
+        row
+          .map((cell, at) => cell.padEnd(widthOf(at)))
+          .join('  ')
+          .trimEnd(),
+      )}`,
+  )
 }
 
 function toList({ fileOption }: Wording): string {
