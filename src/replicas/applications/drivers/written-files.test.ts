@@ -20,6 +20,12 @@ test('a SQLite database is data under any name (V18)', async () => {
   expect(await search(script)).toEqual(['file app.cache', 'folder cache'])
 })
 
+test('a file that the release has behind one of its own symlinks is not data', async () => {
+  const script = `mkdir -p lower/out files/dist; ln -s ./out/../out lower/dist; echo x >lower/out/a
+    cp -p lower/out/a files/dist/a`
+  expect(await search(script)).toEqual([])
+})
+
 test("a symlink in the release doesn't make the search look into another directory (S53)", async () => {
   const script = `mkdir -p secret/d files/link/d; touch secret/d/code.js; echo x >files/link/d/a
     ln -s "$PWD/secret" lower/link`

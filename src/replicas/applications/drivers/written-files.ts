@@ -1,5 +1,13 @@
 /** Finds the data that an application wrote outside its volumes. It changes nothing. */
-import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, type Stats } from 'node:fs'
+import {
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  realpathSync,
+  type Stats,
+} from 'node:fs'
 import { resolve } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
@@ -28,6 +36,7 @@ import { readCompleteReleases } from './files.ts'
 
 /** Caches and temporary files are searched for a SQLite header until their paths have this total length. It doubles for those whose size fits SQLite's pages. */
 const SCRATCH_LENGTH_MAX = 2_000_000
+const LINKS_MAX = 8
 const PATHS_MAX = 1_000
 /** A folder with such a file must change with each release, so it cannot be kept as a whole. An index often only hides a folder. */
 const CODE =
@@ -196,15 +205,22 @@ function folderChooserFor(tree: string) {
     )
 }
 
-/** Follows no symlink in a release's files, because a build can leave any. Nothing changes those files, so there is no race. */
+/** Follows only the symlinks that stay inside a release's files, because a build can leave any. Nothing changes those files, so there is no race. */
 function statInTree(tree: string, path: string): Stats | undefined {
-  let stats: Stats | undefined
-  let current = tree
-  for (const name of path.split('/')) {
-    current += `/${name}`
-    if (stats?.isDirectory() === false) return undefined
-    stats = lstatSync(current, { throwIfNoEntry: false })
-    if (stats === undefined) return undefined
+  const rest = path.split('/')
+  const walked: string[] = []
+  let links = 0
+  for (let name = rest.shift(); name !== undefined; name = rest.shift()) {
+    if (name === '..' && walked.pop() === undefined) return undefined
+    if (['', '.', '..'].includes(name)) continue
+    const current = [tree, ...walked, name].join('/')
+    const stats = lstatSync(current, { throwIfNoEntry: false })
+    const target = stats?.isSymbolicLink() ? readlinkSync(current) : undefined
+    if (target === undefined && (stats === undefined || rest.length === 0)) return stats
+    if (target === undefined ? !stats?.isDirectory() : target.startsWith('/') || ++links > LINKS_MAX)
+      return undefined
+    if (target === undefined) walked.push(name)
+    else rest.unshift(...target.split('/'))
   }
-  return stats
+  return lstatSync(`${[tree, ...walked].join('/')}/.`)
 }
