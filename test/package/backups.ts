@@ -264,21 +264,15 @@ async function restoreFromBucket(each: Application): Promise<void> {
 
 /** A process with SQLite becomes a container that doesn't run as root (V23). */
 async function container(): Promise<void> {
-  const lines = [
-    'FROM postgres:15',
-    'WORKDIR /app',
-    'COPY orders.py .',
-    'USER postgres',
-    'ENTRYPOINT ["python3", "orders.py"]',
-  ]
-  writeFileSync(`${folderOf('wiki')}/Dockerfile`, lines.join('\n'))
   await wiki.edit({
     command: undefined,
     data: undefined,
-    build: { dockerfile: 'Dockerfile' },
+    image: 'postgres:15', // it has Python
+    entrypoint: ['sh', '-c', 'cd /app && exec python3 -B orders.py'],
+    user: 'postgres',
     port: 8000,
     env: { FOLDER: 'uploads', PORT: '8000' },
-    volumes: ['db:/app/db', 'uploads:/app/uploads'],
+    volumes: ['db:/app/db', 'uploads:/app/uploads', './orders.py:/app/orders.py:ro'],
   })
   await followAdvice(wiki, await wiki.type('deploy', 2))
   await wiki.check()

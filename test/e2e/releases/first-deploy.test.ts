@@ -123,7 +123,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
 
   await inApi('mkdir /tmp/shop; echo x >/tmp/shop/orders.db')
   fleet.commit('shop', 'v4')
-  expect(await deploy(2)).toContain('the database /tmp/shop/orders.db')
+  expect(await deploy(2)).toContain('No volume can keep /tmp/shop/orders.db')
 
   // A second clone must not give new secrets to the application, nor to the data that it has left.
   const [secrets, first] = [join(folder, '.env.muster'), readFileSync(path)]

@@ -136,10 +136,9 @@ test.for(['an overlay', 'a copy'])(
     expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
     expect(await muster(fleet, ['deploy'], 2, 'second-secret')).toContain('which no volume')
     const output = await muster(fleet, ['deploy', '--set-aside'], 0, 'second-secret')
-    // No hard link leads out of the nested overlay, so the files stay in their layer.
-    const told = kind === 'a copy' ? /written files stay in (\S+):/ : /set aside in (\S+):/
-    expect(output).toMatch(told)
-    expect(await host(`cat ${told.exec(output)?.[1]}/*/shop.sqlite3`)).toBe('rows\n')
+    const [, id] = /written:processes DIRECTORY --snapshot (\w+)/.exec(output) ?? []
+    const snapshot = `/run/state/apps/shop/volumes/snapshots/${id}*`
+    expect(await host(`cat ${snapshot}/files/code/shop.sqlite3`)).toBe('rows\n')
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     expect(await asApplication(fleet, 1, 'cat BUILDER')).not.toContain('npmrc')
     await until(async () => !(await isIntruderAlive()))
