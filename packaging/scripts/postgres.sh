@@ -9,7 +9,7 @@ PGPORT=$(sed -n 4p "${PGDATA:-}/postmaster.pid" 2>/dev/null) || :
 export PGUSER="${PGUSER:-postgres}" PGPASSWORD PGPORT PGDATABASE=postgres
 unset PGHOST
 
-sql() { psql --no-psqlrc --no-password --quiet --set ON_ERROR_STOP=1 "$@" >/dev/null; }
+sql() { psql --no-psqlrc --no-password --quiet --set ON_ERROR_STOP=1 >/dev/null; }
 
 case $1 in
 ready)
