@@ -82,7 +82,7 @@ test('one file comes back from a snapshot by an export, and an import replaces t
   const directory = folderWith({})
   write(2, 'deleted later')
   await muster(0, 'backup')
-  const [id = ''] = /^\w+(?= +DATA_DIR .* backup)/m.exec(await muster(0, 'backup', '--list')) ?? []
+  const id = (await muster(0, 'backup', '--list')).match(/^\w+(?= +DATA_DIR .* backup)/gm)?.at(-1) ?? ''
   write(2, 'present')
   await muster(0, 'volumes', 'export', 'DATA_DIR', `${directory}/old`, '--snapshot', id)
   await muster(0, 'volumes', 'export', 'DATA_DIR', `${directory}/now`)

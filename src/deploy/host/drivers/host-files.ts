@@ -228,7 +228,7 @@ export class HostFiles {
   /** Deletes PHP's sessions, which outlast a release. */
   async deleteSessions(): Promise<void> {
     const sessions = sessionsFolderOf(this.#application)
-    if (sessions !== undefined) await renameOrDelete({ delete: new AppDirectory(sessions) })
+    if (sessions !== undefined) await renameOrDelete({ deleteContents: new AppDirectory(sessions) })
   }
 
   /** Keeps the agent from running the services of the complete deploy. */
