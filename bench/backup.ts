@@ -94,9 +94,7 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
   const pull = await measure('pull', () => runTasks(fleet, 1, 'shop'))
   const theirBackup = await measure('backup by hand', () => byHand(BACK_UP))
   const theirRestore = await measure('restore by hand', () => byHand(RESTORE))
-  const restore = await measure('restore', () =>
-    type(fleet, 'shop', 'restore', '--yes', '--watch-for', '0'),
-  )
+  const restore = await measure('restore', () => type(fleet, 'shop', 'restore', '--yes'))
   await type(fleet, 'shop', 'deploy', '--remove')
   console.log(head('backups', 'by hand'))
   console.log(row('a backup; s', [backup.seconds], [theirBackup.seconds], 1))

@@ -162,11 +162,11 @@ export class DeployTier implements AsyncDisposable {
     return this.agent(host)
   }
 
-  /** Gives a host power again, and waits for its agent. */
-  async boot(host: number): Promise<void> {
+  /** Gives a host power again, and waits for its agent. @param isAlone true if it has no other host to join */
+  async boot(host: number, isAlone = false): Promise<void> {
     await this.machines.boot(host)
     execFileSync('rm', ['-rf', join(this.agent(host).directory, 'r')]) // a real host has it in /run
-    await this.#start(host)
+    await this.#start(host, isAlone)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -199,7 +199,7 @@ export class DeployTier implements AsyncDisposable {
     writeFileSync(this.#path('laptop/bin/ssh'), ssh, { mode: 0o755 })
   }
 
-  async #start(host: number): Promise<void> {
+  async #start(host: number, isAlone = false): Promise<void> {
     const { tier } = this
     const folders = [this.#path(`system-${host}`), this.#path(`host-${host}`, 's')]
     await this.machines.processes(host).exec('sh', '-ec', MOUNTS, ...folders)
@@ -230,7 +230,7 @@ export class DeployTier implements AsyncDisposable {
     await sshd.untilOutput('listening')
     await eventually(
       () => agent.status(),
-      ({ members }) => host === 1 || members.alive > 1,
+      ({ members }) => host === 1 || isAlone || members.alive > 1,
     )
   }
 }

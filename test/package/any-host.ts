@@ -12,6 +12,7 @@ import { Bind } from '../harness/bind.ts'
 import { TINY_APP } from '../harness/programs.ts'
 import { eventually } from '../harness/wait.ts'
 import { Host } from '../booted/host.ts'
+import { acceptOptionsIn } from '../support/accepting.ts'
 import { commit, folderOf, forgetHostKey, muster, setUpLaptop } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
 
@@ -490,7 +491,7 @@ async function restore(): Promise<void> {
   await writeExample(third)
   assert.match(
     await type('shop', 'deploy', 1),
-    /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--abandon '?data@1/,
+    /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--accept /,
   )
   await type('shop', 'force-leave host-2 --prune')
   assert.match(
@@ -499,6 +500,8 @@ async function restore(): Promise<void> {
   )
   assert.match(await query('table orders'), /a red bicycle/)
   await setDns(first)
+  await type('shop', ['deploy', ...acceptOptionsIn(await type('shop', 'deploy', 1))])
+  assert.match(await query('table orders'), /a red bicycle/)
   const alerts = await type('shop', 'doctor', 1)
   assert.match(alerts, /muster restore blog --from 203.0.113.11[^]*200 OK/)
   assert.doesNotMatch(alerts, /different values|critical/)

@@ -6,7 +6,17 @@ import type { Host } from '../booted/host.ts'
 import { folderOf, setUpLaptop } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
 import { eventually } from '../harness/wait.ts'
-import { Application, CONDA, HOSTS, otherThan, pointDnsTo, say, setUpHosts } from './backups/site.ts'
+import { ACCEPT, acceptOptionsIn } from '../support/accepting.ts'
+import {
+  Application,
+  buildThatRuns,
+  CONDA,
+  HOSTS,
+  otherThan,
+  pointDnsTo,
+  say,
+  setUpHosts,
+} from './backups/site.ts'
 
 const [shop, blog, wiki] = [new Application('shop'), new Application('blog'), new Application('wiki')]
 const ALL = [shop, blog, wiki]
@@ -17,6 +27,7 @@ const forAll = (work: (each: Application) => Promise<unknown>) => Promise.all(AL
 
 const STORIES = {
   start,
+  rolledBack,
   destroyed,
   returns,
   cut,
@@ -30,6 +41,7 @@ const STORIES = {
 }
 
 async function start(): Promise<void> {
+  process.env['SHOP_PASSWORD'] = 'secret'
   await setUpLaptop()
   await setUpHosts(HOSTS)
   for (const each of ALL) {
@@ -60,7 +72,16 @@ async function destroyed(): Promise<void> {
   await forAll(backUp)
   await lose(host, () => host.destroy())
   assert.match(await wiki.type(await alertedCommand(wiki), 2), /MUST BE OFF[^]*Nothing was changed/)
+  // The operator has only muster.yaml, and the build of the shop would need the lost database.
+  for (const { name } of ALL)
+    await sh(
+      `cd ${folderOf('')}; mv ${name} ${name}.all; mkdir ${name}; cp ${name}.all/muster.yaml ${name}`,
+    )
+  delete process.env['SHOP_PASSWORD']
   await forAll(async each => each.check(await each.type(`${await alertedCommand(each)} --yes`)))
+  process.env['SHOP_PASSWORD'] = 'secret'
+  for (const { name } of ALL) await sh(`cd ${folderOf('')}; rm -r ${name}; mv ${name}.all ${name}`)
+  await keepOn(otherThan(host))
   await otherThan(host).sh(`${MARIADB} -ureports -pread -e 'SELECT COUNT(*) FROM orders'`)
   await otherThan(host).sh(`${PSQL} -c 'TABLE totals; DROP MATERIALIZED VIEW totals'`)
   await setUpHosts([host])
@@ -74,6 +95,7 @@ async function returns(): Promise<void> {
   await lose(host, () => host.cutPower())
   const last = wiki.numbers('files').at(-1)
   await forAll(async each => each.check(await each.type(`${await alertedCommand(each)} --yes`)))
+  await keepOn(otherThan(host))
   await host.boot()
   for (const { name } of ALL)
     await doctorSays(new RegExp(`data of ${name} went on .* the copies differ`))
@@ -99,6 +121,7 @@ async function cut(): Promise<void> {
   Application.entrance = host
   await forAll(each => each.check())
   await forAll(each => each.type(`${commands[ALL.indexOf(each)]} --yes`))
+  await keepOn(otherThan(host))
   pointDnsTo(otherThan(host))
   await forAll(each => each.check())
   await host.sh('nft delete table ip cut')
@@ -111,23 +134,23 @@ async function move(): Promise<void> {
   const to = otherThan(from)
   pointDnsTo(from)
   await shop.edit({ hosts: to.ip })
-  await shop.interrupt('deploy --restart db', 'copy the volume', ctrlC)
+  const deploy = async () => ['deploy', ...acceptOptionsIn(await shop.type('deploy', 2))].join(' ')
+  await shop.interrupt(await deploy(), 'copy the volume', ctrlC)
   await shop.check()
-  await shop.interrupt('deploy --restart db', 'loading and checking', () => to.cutPower())
+  await shop.interrupt(await deploy(), 'loading and checking', () => to.cutPower())
   await shop.check()
   await boot(to)
-  await shop.type('deploy --restart db')
+  await shop.type(`deploy ${ACCEPT}`)
   await shop.check()
   assert.equal((await shop.volume()).host, to)
-  await shop.edit({ hosts: undefined })
 }
 
 async function upgrade(): Promise<void> {
   await shop.edit({ image: 'postgres:16' })
-  assert.match(await shop.type('deploy --restart db', 1), /postgres:16 does not start[^]*as before/)
+  assert.match(await shop.type(`deploy ${ACCEPT}`, 1), /postgres:16 does not start[^]*as before/)
   await shop.check()
   await shop.edit({ image: 'postgres:17' })
-  await shop.type('deploy --restart db')
+  await shop.type(`deploy ${ACCEPT}`)
   await shop.check()
   assert.match(await (await shop.volume()).host.sh(`${PSQL} -c 'SHOW server_version'`), /^17\./)
 }
@@ -140,8 +163,7 @@ async function faults(): Promise<void> {
   await shop.check()
   say('the power fails in a restore of one application, and in a backup of another')
   await wiki.edit({ hosts: host.ip })
-  await wiki.type('deploy')
-  await wiki.edit({ hosts: undefined })
+  await wiki.type(`deploy ${ACCEPT}`)
   await shop.interrupt('restore --yes', 'reading the volume', async () => {
     await host.sh(
       'setsid -f muster backup wiki >/dev/null 2>&1; until pgrep -f "^restic.* backup "; do sleep 0.05; done',
@@ -242,24 +264,26 @@ async function outside(): Promise<void> {
   )
 
   say('both hosts and the laptop are lost')
+  await shop.editWeb({ build: buildThatRuns('TABLE orders') })
   await Promise.all(HOSTS.map(host => host.destroy()))
   await sh(`mv ${folderOf('')} ${FILES}/lost; rm ${FILES}/key*`)
   await setUpLaptop()
   await forAll(({ name }) => sh(`git clone -q ${FILES}/lost/${name} ${folderOf(name)}`))
   await setUpHosts(HOSTS)
-  await restoreFromBucket(shop)
-  assert.match(await blog.type('deploy', 2), /To bring it back: muster restore/)
+  await loadFromBucket(shop)
+  assert.match(await blog.type('restore --yes', 2), /Run this instead.*muster deploy/)
   process.env['BACKUP_PASSWORD'] = 'another long password'
-  assert.match(await blog.type('restore --yes', 2), /wrong password/)
-  assert.match(await shop.type('deploy', 1), /cannot use backup.repository.*wrong password/)
+  assert.match(await blog.type('deploy', 1), /cannot use backup.repository.*wrong password/)
   process.env['BACKUP_PASSWORD'] = 'a long password'
-  await Promise.all([blog, wiki].map(restoreFromBucket))
+  await Promise.all([blog, wiki].map(loadFromBucket))
 }
 
-/** Without a record of the volume, Muster only lists the candidates. */
-async function restoreFromBucket(each: Application): Promise<void> {
-  const id = (await each.type('restore --yes', 2)).match(/(?<=^ +)[0-9a-f]{8}(?= )/gm)?.at(-1)
-  await each.check(await each.type(`restore --yes --snapshot ${id}`))
+/** Without a record of the volume, the deploy lists the snapshots, and the operator takes the last one. */
+async function loadFromBucket(each: Application): Promise<void> {
+  const rows = [...(await each.type('deploy', 2)).matchAll(/ (\S+Z) .* (--accept \w+)$/gm)]
+  const [, time = '', option] = rows.at(-1) ?? []
+  await each.type(`deploy ${option}`)
+  await each.check(`as it was at ${new Date(time).toUTCString().replace('GMT', 'UTC')}`)
 }
 
 /** A process with SQLite becomes a container that doesn't run as root (V23). */
@@ -316,6 +340,24 @@ async function followAdvice(
     if (isImport) await beforeImport()
     await each.type(isImport ? `${command} --yes` : command)
   }
+}
+
+/** Writes the line that a restore onto another host prints. */
+async function keepOn({ ip }: Host): Promise<void> {
+  for (const each of ALL) await each.edit({ hosts: ip })
+}
+
+/** A bad release has damaged the data. The operator rolls back, and then restores (V27). */
+async function rolledBack(): Promise<void> {
+  const { host } = await shop.volume()
+  await backUp(shop)
+  await shop.editWeb({ ready: { timeout: '50s' } })
+  await shop.type('deploy')
+  await host.sh(`${PSQL} -c 'DELETE FROM orders'`)
+  await shop.type('rollback')
+  await shop.check(await shop.type('restore --yes'))
+  await shop.editWeb({ ready: undefined })
+  await shop.type('deploy')
 }
 
 async function backUp(each: Application): Promise<void> {

@@ -259,6 +259,7 @@ test("only host/volumes knows the path of an application's files", () => {
   expect(filesWith(/\b(dataDirOf|volumes\??\.sourceOf|describeLocation)\(/, OUTSIDE_VOLUMES)).toEqual([
     'application/release/release.ts', // the value of $DATA_DIR
     'deploy/host/drivers/deletions.ts', // a filter for Docker's list of containers
+    'deploy/host/drivers/volume-copies.ts', // the same
     'deploy/host/drivers/writable-layers.ts', // an argument of link-data.sh, which runs as the application's user
     'deploy/host/drivers/written-files.ts', // compared with the targets of symlinks
     'replicas/applications/drivers/stored-volumes.ts', // printed by `muster volumes`

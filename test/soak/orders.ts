@@ -1,4 +1,4 @@
-/** The application with data, and its operator. He adds `--restart` when Muster asks, and gives no other consent. */
+/** The application with data, and its operator. The operator accepts the restart of a database when Muster asks, and nothing else. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { commit, folderOf, muster } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
@@ -111,9 +111,9 @@ export class Orders {
       this.#committed = choices
     }
     const result = await this.#type(title, 'deploy')
-    const restarts = result.refusals
-      .flatMap(({ code, services = [] }) => (code === 'database-restarts' ? services : []))
-      .flatMap(service => ['--restart', service])
+    const restarts = result.refusals.flatMap(({ code, token = '' }) =>
+      code === 'database-restarts' ? ['--accept', token] : [],
+    )
     return restarts.length > 0 ? await this.#type(title, 'deploy', ...restarts) : result
   }
 
@@ -123,7 +123,7 @@ export class Orders {
     const [json = '{}'] = /^\{\n[^]*?^\}$/m.exec(output) ?? []
     const text = output.replace(json, '').trim().replaceAll(/^/gm, '    | ')
     this.#say(`${title} ${NAME} ends with status ${status}${status === 0 ? '' : `\n${text}`}`)
-    const { refusals = [] } = JSON.parse(json) as { refusals?: { code: string; services?: string[] }[] }
+    const { refusals = [] } = JSON.parse(json) as { refusals?: { code: string; token?: string }[] }
     return { status, refusals }
   }
 

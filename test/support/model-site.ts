@@ -33,13 +33,14 @@ import type {
 
 const MUSTER = { version: '1.0.0', digest: 'own' }
 export const WEB = { build: 'make', command: 'serve', domains: 'shop.example.org' }
-export const DB = { image: 'postgres', port: 5432, volumes: ['data:/data'] }
+export const DB = { image: 'postgres', port: 5432, volumes: ['data:/data'], engine: 'paused' }
 
 /** A command of the operator. */
 export interface ModelCommand
-  extends Partial<
-    Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'mayRestart' | 'consents' | 'setsAside' | 'moveFrom'>
-  > {
+  extends Partial<Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'accepted'>> {
+  /** The codes of the refusals that the operator accepts when they come up. Of several choices, they take the first. */
+  readonly accepts?: readonly string[]
+  readonly imports?: Record<string, string>
   /** Keys of the application's file. Default: `shop`, with the service `web`, on all hosts. */
   readonly file?: object
   readonly variables?: Record<string, string>
@@ -139,6 +140,8 @@ export class ModelSite {
     dns: {},
     runningCommit: 'included',
   }
+  /** The rows in each snapshot, by its ID. */
+  readonly snapshotRows = new Map<string, number[]>()
   /** The laptop dies after so many further steps. */
   stepsLeft = Number.POSITIVE_INFINITY
   /** Each host that has ever joined, by its name. */
@@ -177,12 +180,27 @@ export class ModelSite {
 
   /** Returns the plan of a dry run. */
   plan(command: ModelCommand = {}): Plan {
-    const intent = this.#intentOf(command)
+    const intent = this.#intentOf(this.withTokens(command))
     return planFor(intent, this.#factsOf(intent, this.#fresh(), []))
   }
 
+  /** Replaces `accepts` with the tokens that those refusals have now. */
+  withTokens({ accepts = [], ...command }: ModelCommand): ModelCommand {
+    if (accepts.length === 0) return command
+    const tokens = this.plan(command).refusals.flatMap(refusal => {
+      if (!accepts.includes(refusal.code)) return []
+      return 'choices' in refusal
+        ? (refusal.choices[0]?.token ?? [])
+        : 'token' in refusal
+          ? refusal.token
+          : []
+    })
+    const accepted = [...(command.accepted ?? []), ...tokens]
+    return tokens.length === 0 ? command : this.withTokens({ ...command, accepts, accepted })
+  }
+
   async run(command: ModelCommand = {}): Promise<Outcome> {
-    const [given, fresh] = [this.#intentOf(command), this.#fresh()]
+    const [given, fresh] = [this.#intentOf(this.withTokens(command)), this.#fresh()]
     const built: string[] = []
     const run = async (steps: readonly Step[]) => {
       for (const step of steps) {
@@ -197,7 +215,6 @@ export class ModelSite {
         observe: async intent => this.#factsOf(intent, fresh, built),
         run,
         note() {},
-        async confirm() {},
         ignoreInterrupt() {},
       })
     ).outcome
@@ -248,10 +265,7 @@ export class ModelSite {
       user: 'ada',
       skipped: [],
       isForced: false,
-      mayRestart: [],
-      consents: { abandon: [], confirm: [] },
-      setsAside: false,
-      moveFrom: [],
+      accepted: [],
     }
     return {
       kind: 'deploy',
@@ -261,9 +275,9 @@ export class ModelSite {
       to,
       isClean,
       isFirst,
-      restore: restore && { volumes: [], snapshots: [], ...restore },
+      ...(restore && { kind: 'restore', volumes: [], snapshots: [], ...restore }),
       ...options,
-    }
+    } as Intent
   }
 
   #factsOf(intent: Intent, fresh: Facts['fresh'], built: string[]): Facts {
@@ -275,7 +289,7 @@ export class ModelSite {
       .filter(spec => !down.includes(spec))
       .map(spec => {
         const { label, system, muster } = this.host(spec.destination)
-        const agent = this.#agentOf(label, intent.application.name)
+        const agent = this.reportOf(label, intent.application.name)
         // The schema also keeps a placeholder of the planner from passing for a fact.
         return {
           ...spec,
@@ -314,16 +328,16 @@ export class ModelSite {
       neighbours: Object.fromEntries(
         neighboursToAsk(site).map(name => [
           name,
-          byHost(hosts, ({ label }) => this.#agentOf(label, name)),
+          byHost(hosts, ({ label }) => this.reportOf(label, name)),
         ]),
       ),
     })
   }
 
-  #agentOf(label: string, name: string): Agent | undefined {
+  reportOf(label: string, name: string): Agent | undefined {
     const host = this.host(label)
     if (host.muster?.agent === undefined) return undefined
-    const { complete, stored, databases: _, ...others } = host.application(name)
+    const { complete, stored, databases, ...others } = host.application(name)
     const found = others.volumes.volumes.map(volume => {
       const rows = host.volumes.get(sourceOf(name, volume.name))
       return [volume.name, { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }]
@@ -338,6 +352,7 @@ export class ModelSite {
       ...others,
       wallMs: (this.#count + 1) * 10_000,
       running: host.running(name),
+      databaseRelease: stored.get(databases ?? ''),
       found: Object.fromEntries(found),
       otherVolumes: [...host.applications].flatMap(([application, { volumes }]) =>
         volumes.volumes.length > 0
@@ -431,6 +446,7 @@ export class ModelSite {
         built.push(newTree(step.input.build.prefix))
         host.application(name).salt = step.input.build.salt
         return void host.application(name).trees.push(...built.slice(-1))
+      case 'revoke':
       case 'backups':
         return void Object.assign(host.application(name).backups, {
           settings: step.input,
@@ -444,6 +460,8 @@ export class ModelSite {
   #transfer(name: string, { volume, to, source }: Transfer): void {
     const { volumes } = this.host(to)
     const isIn = (key: string) => key.split(' ')[0] === sourceOf(name, volume)
+    if (source.kind === 'snapshot')
+      volumes.set(sourceOf(name, volume), [...(this.snapshotRows.get(source.id) ?? [])])
     if (source.kind !== 'files') return
     for (const key of volumes.keys()) if (isIn(key)) volumes.delete(key)
     for (const [key, rows] of this.host(source.from).volumes) if (isIn(key)) volumes.set(key, [...rows])
@@ -474,7 +492,7 @@ export class ModelSite {
       trees.every(tree => known.includes(tree) || tree.split('.').length === 2),
       'a tree is not built',
     )
-    own.trees.push(...trees)
+    own.trees.push(...trees, ...(release.standbyTrees ?? []))
     own.stored.set(id, JSON.parse(JSON.stringify(release)))
     own.salt = salt ?? own.salt
     const { volumes } = this.host(label)

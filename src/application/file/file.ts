@@ -112,7 +112,7 @@ const dockerBuild = settings({
 export const APPLICATION_KEYS = {
   hosts: destinations
     .optional()
-    .describe('The hosts that run it. Default: all, or with data the one that has them.'),
+    .describe('The hosts that run it. Default: all hosts or, if it has data, the first host.'),
   build: z
     .union([line.min(1), dockerBuild], 'takes a command, or { dockerfile: Dockerfile }')
     .optional()
@@ -211,7 +211,7 @@ export type ServerFiles = Readonly<
 export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
   readonly hosts: readonly HostSpec[]
   readonly services: readonly ApplicationService[]
-  /** The services with data whose `hosts` are not written. They have the first host until `withDataHosts` has asked the hosts. */
+  /** The services with data whose `hosts` are not written. They run on the first host, unless a restore has moved them. */
   readonly floating: readonly string[]
   readonly backup: Backup
   /** Undefined until the hosts were asked, and if apt has all languages. */
@@ -310,6 +310,7 @@ export function readApplication(
     if (hasData(read)) floating.push(name)
     return { ...read, hosts: hasData(read) ? all.slice(0, 1) : all }
   })
+  const [backupHost] = find([checked.backup.host ?? []].flat(), ['backup', 'host'])
   const balancers = checked.balancers && find(checked.balancers, ['balancers'])
   assertNoProblems(problems)
   const isInherited = (path: Path) =>
@@ -330,7 +331,7 @@ export function readApplication(
     include,
     services,
     floating,
-    backup: checked.backup,
+    backup: { ...checked.backup, host: backupHost },
     sections,
     poolSettings,
     secrets: [],

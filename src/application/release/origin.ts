@@ -58,10 +58,18 @@ export function applicationFrom(
   }
 }
 
-/** Returns what one host keeps of an origin. It gets only the secrets that it uses. */
-export function originFor(origin: Origin, { destination, isBalancer }: PlacedHost): Origin {
+/**
+ * Returns what one host keeps of an origin. It gets only the secrets that it needs.
+ * @param entrusted the services that it gets in addition to those that it runs
+ */
+export function originFor(
+  origin: Origin,
+  { destination, isBalancer }: PlacedHost,
+  entrusted: readonly string[] = [],
+): Origin {
   const services = origin.services.map(service => {
-    if (service.hosts?.includes(labelOf(destination)) ?? true) return service
+    const runsHere = service.hosts?.includes(labelOf(destination)) ?? true
+    if (runsHere || entrusted.includes(service.name)) return service
     // These say which pool it serves, and at which address other services reach it.
     const { pool, port, ports, scale } = service.written.settings
     return {

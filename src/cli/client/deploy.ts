@@ -40,6 +40,7 @@ import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 import { formatOf, interruptSignal, type OutputOptions, print, printJson } from '../output/output.ts'
 import { filesOf, loadApplication, variables } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
+import { askForConsent, canAsk, findImpliedTokens, offerHostsLine } from './consent.ts'
 import { settleWrittenFiles } from './written-files.ts'
 
 export const IGNORE_ERRORS = option(
@@ -47,7 +48,12 @@ export const IGNORE_ERRORS = option(
   'switch even if the new servers answer requests with errors',
 )
 
-/** The options that `muster deploy`, `rollback` and `restore` share. */
+export const ACCEPT = listOption(
+  '--accept <TOKEN>',
+  'accept what a refusal has described, instead of being asked',
+)
+
+/** The options that `muster deploy` and `rollback` share. */
 export const DEPLOY_OPTIONS = [
   fileOption(),
   option('--dry-run', 'print the plan, and change nothing'),
@@ -57,10 +63,7 @@ export const DEPLOY_OPTIONS = [
     'watch the first host for this long (default: 3s to 10s, by the traffic)',
   ),
   option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
-  listOption('--abandon <VOLUME>', 'go on without the data of a volume, as a refusal has named it'),
-  listOption('--confirm <VOLUME>', 'confirm another change of a volume, as a refusal has named it'),
-  option('--set-aside', 'go on without the written files that no volume keeps'),
-  listOption('--move-from <REPLICA>', 'the replica whose written files go into a new volume'),
+  ACCEPT,
   option('--verbose', 'print each step, and the whole output of apt and of the builds'),
 ]
 
@@ -78,11 +81,8 @@ interface DeployOptions extends OutputOptions {
   readonly dirty?: boolean
   readonly clean?: boolean
   readonly force?: boolean
-  readonly restart?: readonly string[]
-  readonly abandon?: readonly string[]
-  readonly confirm?: readonly string[]
-  readonly setAside?: boolean
-  readonly moveFrom?: readonly string[]
+  readonly accept?: readonly string[]
+  readonly imports?: Readonly<Record<string, string>>
   readonly watchFor?: string
   readonly atOnce?: string
   readonly ignoreErrors?: boolean
@@ -91,17 +91,17 @@ interface DeployOptions extends OutputOptions {
 
 /** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
 export async function deploy(options: DeployOptions, file = loadApplication(options)): Promise<void> {
-  const refusals = await attempt(options, file)
-  if (options.dryRun || file.secondFile !== undefined || !(await settleWrittenFiles(refusals))) return
-  process.exitCode = EXIT.ok
-  await deploy(options)
+  const accepted = await attempt(options, file)
+  if (accepted === undefined) return
+  await deploy({ ...options, accept: [...(options.accept ?? []), ...accepted] })
 }
 
-async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<readonly Refusal[]> {
-  const { rollbackTo, remove, clean: isClean = false, isFirst = false } = options
+/** @returns the tokens for another attempt, after the operator has answered the refusals. Undefined if the command is over */
+async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<string[] | undefined> {
+  const { rollbackTo, remove, restore, imports, clean: isClean = false, isFirst = false } = options
   const written = { ...file, serverFiles: readServerFiles() }
   const { application, unset } =
-    rollbackTo || remove
+    rollbackTo || remove || restore
       ? { application: written, unset: [] }
       : withSecrets(written, variables(), path => readFileSync(path, 'utf8'))
   const common = commonIntentOf(application, options)
@@ -111,6 +111,7 @@ async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<r
   using deployment = new Deployment(application.name, pace, terminal, signal)
   const readIntent = async (): Promise<Intent> => {
     if (remove) return { ...common, kind: 'remove' }
+    if (restore) return { ...common, kind: 'restore', ...restore }
     if (rollbackTo)
       return { ...common, kind: 'rollback', to: rollbackTo === true ? undefined : rollbackTo }
     const code = await deployment.readSource(
@@ -118,14 +119,14 @@ async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<r
       [...filesOf(options), VARIABLES_FILE],
       options.dirty === true,
     )
-    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, restore: options.restore }
+    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, imports }
   }
   let result: Awaited<ReturnType<typeof execute>>
   try {
     const intent = await readIntent()
     if (options.dryRun) {
       printPlan(planFor(intent, await deployment.observe(intent)), options, terminal)
-      return []
+      return undefined
     }
     result = await execute(intent, deployment)
   } catch (failure) {
@@ -133,38 +134,55 @@ async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<r
     if (failure instanceof WentBackError && failure.cause instanceof DeployRefusedError)
       for (const refusal of failure.cause.refusals) terminal.remark(refusal)
     if (failure instanceof DeployRefusedError)
-      printRefusals(failure.refusals, deployment.begun, options, terminal)
-    else printFailure(failure, signal.aborted, deployment.begun, terminal)
-    return failure instanceof DeployRefusedError ? failure.refusals : []
+      return await answer(failure.refusals, deployment.begun, options, file, terminal)
+    printFailure(failure, signal.aborted, deployment.begun, terminal)
+    return undefined
   }
   await printEnd(result.outcome, result.goal, deployment, options, terminal)
-  return []
+  for (const note of result.outcome === 'complete' ? deployment.notes : [])
+    if (note.code === 'hosts-overridden') await offerHostsLine([note.service], note.to, file)
+  return undefined
+}
+
+/** Prints the refusals, and asks about them in a terminal. @returns as `attempt` does */
+async function answer(
+  refusals: readonly Refusal[],
+  steps: readonly Step[],
+  options: DeployOptions,
+  file: ApplicationSpec,
+  terminal: Terminal,
+): Promise<string[] | undefined> {
+  const show = (refusal: Refusal) => terminal.explain(refusal)
+  const implied = options.yes && !options.dryRun ? findImpliedTokens(refusals) : []
+  if (implied.length === refusals.length) {
+    refusals.forEach(show)
+    return implied
+  }
+  if (options.dryRun || !canAsk(refusals)) {
+    printRefusals(refusals, steps, options, terminal)
+    return undefined
+  }
+  const written = refusals.filter(({ code }) => code === 'written-files')
+  written.forEach(show)
+  if (file.secondFile === undefined && (await settleWrittenFiles(written))) return []
+  const tokens = await askForConsent(
+    refusals,
+    file,
+    refusal => written.includes(refusal) || show(refusal),
+  )
+  if (tokens === undefined) printRefusals([], steps, options, terminal)
+  return tokens
 }
 
 function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
-  const {
-    force: isForced = false,
-    restart: mayRestart = [],
-    abandon = [],
-    confirm = [],
-    moveFrom = [],
-  } = options
+  const { force: isForced = false, accept: accepted = [] } = options
   const skipped = skippedOf(application, options)
   if (options.clean && (skipped.length > 0 || options.remove))
     throw new UsageError(
       '--clean takes neither --remove nor --skip. A host that is down would keep the intruder: take it out of "hosts"',
     )
   const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
-  return {
-    application,
-    user,
-    skipped,
-    isForced,
-    mayRestart,
-    consents: { abandon, confirm },
-    setsAside: options.setAside === true,
-    moveFrom,
-  }
+  return { application, user, skipped, isForced, accepted }
 }
 
 function paceOf({ watchFor, atOnce, ignoreErrors }: DeployOptions) {
@@ -248,9 +266,8 @@ function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
   for (const { volume, to, source, replacedId } of swapped) {
     if (source.kind === 'in-place') continue
     const command = replacedId && shell`muster restore --snapshot ${shortIdOf({ id: replacedId })}`
-    const first = source.kind === 'dump' ? ', put the former image back into muster.yaml, and run' : ''
     const back = command
-      ? `. To go back to its old contents${first}: ${command}${terminal.wording.fileOption}`
+      ? `. To go back to its old contents: ${command}${terminal.wording.fileOption}`
       : ''
     terminal.say(`the volume ${volume} has its new contents here${back}`, to)
   }

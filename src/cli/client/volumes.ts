@@ -41,7 +41,7 @@ export async function runVolumeAction(
   const destinations = destinationsOf(application, options)
   const host =
     options.host === undefined && destinations.length > 1 ? undefined : labelOf(destinations[0] ?? '')
-  using terminal = new Terminal(application, options)
+  using terminal = new Terminal(application, {})
   using data = await StoredData.connect(owner, destinations, terminal, interruptSignal())
   if (action === 'export') {
     const exported = await data.export(volume, directory, { snapshot: snapshotId, host })
@@ -121,15 +121,7 @@ async function runImport(
     checkImportPath(path)
     archives.set(volume, path)
   }
-  const restore = {
-    volumes: [...archives.keys()],
-    snapshots: [],
-    archives: Object.fromEntries(archives),
-  }
-  await deploy(
-    { ...options, restart: application.services.map(({ name }) => name), restore },
-    application,
-  )
+  await deploy({ ...options, imports: Object.fromEntries(archives) }, application)
 }
 
 async function deleteAfterQuestion(

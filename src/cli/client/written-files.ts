@@ -55,7 +55,7 @@ export async function settleWrittenFiles(refusals: readonly Refusal[]): Promise<
         own[0]?.replica === PROCESSES ? 'data' : 'volumes',
         own.flatMap(({ keep }) => keep),
       )
-      if (hosts.length > 1) set('hosts', [answer])
+      set('hosts', [answer])
       settings.delete('scale')
     }
   }

@@ -17,7 +17,6 @@ export const command: CommandSpec = {
       '--clean',
       'after a break-in: build anew, stop all processes, then start. The application is down meanwhile',
     ),
-    listOption('--restart <SERVICE>', 'allow this deploy to restart or stop a database'),
     listOption('--hosts <HOST>', 'for the first muster.yaml: a host, as ssh takes it'),
     option('--domain <NAME>', 'for the first muster.yaml: the domain, or none'),
     option('--from <KIND>', 'for the first muster.yaml: compose, dockerfile or code'),

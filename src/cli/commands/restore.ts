@@ -1,16 +1,14 @@
 import { findHost, labelOf } from '../../application/index.ts'
 import { printable, UsageError } from '../../base/tools/index.ts'
 import { manualFolder } from '../../deploy/index.ts'
-import { usesOf } from '../../replicas/applications/index.ts'
-import { DEPLOY_OPTIONS, deploy } from '../client/deploy.ts'
+import { ACCEPT, deploy } from '../client/deploy.ts'
 import { loadApplication } from '../options/application-files.ts'
-import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
-import { toSnapshotId } from '../options/snapshot-id.ts'
+import { type CommandSpec, fileOption, listOption, option } from '../options/command-spec.ts'
 import { parseTime } from '../options/history-time.ts'
+import { toSnapshotId } from '../options/snapshot-id.ts'
 
 type RestoreOptions = Parameters<typeof deploy>[0] & {
   readonly from?: string
-  readonly to?: string
   readonly time?: string
   readonly volume?: readonly string[]
   readonly snapshot?: readonly string[]
@@ -18,21 +16,23 @@ type RestoreOptions = Parameters<typeof deploy>[0] & {
 
 export const command: CommandSpec = {
   options: [
-    option('--from <HOST>', 'bring the data of this silent host back on another one'),
-    option('--to <HOST>', 'the host that gets the data (default: its own, or the one with the copy)'),
+    fileOption(),
+    option('--from <HOST>', 'this host is lost: continue on the host that has its backups'),
     option('--time <TIME>', 'take the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
     listOption('--snapshot <ID>', 'restore this snapshot, as muster backup --list shows it'),
+    listOption('--skip <HOST>', 'go on without another host that is down'),
+    ACCEPT,
     option(
       '--yes',
       'ask no question; with --from, that says that the host is off if SSH does not reach it',
     ),
-    ...DEPLOY_OPTIONS,
-    option('--force', 'also deploy older code or secrets'),
+    option('--verbose', 'print each step'),
   ],
-  notes: `By default it restores the latest snapshot of each volume. It shows which one, and asks. It also deploys the last commit, so it needs the secrets.
+  notes: `By default it restores the latest snapshot of each volume. It shows which one, and asks.
+It changes only data, and runs the release that is on the hosts, so it needs SSH but no secrets, build or git.
 The data that it replaces becomes a snapshot, so you can undo a restore with --snapshot.
-APPLICATION only guards against the wrong folder or file. See ${manualFolder()}/guides/backups.md`,
+APPLICATION only guards against the wrong directory or file. See ${manualFolder()}/guides/backups.md`,
   examples: [
     'muster restore --time 2h',
     'muster restore shop --from 203.0.113.10',
@@ -43,36 +43,20 @@ APPLICATION only guards against the wrong folder or file. See ${manualFolder()}/
     const { volume: volumes = [], snapshot: snapshots = [], time, skip = [] } = options
     const application = loadApplication(options)
     const hosts = application.hosts.map(({ destination }) => destination)
-    const [from, to] = [options.from, options.to].map(host =>
-      host === undefined ? host : labelOf(host),
-    )
-    const known = usesOf(application.services).map(use => use.name)
-    const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
+    const from = options.from === undefined ? undefined : labelOf(options.from)
     const problem = [
       (name ?? application.name) !== application.name &&
-        `this is ${application.name}, and not ${name}. Add its --file, or go to its folder`,
-      to !== undefined &&
-        (!findHost(hosts, to) || skipped.map(labelOf).includes(to)) &&
-        `--to: ${to} is not in "hosts", or is left out`,
+        `this is ${application.name}, and not ${name}. Add its --file, or go to its directory`,
       from &&
         hosts.every(host => labelOf(host) === from) &&
-        `${from} is the only host. Add a new one to "hosts"`,
+        `${from} is the only host. Replace it in "hosts", and run muster deploy, which offers the snapshots in backup.repository`,
       snapshots.length > 0 && time !== undefined && 'use either --snapshot or --time',
-      ...volumes.map(
-        volume => !known.includes(volume) && `--volume: ${volume} is none of ${known.join(', ')}`,
-      ),
     ].find(Boolean)
     if (problem) throw new UsageError(printable(problem))
     const timeMs = time === undefined ? undefined : parseTime('--time', time, Date.now())
-    const restart = application.services.map(service => service.name)
-    await deploy(
-      {
-        ...options,
-        skip: skipped,
-        restart,
-        restore: { volumes, snapshots: snapshots.map(toSnapshotId), from, to, timeMs },
-      },
-      application,
-    )
+    const restore = { volumes, snapshots: snapshots.map(toSnapshotId), from, timeMs }
+    const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
+    // The code has run before, so errors from clients are no reason to go back to a stopped application.
+    await deploy({ ...options, skip: skipped, restore, watchFor: '0', ignoreErrors: true }, application)
   },
 }

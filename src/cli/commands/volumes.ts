@@ -12,9 +12,7 @@ export const command: CommandSpec = {
   options: [
     option('--snapshot <ID>', 'export or delete this snapshot, as muster backup --list shows it'),
     option('--yes', 'import or delete without a question'),
-    listOption('--abandon <VOLUME>', 'for an import: as in muster deploy'),
-    listOption('--confirm <VOLUME>', 'for an import: as in muster deploy'),
-    option('--set-aside', 'for an import: as in muster deploy'),
+    listOption('--accept <TOKEN>', 'for an import: as in muster deploy'),
     option('--force', 'for an import: as in muster deploy'),
     listOption('--skip <HOST>', 'for an import: as in muster deploy'),
   ],

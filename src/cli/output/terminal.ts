@@ -7,13 +7,7 @@ import {
   fileOptionOf,
   labelOf,
 } from '../../application/index.ts'
-import {
-  formatDuration,
-  hideValues,
-  printableLines,
-  shorten,
-  UsageError,
-} from '../../base/tools/index.ts'
+import { formatDuration, hideValues, printableLines, shorten } from '../../base/tools/index.ts'
 import {
   cacheFolder,
   isLater,
@@ -24,7 +18,6 @@ import {
   remarkText,
   type Wording,
 } from '../../deploy/index.ts'
-import { agrees } from './agrees.ts'
 
 /** Without a terminal, a command that has said nothing for so long says what it does now. */
 const HEARTBEAT_MS = 30_000
@@ -34,7 +27,6 @@ export class Terminal implements Output, Disposable {
   /** The file with the whole output of the last deploy. Undefined if it cannot be written. */
   logPath: string | undefined
   readonly #isVerbose: boolean
-  readonly #agrees: boolean
   readonly #width: number
   readonly #secrets: readonly string[]
   readonly #heartbeat = setInterval(() => this.#beat(), HEARTBEAT_MS).unref()
@@ -42,10 +34,7 @@ export class Terminal implements Output, Disposable {
   #progress = ''
 
   /** It hides the application's secrets, also where a build prints them. */
-  constructor(
-    application: ApplicationSpec,
-    options: { readonly verbose?: boolean; readonly yes?: boolean },
-  ) {
+  constructor(application: ApplicationSpec, options: { readonly verbose?: boolean }) {
     const { name, secondFile = APPLICATION_FILE, hosts, secrets } = application
     this.wording = {
       application: name,
@@ -55,7 +44,6 @@ export class Terminal implements Output, Disposable {
     }
     this.#secrets = secrets
     this.#isVerbose = options.verbose === true
-    this.#agrees = options.yes === true
     this.#width = Math.max(...hosts.map(({ destination }) => labelOf(destination).length))
     try {
       const path = join(cacheFolder(), `deploy-${name}.log`)
@@ -86,9 +74,12 @@ export class Terminal implements Output, Disposable {
     else this.#showProgress(this.#log(text, label))
   }
 
-  async confirm(question: string): Promise<void> {
-    if (!this.#agrees && !(await agrees(this.safe(question))))
-      throw new UsageError(`${question} That needs a yes. To give it beforehand, add --yes`)
+  /** Prints a refusal that the operator is about to answer, so it is not an error. */
+  explain(remark: Remark): void {
+    this.say(
+      remarkText(remark, { ...this.wording, isAnswered: true }),
+      'host' in remark ? remark.host : undefined,
+    )
   }
 
   safe(text: string): string {

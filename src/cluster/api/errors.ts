@@ -9,6 +9,8 @@ export class AgentUnreachableError extends MusterError {
   readonly code = 'AGENT_UNREACHABLE'
   /** True if there may be an agent, but this user may not use the socket. */
   readonly isForbidden: boolean
+  /** True if the agent took the request, but didn't answer in time. */
+  readonly isLate: boolean
   constructor(socketPath: string, options: { cause: unknown }) {
     const { code = '' } = options.cause as NodeJS.ErrnoException
     const isForbidden = ['EACCES', 'EPERM'].includes(code)
@@ -20,6 +22,7 @@ export class AgentUnreachableError extends MusterError {
           : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
       options,
     )
+    this.isLate = options.cause instanceof LateResponseError
     this.isForbidden = isForbidden
   }
 }

@@ -1,12 +1,12 @@
 /** One command on the real hosts. It owns the connections, and executes each kind of step. */
 import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
-import { assert, groupBy, ifKnown, joinNames, messageOf } from '../../base/tools/index.ts'
-import { releaseNameOf } from '../../replicas/applications/schema.ts'
+import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
 import { type Facts, type Intent, labelsOf, membersOf } from '../plan/facts.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
-import { rolloutText, transferText } from '../plan/step-text.ts'
-import type { Entrance, Goal, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
+import { rolloutText } from '../plan/step-text.ts'
+import { transferText } from '../plan/transfer.ts'
+import type { Entrance, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
 import { withProgress } from './build-progress.ts'
 import type { Outcome, World } from './execute.ts'
 import { changeAgent, connectTunnels, installAll, installWireGuard, joinCluster } from './install.ts'
@@ -41,6 +41,7 @@ export class Deployment implements World, Disposable {
   readonly begun: Step[] = []
   /** The transfers that are complete, each with the snapshot of what it replaced. No failure takes them back. */
   readonly swapped: (Transfer & { readonly replacedId: string | undefined })[] = []
+  readonly notes: Note[] = []
   readonly #session = new Session()
   readonly #work: Omit<Work, 'signal'> & { signal: AbortSignal }
   readonly #pace: Pace
@@ -90,9 +91,7 @@ export class Deployment implements World, Disposable {
       this.#about = { commit: intent.source.commit, subject: intent.source.subject, user: intent.user }
     const wanted = intent.application.hosts.map(({ destination }) => destination)
     this.#connections ??= await this.#session.connectAll(
-      wanted.filter(
-        host => ('restore' in intent && intent.restore) || !intent.skipped.includes(labelOf(host)),
-      ),
+      wanted.filter(host => intent.kind === 'restore' || !intent.skipped.includes(labelOf(host))),
     )
     const hosts = OF_RELEASE.includes(this.begun.at(-1)?.kind ?? 'install') ? this.#facts.hosts : []
     this.#facts = await observe(
@@ -104,33 +103,9 @@ export class Deployment implements World, Disposable {
   }
 
   note(note: Note): void {
+    this.notes.push(note)
     if (note.code === 'hosts-skipped' || note.code === 'hosts-dropped') this.#lacksHost = true
     this.#work.output.remark(note)
-  }
-
-  async confirm(
-    { transfers, fences, silent }: StepOf<'stage'>,
-    { id, commit, former }: Goal,
-  ): Promise<void> {
-    const { output, application } = this.#work
-    const lines = [
-      ...fences.map(host => `stop ${application} on ${host}, which SSH still reaches`),
-      ...transfers.map(transfer => transferText(transfer, Date.now())),
-      `stop ${application}, and start it on that data. The data that is replaced is kept as a snapshot`,
-      ...(former?.release.startsWith(releaseNameOf(id))
-        ? []
-        : [
-            `deploy commit ${commit}${ifKnown`, in place of ${former?.commit}`}, with today's settings`,
-          ]),
-    ]
-    output.say(['This will:', ...lines].join('\n  '))
-    if (silent.length > 0)
-      output.say(
-        `${joinNames(silent)} MUST BE OFF. If it still runs, it may take writes that the restored data will lack. Switch it off at your provider first.`,
-      )
-    await output.confirm(
-      silent.length > 0 ? `Is ${joinNames(silent)} off, and shall the restore begin?` : 'Continue?',
-    )
   }
 
   ignoreInterrupt(): void {
@@ -172,6 +147,16 @@ export class Deployment implements World, Disposable {
     // Two hosts must not both make the repository.
     for (const { host, checks, input: settings } of all('backups'))
       await onEach([host], () => call(work, host, 'setBackups', { settings, checks }))
+    await onEach(all('revoke'), ({ host, input: settings }) =>
+      call(work, host, 'setBackups', { settings, checks: false }),
+    )
+    await onEach(all('keep-copy'), ({ host, volume, generation }) =>
+      call(work, host, 'keepCopy', { volume, generation }),
+    ).catch(failure =>
+      work.output.say(
+        `warning: the other copy has no snapshot, but stays as an unused volume: ${messageOf(failure)}`,
+      ),
+    )
     for (const step of all('stage')) await stageEarly(step, work)
     for (const step of all('stop')) await this.#stop(step)
     for (const step of all('swap')) if (!(await this.#swap(step))) return 'failed'
@@ -310,7 +295,7 @@ export class Deployment implements World, Disposable {
       // The former release can't start without its written files, so the application stays stopped.
       if (transfers.some(({ source }) => source.kind === 'written'))
         throw new Error(
-          `${messageOf(failure)}\nNo file is lost. To go on WITHOUT the written files, take their path out of muster.yaml again, and add --set-aside`,
+          `${messageOf(failure)}\nNo file is lost. To go on WITHOUT the written files, take their path out of muster.yaml again, and deploy`,
           { cause: failure },
         )
       work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))

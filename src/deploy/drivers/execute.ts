@@ -5,7 +5,7 @@ import type { Facts, Intent } from '../plan/facts.ts'
 import { planFor } from '../plan/plan.ts'
 import { DeployRefusedError, type Note } from '../plan/sentences.ts'
 import { stepText } from '../plan/step-text.ts'
-import { type Goal, type Step, type StepOf, type Transfer, withoutInput } from '../plan/steps.ts'
+import { type Goal, type Step, type Transfer, withoutInput } from '../plan/steps.ts'
 
 /**
  * - `unchanged`: all hosts had the release.
@@ -21,8 +21,6 @@ export interface World {
   /** Executes steps of one kind. Only a switch has a result, and a swap that fails. `overtaken`: another deploy has come first, and has ended. */
   run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined>
   note(note: Note): void
-  /** Asks the operator before a restore. @throws if he does not agree */
-  confirm(step: StepOf<'stage'>, goal: Goal): Promise<void>
   /** From now on, Ctrl-C ends nothing, because the application is stopped. */
   ignoreInterrupt(): void
 }
@@ -41,6 +39,8 @@ interface Progress {
 
 /** A plan has about ten kinds of steps, and each other deploy that comes first costs two rounds. */
 const ROUNDS_MAX = 40
+/** These steps run only once all hosts have the release. */
+const LAST: readonly Step['kind'][] = ['demote', 'revoke', 'keep-copy']
 /** The inputs of later steps need the results of these. */
 const MUST_SHOW: readonly Step['kind'][] = [
   'tunnel-key',
@@ -78,7 +78,7 @@ async function startAgain({ intent, stopped }: Progress, world: World): Promise<
   const back = {
     ...intent,
     kind: 'rollback',
-    setsAside: true,
+    isRecovery: true,
     to: releaseNameOf(stopped.release),
   } as const
   const skipped = [...intent.skipped, ...(await world.observe(back)).failures.map(({ host }) => host)]
@@ -91,7 +91,7 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
   let overtaken = 0
   let activeNumber: number | undefined
   let stoppedRelease: Goal['former']
-  /** The transfers that the operator has agreed to, or that are staged. */
+  /** The transfers that are staged. */
   let transfers: readonly Transfer[] | undefined
   for (let round = 0; round < ROUNDS_MAX; round++) {
     const { steps, refusals, notes, goal } = planFor(intent, await world.observe(intent))
@@ -101,13 +101,6 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
     // If another rollback comes first, this one must not go further back than it has said.
     if (intent.kind === 'rollback' && goal) intent = { ...intent, to: releaseNameOf(goal.id) }
     const stage = steps.find(step => step.kind === 'stage')
-    if (stage && goal && intent.kind === 'deploy' && intent.restore && !intent.restore.agreed) {
-      await world.confirm(stage, goal)
-      const agreed = stage.transfers.flatMap(({ source }) =>
-        source.kind === 'snapshot' ? source.id : [],
-      )
-      intent = { ...intent, restore: { ...intent.restore, agreed } }
-    }
     transfers ??= stage?.transfers
     if (transfers && waysOf(transfers) !== waysOf(stage?.transfers ?? []))
       throw new Error('the data or its snapshots have changed meanwhile')
@@ -118,7 +111,7 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
       throw new Error(
         `${'host' in stuck ? `${stuck.host}: ` : ''}this step has had no effect: ${stepText(stuck)}`,
       )
-    const open = steps.filter(step => step.kind !== 'demote' && !done.has(idOf(step)))
+    const open = steps.filter(step => !LAST.includes(step.kind) && !done.has(idOf(step)))
     const next = open.filter(({ kind }) => kind === open[0]?.kind)
     const [first] = next
     if (first?.kind === 'stop' && !first.isClean) stoppedRelease = goal?.former
@@ -128,32 +121,19 @@ async function runPlans(progress: Progress, world: World): Promise<Result> {
     const outcome = first === undefined ? 'unchanged' : await world.run(next)
     progress.isSwapping = false
     if (first?.kind === 'swap' && outcome === undefined) progress.stopped = stoppedRelease
-    if (first?.kind === 'build') {
-      const { abandon, confirm } = intent.consents
-      const filled = first.input.databases.flatMap(({ confirms }) => confirms)
-      intent = { ...intent, consents: { abandon, confirm: [...confirm, ...filled] } }
-    }
-    if (first?.kind === 'swap' && stage && intent.kind === 'deploy') {
-      const { application } = intent
-      const services = application.services.map(each => ({
-        ...each,
-        hosts: stage.input.placement[each.name] ?? each.hosts,
-      }))
+    if (first?.kind === 'build')
       intent = {
         ...intent,
-        restore: undefined,
-        application: { ...application, services, floating: [] },
+        accepted: [...intent.accepted, ...first.input.databases.flatMap(({ confirms }) => confirms)],
       }
-      transfers = []
-    }
+    if (first?.kind === 'swap') transfers = []
     if (outcome === 'overtaken') {
       overtaken++
       world.note({ code: 'overtaken' })
     } else if (outcome === undefined || goal === undefined)
       for (const step of next) done.add(idOf(step))
     else {
-      // A balancer goes only when the others have the release.
-      const last = steps.filter(({ kind }) => kind === 'demote')
+      const last = steps.filter(({ kind }) => LAST.includes(kind))
       if (last.length > 0 && (outcome === 'complete' || outcome === 'unchanged')) await world.run(last)
       return { outcome, goal }
     }

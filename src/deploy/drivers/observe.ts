@@ -12,6 +12,7 @@ import {
 } from '../../base/tools/index.ts'
 import { isDatabase, namedPathsOf, usesOf } from '../../replicas/applications/index.ts'
 import { backedUpVolumesOf, hostToListOffsite, offsiteOf } from '../plan/backups.ts'
+import { findDiverged } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { languagesToAsk } from '../plan/languages.ts'
 import { neighboursToAsk } from '../plan/neighbours.ts'
@@ -71,17 +72,33 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
     hosts: found.filter(each => 'label' in each),
     failures: found.filter(each => 'problem' in each),
   }
-  if (facts.failures.length > 0 || intent.kind !== 'deploy') return facts
+  if (facts.failures.length > 0) return facts
   const site = siteOf(intent, facts)
-  const [ways, dns, neighbours, runningCommit, offsite, skipped] = await Promise.all([
+  const lastWrites = before.lastWrites ?? (await readLastWrites(site, work))
+  const offsite = before.offsite ?? (await listOffsite(site, work))
+  if (intent.kind === 'restore') {
+    const skipped =
+      before.skipped ?? (await mapOver(intent.skipped, host => askSkipped(host, site, work)))
+    return { ...facts, lastWrites, offsite, skipped }
+  }
+  if (intent.kind !== 'deploy') return { ...facts, lastWrites }
+  const [ways, dns, neighbours, runningCommit] = await Promise.all([
     findWays(site, work),
     mapOver(domainsToResolve(site), resolveName),
     mapOver(neighboursToAsk(site), name => askAbout(name, site, work)),
     compareCommit(activeDeployOn(site.members)?.commit),
-    before.offsite ?? listOffsite(site, work),
-    before.skipped ?? (intent.restore && mapOver(intent.skipped, host => askSkipped(host, site, work))),
   ])
-  return { ...facts, ways, dns, neighbours, runningCommit, offsite, skipped }
+  return { ...facts, lastWrites, offsite, ways, dns, neighbours, runningCommit }
+}
+
+async function readLastWrites({ members, volumes }: Site, work: Work): Promise<Facts['lastWrites']> {
+  const times: Record<string, number | undefined> = {}
+  for (const { name: volume, host } of findDiverged(members, volumes).flat())
+    if (labelsOf(members).includes(host))
+      times[`${volume} ${host}`] = (
+        await call(work, host, 'lastWrite', { volume }).catch(() => undefined)
+      )?.atMs
+  return times
 }
 
 async function surveyHost(
@@ -189,8 +206,9 @@ async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
 }
 
 async function listOffsite(site: Site, work: Work): Promise<Facts['offsite']> {
-  const [host, offsite] = [hostToListOffsite(site), offsiteOf(site.application)]
-  if (host === undefined || offsite === undefined) return undefined
+  const host = hostToListOffsite(site)
+  if (host === undefined) return undefined
+  const offsite = site.intent.kind === 'deploy' ? offsiteOf(site.application) : undefined
   return await call(work, host, 'listOffsite', { offsite }).catch(failure => ({
     snapshots: [],
     problem: messageOf(failure),

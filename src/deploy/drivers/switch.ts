@@ -57,7 +57,7 @@ async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
 
 async function runJob(
   host: string,
-  { offer, hosts }: Switch,
+  { offer, hosts, skipsPreDeploy = false }: Switch,
   pace: Pace,
   work: Caller,
 ): Promise<Outcome | 'overtaken'> {
@@ -68,7 +68,7 @@ async function runJob(
     id,
     number: offer.number,
     hosts: hosts.map(({ node }) => node),
-    skipsPreDeploy: offer.keepsDatabases === true,
+    skipsPreDeploy: skipsPreDeploy || offer.keepsDatabases === true,
   }
   const begun = await call(work, host, 'begin', request, UNINTERRUPTED)
   if (begun.id !== id) return await awaitOtherJob(host, begun, work)

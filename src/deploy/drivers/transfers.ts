@@ -2,7 +2,6 @@
 import { formatBytes, groupBy, messageOf, shell } from '../../base/tools/index.ts'
 import { isDumped } from '../../host/volumes/index.ts'
 import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
-import type { Location } from '../../replicas/backups/schema.ts'
 import type { StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { LAST_PIECE, type Piece, toPieces } from '../protocol/pieces.ts'
@@ -12,7 +11,6 @@ import { call, type Caller, onEach, type Work } from './work.ts'
 
 interface StageInput {
   readonly release: string
-  readonly offsite?: Location | undefined
 }
 
 /** Does everything that doesn't need the application to stop. @throws if it fails. The fenced hosts then run again */
@@ -112,7 +110,7 @@ export async function* withProgress(
 
 async function stage(
   { volume, to, source }: Transfer,
-  { release, offsite }: StageInput,
+  { release }: StageInput,
   work: Work,
 ): Promise<void> {
   const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {
@@ -153,7 +151,6 @@ async function stage(
           id,
           method: source.method,
           isOffsite,
-          location: isOffsite ? offsite : undefined,
         }
         if (host === to)
           return void (await call(work, to, 'stage', {
@@ -194,10 +191,6 @@ export async function fromAnyCopy(
 function adviceAfter({ volume, source }: Transfer, { output }: Work): string[] {
   if (source.kind !== 'snapshot') return []
   const { fileOption } = output.wording
-  if (source.image !== undefined)
-    return [
-      `The files of this snapshot were written by ${source.image}. To restore them, put that image into muster.yaml`,
-    ]
   if (!isDumped(source.method)) return []
   return [
     'To restore this snapshot anyway, export the dump, correct it in an editor, and import it:',

@@ -78,8 +78,9 @@ export class Trees {
   /** Brings a release to a host, and lets its agent check it. Nothing that runs changes. */
   async deliver(host: string, delivery: Delivery, holders: Holders): Promise<void> {
     const { output, signal } = this.#work
+    const { trees = [], standbyTrees = [] } = delivery.release
     await this.#prepare(host, delivery)
-    await this.#bring(host, delivery.release.trees ?? [], holders)
+    await this.#bring(host, [...trees, ...standbyTrees], holders)
     let { assets } = delivery
     // Old pages can also ask a new host for their scripts. Without them, the deploy still goes on.
     await this.#bring(

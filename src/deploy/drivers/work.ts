@@ -17,8 +17,6 @@ export interface Output {
   /** Masks the application's secrets, and makes the text printable. */
   safe(text: string): string
   remark(remark: Remark): void
-  /** @throws UsageError unless the user says yes */
-  confirm(question: string): Promise<void>
 }
 
 export interface Work {

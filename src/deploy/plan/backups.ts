@@ -5,14 +5,16 @@ import { isSameVolume, usesOf } from '../../replicas/applications/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import { intervalOf, isBackedUp } from '../../replicas/backups/index.ts'
 import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
-import type { HostFacts, Member } from './facts.ts'
+import { isAccepted, tokenFor } from './consent.ts'
+import { type HostFacts, labelsOf, type Member } from './facts.ts'
+import { backupHostOf, dataHostsOf, offsiteHostsOf } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 import { nextServerOf } from './transfers.ts'
 
 /** @param volumes those of the next release. The former ones count, too, because that release may fail */
 export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
-  const { members, application, intent } = site
+  const { members, application } = site
   const { interval, exclude, include } = application.backup
   const holders = [...volumes, ...site.volumes].filter(({ name }) =>
     isBackedUp(name, application.backup),
@@ -22,13 +24,16 @@ export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
     const { label: host, agent } = member
     const { settings: before } = agent.backups
     const isSource = sources.includes(member)
+    const copyHost = isSource ? backupHostOf(application, host) : undefined
+    const mayUpload = offsiteHostsOf(application).includes(host)
+    if (dataHostsOf(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
     const pulled = [
       // A host that is skipped, or lost, keeps its place.
       ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
         members.every(other => other.agent.ip !== ip),
       ),
       ...sources
-        .filter(source => copyHostOf(site, source) === host)
+        .filter(source => backupHostOf(application, source.label) === host)
         .map(source => [source.agent.ip, passwordOf(site, source)]),
     ]
     const settings: BackupSettings = JSON.parse(
@@ -37,15 +42,21 @@ export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
         interval,
         exclude,
         include,
-        ...(isSource && { offsite: offsiteOf(application), copyHost: copyHostOf(site, member) }),
+        // A host that the data leaves needs what it has until this deploy has succeeded.
+        offsite: mayUpload ? offsiteOf(application) : before?.offsite,
+        copyHost,
         sources: Object.fromEntries(pulled),
       }),
     )
     for (const volume of volumes.filter(each => each.host === host))
       yield* announce(site, member, volume, settings)
+    if (!mayUpload && settings.offsite)
+      yield { kind: 'revoke', host, input: { ...settings, offsite: undefined } }
     if ((!before && !isSource && pulled.length === 0) || isDeepStrictEqual(settings, before)) continue
     const checks =
-      settings.offsite !== undefined && !isDeepStrictEqual(settings.offsite, before?.offsite)
+      isSource &&
+      settings.offsite !== undefined &&
+      !isDeepStrictEqual(settings.offsite, before?.offsite)
     if (
       checks &&
       members.every(
@@ -53,13 +64,7 @@ export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
       )
     )
       yield { code: 'keep-backup-password' }
-    // A place that is down must not stop a restore from another one.
-    yield {
-      kind: 'backups',
-      host,
-      checks: checks && !('restore' in intent && intent.restore),
-      input: settings,
-    }
+    yield { kind: 'backups', host, checks, input: settings }
   }
 }
 
@@ -80,15 +85,21 @@ export function backedUpVolumesOf({ services, backup }: ApplicationSpec): string
 
 /** Returns the host that lists the snapshots in `backup.repository`, if the plan needs them, and a host can do that yet. */
 export function hostToListOffsite({ intent, application, members, volumes }: Site): string | undefined {
-  const isNeeded =
-    intent.kind === 'deploy' &&
-    intent.unset.length === 0 &&
-    (intent.restore ||
-      backedUpVolumesOf(application).some(name => volumes.every(known => known.name !== name)))
-  const host = members.find(
-    ({ agent, system }) => agent.isBalancer && system.programs.includes('restic'),
+  // A restore has no credentials to send, so the host must have its own.
+  if (intent.kind === 'restore')
+    return members.find(
+      ({ label, agent }) =>
+        agent.backups.settings?.offsite &&
+        (agent.isBalancer || offsiteHostsOf(application).includes(label)),
+    )?.label
+  if (intent.kind !== 'deploy' || intent.unset.length > 0 || !offsiteOf(application)) return undefined
+  const inFile = application.hosts.map(({ destination }) => labelOf(destination))
+  const isNeeded = backedUpVolumesOf(application).some(
+    name =>
+      !volumes.some(known => known.name === name && known.isCurrent && inFile.includes(known.host)),
   )
-  return isNeeded && offsiteOf(application) ? host?.label : undefined
+  const able = members.filter(({ system }) => system.programs.includes('restic'))
+  return isNeeded ? offsiteHostsOf(application).find(host => labelsOf(able).includes(host)) : undefined
 }
 
 function* announce(site: Site, { agent }: Member, volume: Volume, settings: BackupSettings): Findings {
@@ -113,15 +124,13 @@ function* announce(site: Site, { agent }: Member, volume: Volume, settings: Back
     }
 }
 
-/** A host with a copy can read the data, so a balancer comes first. The choice stays while that host is in the file. */
-function copyHostOf({ members, application }: Site, { label, agent }: Member): string | undefined {
-  const others = application.hosts
-    .map(({ destination }) => labelOf(destination))
-    .filter(other => other !== label)
-  const byRole = members.toSorted((a, b) => Number(b.agent.isBalancer) - Number(a.agent.isBalancer))
-  return [agent.backups.settings?.copyHost, ...byRole.map(each => each.label), ...others].find(
-    each => each && others.includes(each),
-  )
+/** A backup host can read the data and gets its services' secrets, so reordering `hosts` must not change it unasked. */
+function* checkBackupHost(site: Site, { label, agent }: Member, to: string | undefined): Findings {
+  const from = agent.backups.settings?.copyHost
+  const isInFile = site.application.hosts.some(({ destination }) => labelOf(destination) === from)
+  if (from === undefined || to === undefined || from === to || !isInFile) return
+  const token = tokenFor(site, 'backup-host-changes', label, to)
+  if (!isAccepted(site, token)) yield { code: 'backup-host-changes', on: label, from, to, token }
 }
 
 function passwordOf({ facts }: Site, { label, agent }: Member): string {

@@ -8,17 +8,19 @@ export const BALANCERS_DEFAULT = 2
 
 /**
  * Checks the hosts that say that they are balancers. Any host can say that, and would then get secrets. So a
- * balancer must be named, or have the key of one that is. Without `balancers`, the first one counts as named.
+ * balancer must be named, or have the key of one that is. Without `balancers`, the first one counts as named if it is
+ * among the first hosts of the file, which become the balancers by default.
  */
 export function* checkBalancerClaims(
   found: readonly HostFacts[],
-  { balancers }: ApplicationSpec,
+  { balancers, hosts: inFile }: ApplicationSpec,
 ): Findings {
   const members = membersOf(found)
   const claimants = members.filter(isRunningBalancer)
+  const defaults = inFile.slice(0, BALANCERS_DEFAULT).map(({ destination }) => destination)
   const named = balancers
     ? members.filter(({ destination }) => balancers.includes(destination))
-    : claimants.slice(0, 1)
+    : claimants.filter(({ destination }) => defaults.includes(destination)).slice(0, 1)
   for (const {
     label: host,
     agent: { balancerKey },

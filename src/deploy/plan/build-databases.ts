@@ -4,13 +4,13 @@ import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { writable } from '../../host/volumes/index.ts'
 import { isSameVolume, serviceOfReplica, writableMountsOf } from '../../replicas/applications/index.ts'
 import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
+import { aboutVolume } from './consent.ts'
 import type { Member } from './facts.ts'
-import { consentFor } from './known-volumes.ts'
 import type { Site } from './site.ts'
 import type { BuildDatabases } from './steps.ts'
 import { nextNumber } from './switch.ts'
 import { targetOf } from './targets.ts'
-import { transferOf, usesIn } from './volumes.ts'
+import { findLeftovers, transferOf, usesIn } from './volumes.ts'
 import { keepsPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
@@ -39,6 +39,7 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
         assets: [],
         keepsDatabases: false,
         acceptsLoss: newVolumes,
+        leftovers: findLeftovers(site, host),
         salt: origin.salt,
         isClean: intent.kind === 'deploy' && intent.isClean,
       },
@@ -49,7 +50,9 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
         node: host.agent.node,
         newVolumes,
       },
-      confirms: known.filter(old => newVolumes.includes(old.name)).map(consentFor),
+      confirms: known
+        .filter(old => newVolumes.includes(old.name))
+        .map(old => aboutVolume(site, 'volume-older', old).token),
     }
   })
 }

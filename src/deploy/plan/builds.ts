@@ -1,5 +1,6 @@
 /** Makes a new release. Each part is built once for each kind of host (docs/decisions/0059). */
 import {
+  type ApplicationSpec,
   buildCommandsOf,
   dockerBuildOf,
   downloadCommandsOf,
@@ -9,6 +10,7 @@ import {
   processPartOf,
   saltedHash,
   sitePathsOf,
+  withAddresses,
 } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import { isDatabase } from '../../replicas/applications/index.ts'
@@ -16,6 +18,7 @@ import { type Origin, releaseNameOf, type Volume } from '../../replicas/applicat
 import { buildDatabasesOf } from './build-databases.ts'
 import { type DeployIntent, type HostFacts, labelsOf, type Member } from './facts.ts'
 import { planInstall } from './hosts.ts'
+import { buildHostsOf, withStandbys } from './secrets.ts'
 import { type Site, willBalance } from './site.ts'
 import type { Findings, Step } from './steps.ts'
 import {
@@ -28,7 +31,7 @@ import {
   targetOf,
   withSiteAddresses,
 } from './targets.ts'
-import { planVolumes } from './volumes.ts'
+import { planVolumes, transferOf, usesIn } from './volumes.ts'
 
 export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> {
   const { application, history, facts } = site
@@ -45,12 +48,22 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     runningPortsOf(site, volumes),
     others.flatMap(other => other.ports),
   )
-  const addressed = { ...site, application: withSiteAddresses(site, application, ports) }
+  const addressed = {
+    ...site,
+    application: withPresentAddresses(site, ports),
+    unaddressed: withAddresses(application, ports, () => ''),
+  }
+  const buildHosts = buildHostsOf(application, intent.skipped)
   const trees: Origin['trees'] = {}
   const steps: Step[] = []
-  for (const [part, needs] of groupBy(needsOf(site, addressed.application), need => need.part)) {
+  for (const [part, needs] of groupBy(
+    needsOf(site, withStandbys(addressed.application)),
+    need => need.part,
+  )) {
     for (const need of needs) {
       const { tree, step } = planTree(addressed, intent, need, salt)
+      if (step?.kind === 'build' && !buildHosts.includes(step.host))
+        yield { code: 'no-build-host', hosts: labelsOf(need.hosts), kind: need.kind }
       trees[keyOf(need)] = tree
       if (step) steps.push(step)
     }
@@ -70,6 +83,15 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     trees,
     ports,
     fileSalt,
+  }
+  // A build may read a database, so snapshots are loaded first. That takes a release with only the databases.
+  const isLoading =
+    site.transfers.length > 0 && site.transfers.every(({ source: from }) => from.kind === 'snapshot')
+  if (isLoading && steps.some(({ kind }) => kind === 'build')) {
+    const others = application.services.flatMap(service => (isDatabase(service) ? [] : service.name))
+    const name = releaseNameOf(saltedHash(facts.fresh.salt, 'load'))
+    yield { code: 'after-loading' }
+    return { ...targetOf(site, name, {}, origin, volumes, others), onlyLoads: true }
   }
   for (const host of application.downloads ? site.members : [])
     if (
@@ -96,6 +118,22 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
   return targetOf(site, releaseNameOf(name), source, origin, volumes)
 }
 
+/** A build runs before any data moves, so it gets the addresses at which the databases still are. */
+function withPresentAddresses(site: Site, ports: Origin['ports']): ApplicationSpec {
+  const { application, members } = site
+  const services = application.services.map(service => {
+    const { formerHost } = usesIn([service]).flatMap(use => transferOf(site, use) ?? [])[0] ?? {}
+    const former = members.find(({ label }) => label === formerHost)
+    return former && service.hosts.length === 1 ? { ...service, hosts: [former.destination] } : service
+  })
+  const addressed = withSiteAddresses(site, { ...application, services }, ports)
+  const placed = addressed.services.map((service, index) => ({
+    ...service,
+    hosts: application.services[index]?.hosts ?? [],
+  }))
+  return { ...addressed, services: placed }
+}
+
 /** A renamed database keeps its port, so that the running release still reaches it. */
 function runningPortsOf(
   { application, history, volumes: known }: Site,
@@ -115,13 +153,15 @@ function runningPortsOf(
 /** Stands for the digest of a tree until it is built. */
 const UNBUILT = '0'.repeat(32)
 
+type AddressedSite = Site & { readonly unaddressed: ApplicationSpec }
+
 /** A tree, and the step that makes it if no host has it. */
 interface PlannedTree {
   readonly tree: string
   readonly step?: Step
 }
 
-function planTree(site: Site, intent: DeployIntent, need: Need, salt: string): PlannedTree {
+function planTree(site: AddressedSite, intent: DeployIntent, need: Need, salt: string): PlannedTree {
   const { source, isClean } = intent
   const { part, kind, hosts } = need
   const image = dockerBuildOf(site.application, part)
@@ -135,7 +175,8 @@ function planTree(site: Site, intent: DeployIntent, need: Need, salt: string): P
       input,
     })
   }
-  const builder = part === 'site' ? siteBuilderOf(site, site.members) : kind && builderFor(site, hosts)
+  const builder =
+    part === 'site' ? siteBuilderOf(site, site.members) : kind && chooseBuilder(site, need)
   if (!builder) return { tree: `${part}.${source.secretDigests[part] ?? source.digest}` }
   const only = part === 'site' ? sitePathsOf(site.application) : undefined
   if (only === undefined || processPartOf(site.application, builder.destination) === 'site')
@@ -149,21 +190,23 @@ function planTree(site: Site, intent: DeployIntent, need: Need, salt: string): P
 
 /** @param only the paths of the result that are kept. Default: all */
 function planCommands(
-  site: Site,
+  site: AddressedSite,
   { source, isClean }: DeployIntent,
   builder: Member,
   salt: string,
   only?: string[],
 ): PlannedTree {
   const { application } = site
-  const commands = [
-    ...downloadCommandsOf(application, builder.agent.stateDir),
-    ...buildCommandsOf(application, builder.agent.stateDir),
+  const commandsOf = (spec: ApplicationSpec) => [
+    ...downloadCommandsOf(spec, builder.agent.stateDir),
+    ...buildCommandsOf(spec, builder.agent.stateDir),
   ]
-  // A command can put its variables into what it builds. A Dockerfile gets none.
+  const commands = commandsOf(application)
+  // A command can put its variables into what it builds. A Dockerfile gets none. The addresses of other services
+  // don't count, because a build that needs its database can't run while that database is on its way to a new host.
   const recipe = [
     source.digest,
-    [application.packages, commands],
+    [application.packages, commandsOf(site.unaddressed)],
     only ?? kindOf(application, 'app', builder),
   ]
   const prefix = prefixOf(only ? 'site' : 'app', salt, recipe)
@@ -198,7 +241,19 @@ export function siteBuilderOf<Host extends HostFacts>(
   const having = (part: string) =>
     hosts.filter(({ destination }) => processPartOf(application, destination) === part)
   if (!application.services.some(({ build }) => typeof build === 'string')) return undefined
-  return builderFor(site, having('app')) ?? builderFor(site, having('site'))
+  const allowed = hosts.filter(({ label }) =>
+    buildHostsOf(application, site.intent.skipped).includes(label),
+  )
+  const among = (part: string) => having(part).filter(host => allowed.includes(host))
+  return builderFor(site, among('app')) ?? builderFor(site, among('site')) ?? builderFor(site, allowed)
+}
+
+/** If no host that needs a part may build it, another host of the same kind does. */
+function chooseBuilder(site: Site, { part, kind, hosts }: Need): Member | undefined {
+  const own = builderFor(site, hosts)
+  if (buildHostsOf(site.application, site.intent.skipped).includes(own?.label ?? '')) return own
+  const other = siteBuilderOf(site, site.members)
+  return other && kindOf(site.application, part, other) === kind ? other : own
 }
 
 /** Chooses the host that builds. A build can starve a database, and its host should have its secrets anyway. */
@@ -206,11 +261,13 @@ function builderFor<Host extends HostFacts>(site: Site, hosts: readonly Host[]):
   const { services } = site.application
   const built = services.filter(({ build }) => typeof build === 'string')
   const databases = services.filter(isDatabase)
+  const allowed = buildHostsOf(site.application, site.intent.skipped)
   const costOf = (host: Host) => {
     const runs = ({ hosts: own }: (typeof services)[number]) => own.includes(host.destination)
     const hasDatabase = host.muster?.agent?.hasDatabase || databases.some(runs)
     const foreign = built.filter(service => !runs(service)).length
     return (
+      (allowed.includes(host.label) ? 0 : 10_000) +
       (foreign === built.length ? 1_000 : foreign * 2) +
       (hasDatabase ? 500 : 0) +
       Number(willBalance(site, host))

@@ -10,8 +10,8 @@ export interface CarryOver {
   /** Each is a volume and a directory. */
   readonly exports: readonly (readonly [string, string])[]
   readonly imports: readonly (readonly [string, string])[]
-  /** The values for `--abandon`. */
-  readonly consents: readonly string[]
+  /** The tokens that leave the old volumes behind. */
+  readonly tokens: readonly string[]
 }
 
 /** A volume that the next release leaves behind. `label` is its name for the export, with its application if that is another one. */

@@ -8,13 +8,13 @@ import { type Advice, PROCESSES, writtenVolumeOf, yamlList } from '../../replica
 import { type ListedSnapshot, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 import type { CarryOver } from './carry-over.ts'
+import { type Transfer, transferText } from './transfer.ts'
 
-type Wording = { fileOption: string; manual: string }
+type Wording = { fileOption: string; manual: string; isAnswered?: boolean }
 type Names = readonly string[]
 type Named = { volume: string; on: string }
-type Doubt<Fields = object> = Named & {
-  consent: { option: 'abandon' | 'confirm'; value: string }
-} & Fields
+type Consent = { token: string }
+type Doubt<Fields = object> = Named & Consent & Fields
 type Writer<Fields> = { host: string; replica: string } & Fields
 type Written = Writer<{ paths: readonly WrittenPath[] }>
 type Carried = { carryOver?: CarryOver }
@@ -27,16 +27,64 @@ const OBSTACLES: Record<Obstacle, string> = {
 }
 
 export const DATA_REFUSALS = {
-  'data-host-unclear': ({
-    service,
-    hosts,
-    isTrusted,
+  'volume-moves': (move: Doubt<{ to: string; services: Names }>) =>
+    [
+      `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service with data runs on the first host unless it has "hosts"`,
+      `To keep the data where it is, give ${joinNames(move.services)} this line: hosts: ${yamlList([move.on])}`,
+      `To move the data to ${move.to}, which stops the application while it is copied, ${consentText(move)}`,
+    ].join('\n'),
+  'backup-host-changes': (change: Consent & { on: string; from: string; to: string }) =>
+    [
+      `${change.from} keeps the backups of ${change.on}, but muster.yaml chooses ${change.to}. That host would get the data, and the secrets of the services that run only on ${change.on}`,
+      `To keep ${change.from}, write: backup: { host: ${JSON.stringify(change.from)} }`,
+      `To change to ${change.to}, ${consentText(change)}`,
+    ].join('\n'),
+  'volume-replaced': (
+    fields: Consent & {
+      transfer: Pick<Transfer, 'volume' | 'to' | 'source'>
+      nowMs: number
+      silent: string | undefined
+    },
+    { isAnswered }: Wording,
+  ) =>
+    [
+      `this will ${transferText(fields.transfer, fields.nowMs)}`,
+      'The application stops briefly, and the contents that are replaced are kept as a snapshot',
+      ...(fields.silent
+        ? [
+            `${fields.silent} MUST BE OFF. If it still runs the application, it may take writes that the restored data will lack. Switch it off at your provider first`,
+          ]
+        : []),
+      ...(isAnswered ? [] : [`To continue, ${consentText(fields)}`]),
+    ].join('\n'),
+  'copies-diverged': ({
+    volume,
+    choices,
   }: {
-    service: string
-    hosts: Names
-    isTrusted: boolean
+    volume: string
+    choices: readonly (Doubt & { generation: number; lastWriteMs: number | undefined })[]
   }) =>
-    `${service} has data, so it runs on one host. ${isTrusted ? 'But it has' : 'No balancer confirms that it has'} files on ${joinNames(hosts)}. Name the host whose files count, in the service: hosts: [${hosts[0]}]${hosts.length > 1 ? '\nThe others keep their files, but nothing uses them' : ''}`,
+    [
+      `the volume ${volume} has ${choices.length} copies that have diverged: each may have writes that the other lacks, because a deploy left a host out. Muster can't merge them`,
+      ...tableLines([
+        ['HOST', 'GENERATION', 'LAST WRITE', 'TO CONTINUE WITH THIS COPY'],
+        ...choices.map(copy => [
+          copy.on,
+          String(copy.generation),
+          copy.lastWriteMs ? `${timeText(copy.lastWriteMs)}` : 'unknown',
+          consentText(copy),
+        ]),
+      ]),
+      `The other copy is kept as a pinned snapshot. To look at a copy first: ${shell`muster volumes export ${volume} DIRECTORY --host HOST`}`,
+    ].join('\n'),
+  'nothing-deployed': (_fields: object, { fileOption }: Wording) =>
+    `no host has a release of this application, so there is nothing to restore into. Run this instead, which offers the snapshots in backup.repository: muster deploy${fileOption}`,
+  'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
+    `no load balancer answers, so no host can confirm the release that the others would run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
+  'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
+    `no host that answers has the services of ${lost}. Only its backup host has them. If that one is lost too, replace both in "hosts", and run this, which offers the remaining snapshots: muster deploy${fileOption}`,
+  'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
+    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", and muster.yaml doesn't run all of those there. Add such a host to their "hosts", or use hosts of one kind`,
   'volume-left': (
     left: Doubt<
       {
@@ -67,10 +115,25 @@ export const DATA_REFUSALS = {
   },
   'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
     `${volumeText(doubt)} has the data at ${doubt.from}, and this release has ${doubt.to}. So ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds it at the new path, ${consentText(doubt)}`,
-  'volume-lost': (doubt: Doubt<{ hasFiles: boolean }>, { fileOption }: Wording) =>
-    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and nobody knows how old the files in its place are' : ''}. If it is on a disk of its own, mount that. To restore a backup: ${shell`muster restore --volume ${doubt.volume}`}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
-  'volume-has-backup': (doubt: Doubt<{ atMs: number }>, { fileOption }: Wording) =>
-    `no host knows the volume ${doubt.volume}, but backup.repository has it from ${timeText(doubt.atMs)}. To bring it back: muster restore${fileOption}, which lists its snapshots\nTo start WITHOUT that data, ${consentText(doubt)}`,
+  'volume-lost': (doubt: Doubt<{ hasFiles: boolean; allLost: Names }>, { fileOption }: Wording) =>
+    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and nobody knows how old the files in its place are' : ''}. If it is on a disk of its own, mount that. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
+  'volume-has-backup': (
+    fields: Consent & {
+      volume: string
+      lost: string | undefined
+      choices: readonly (Consent & { snapshot: ListedSnapshot })[]
+    },
+  ) =>
+    [
+      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host knows the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest is last:`,
+      ...tableLines([
+        [...SNAPSHOT_COLUMNS, 'TO LOAD IT'],
+        ...fields.choices
+          .map(choice => [...snapshotRow(choice.snapshot), consentText(choice)])
+          .reverse(),
+      ]),
+      `To start WITHOUT that data, ${consentText(fields)}`,
+    ].join('\n'),
   'nothing-to-restore': ({ problem }: { problem: string | undefined }, wording: Wording) =>
     `${problem ? `${offsiteText(problem)}\n` : ''}no snapshot that can be reached fits these options. ${toList(wording)}`,
   'snapshot-unknown': (
@@ -82,22 +145,11 @@ export const DATA_REFUSALS = {
     { id, volume }: { id: string; volume: string },
     { fileOption }: Wording,
   ) =>
-    `the snapshot ${id} is of ${printable(volume)}, which is not a volume in muster.yaml. To get its files: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+    `the snapshot ${id} is of ${printable(volume)}, which the running release doesn't use. To get its files: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+  'volume-unknown': ({ volume, names }: { volume: string; names: Names }) =>
+    `--volume: the running release has no volume ${printable(volume)}. It has ${joinNames(names) || 'none'}`,
   'two-snapshots': ({ volume }: { volume: string }) =>
     `--snapshot names two snapshots of the volume ${volume}. Choose one`,
-  'snapshot-needed': (
-    {
-      volume,
-      candidates,
-      count,
-    }: { volume: string; candidates: readonly ListedSnapshot[]; count: number },
-    { fileOption }: Wording,
-  ) =>
-    [
-      `no host has a record of the volume ${volume}, so Muster can't tell which snapshot is the right one. Anyone who could write to the backups may have added some. These are the ${count > candidates.length ? `latest ${candidates.length} of ${count} ` : ''}candidates, with the latest last:`,
-      ...tableLines([SNAPSHOT_COLUMNS, ...candidates.map(snapshotRow).reverse()]),
-      `Name one snapshot for each volume: muster restore${fileOption} --snapshot ID`,
-    ].join('\n'),
   'volume-not-replaceable': (
     fields: Named & { obstacle: Obstacle; isUpgrade: boolean },
     { fileOption }: Wording,
@@ -165,24 +217,36 @@ export const DATA_REFUSALS = {
       `${commands.length > 0 ? 'That asks for the new password. New connections of the running release fail from then on. ' : ''}When it is changed, ${consentText(doubt)}`,
     ].join('\n')
   },
-  'database-restarts': ({ services }: { services: Names }) =>
-    `this release restarts or stops ${joinNames(services)}, which has data. To allow it, add${services.map(name => shell` --restart ${name}`).join('')}`,
-  'written-files': (written: Written & { advice: Advice | undefined }, wording: Wording) =>
+  'database-restarts': (restart: Consent & { services: Names; stopsAll: boolean }) =>
+    `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
+  'written-files': (written: Written & Consent & { advice: Advice | undefined }, wording: Wording) =>
     [
       `${writtenText(written)}, which no volume of the application keeps`,
       ...(written.advice ? adviceText(written, written.advice, wording) : []),
-      `To go on WITHOUT these files, add --set-aside. They are kept as a snapshot`,
+      `To go on WITHOUT these files, ${consentText(written)}. They are kept as a snapshot`,
     ].join('\n'),
-  'link-replaced': (written: Written) =>
+  'link-replaced': (written: Written & Consent) =>
     [
       `${writtenText(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
       'A program that saves a file by renaming another one does that. To keep the files, put their parent directory in "data" instead',
-      'To go on with the older files in the volume, add --set-aside. The newer ones are kept as a snapshot, which you can export and import',
+      `To go on with the older files in the volume, ${consentText(written)}. The newer ones are kept as a snapshot, which you can export and import`,
     ].join('\n'),
-  'written-files-differ': ({ volume, replicas }: { host: string; volume: string; replicas: Names }) =>
-    `${joinNames(replicas)} each have their own files for the volume ${volume}. Say whose count, as by: ${shell`--move-from ${replicas[0] ?? ''}`}. The others are set aside`,
-  'written-files-unread': ({ replica, problem }: Writer<{ problem: string }>) =>
-    `${writerText(replica)} may have written data outside of the volumes, but: ${printable(problem)}\nTo go on without such files, add --set-aside`,
+  'written-files-differ': ({
+    volume,
+    choices,
+  }: {
+    host: string
+    volume: string
+    choices: readonly (Consent & { replica: string })[]
+  }) =>
+    [
+      `several replicas have their own files for the volume ${volume}. Those of one replica go into it, and the others are kept as snapshots`,
+      ...choices.map(
+        choice => `To take the files of ${printable(choice.replica)}, ${consentText(choice)}`,
+      ),
+    ].join('\n'),
+  'written-files-unread': (unread: Writer<Consent & { problem: string }>) =>
+    `${writerText(unread.replica)} may have written data outside of the volumes, but: ${printable(unread.problem)}\nTo go on without such files, ${consentText(unread)}`,
 }
 
 const WAITS: Record<Engine, string> = {
@@ -218,16 +282,19 @@ export const DATA_NOTES = {
     `warning: ${volumeText(named)} stays there, so its services are DOWN while that host is. ${toRestore(named.on, wording)}`,
   'older-copy-kept': (named: Named) =>
     `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Look into it before you delete it`,
-  'image-waits': (
-    { service, image, on }: Named & { service: string; image: string },
-    { fileOption }: Wording,
-  ) =>
-    `note: ${image} is now another image on ${on} than the one that ${service} runs. To try it on a copy and switch to it: ${shell`muster deploy --restart ${service}`}${fileOption}`,
+  'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
+    `note: ${waiting.image} is now another image on ${waiting.on} than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
+  'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
+    `warning: no other host copies the backups of ${on} until you run: muster deploy${fileOption}`,
+  'image-restored': ({ service, image }: { service: string; image: string }) =>
+    `note: ${service} will run ${image} again, because that image wrote these files. Put it into muster.yaml too, or the next deploy changes the image again`,
+  'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
+    `note: the pre_deploy command of ${service} has run since this snapshot was taken, so the restored data may lack a migration. To run it again: ${shell`muster run ${service}`}${fileOption} -- COMMAND`,
   'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
   'volume-not-restored': ({ volume }: { volume: string }) =>
     `warning: the volume ${volume} is NOT restored, because nothing fits it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
-    `note: ${service} will run on ${to}. Write that into its "hosts", or the next deploy moves it back`,
+    `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml: hosts: ${yamlList([to])}`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
     `warning: this release goes on without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-aside': (written: Written) =>
@@ -238,14 +305,19 @@ export const DATA_NOTES = {
     'note: the volumes stay as they are. Look there for what an intruder has left',
 }
 
-function adviceText({ replica }: Written, advice: Advice, { fileOption }: Wording): string[] {
+function adviceText(
+  { replica, host, token }: Written & Consent,
+  advice: Advice,
+  { fileOption }: Wording,
+): string[] {
   const { service, keep, ephemeral, loose, hasScale, isServed } = advice
   const [firstLoose] = loose
   const lines: string[] = []
   if (keep.length > 0) {
     lines.push(
-      `To keep ${firstLoose ? 'the directories' : 'it'}, ${hasScale ? 'remove "scale", and ' : ''}give ${service} this line. The deploy then moves the files, and ${service} runs on one host:`,
+      `To keep ${firstLoose ? 'the directories' : 'it'}, ${hasScale ? 'remove "scale", and ' : ''}give ${service} these lines. The deploy then moves the files, and ${service} runs on one host:`,
       `  ${replica === PROCESSES ? 'data' : 'volumes'}: ${yamlList(keep)}`,
+      `  hosts: ${yamlList([host])}`,
     )
     if (replica !== PROCESSES)
       lines.push(
@@ -261,7 +333,7 @@ function adviceText({ replica }: Written, advice: Advice, { fileOption }: Wordin
         : ['data', 'volumes: [data:/data], and make it use /data']
     lines.push(
       `No volume can keep ${joinNames(loose.map(printable))} at that path. Give ${service} a new volume, for example with ${setting}. Then carry the files over:`,
-      `  ${shell`muster deploy --remove --set-aside`}${fileOption}`,
+      `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
       `  ${shell`muster volumes export ${writtenVolumeOf(replica)} ../written`}${fileOption}`,
       `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,
     )
@@ -275,14 +347,14 @@ function adviceText({ replica }: Written, advice: Advice, { fileOption }: Wordin
 
 function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[] {
   if (carryOver === undefined) return []
-  const { formerName, mustRemove, exports, imports, consents } = carryOver
+  const { formerName, mustRemove, exports, imports, tokens } = carryOver
   const removal = `  ${shell`muster deploy --remove`}${fileOption}${formerName ? `    # with "name: ${formerName}" in muster.yaml` : ''}`
-  const abandon = consents.map(value => shell` --abandon ${value}`).join('')
+  const accepted = tokens.map(token => shell` --accept ${token}`).join('')
   return [
     'To carry the data over, run these commands. The application is down until the import has deployed it. Before the import, check that the files are where the new release looks for them:',
     ...(mustRemove ? [removal] : []),
     ...exports.map(pair => `  ${shell`muster volumes export ${pair}`}${fileOption}`),
-    `  ${shell`muster volumes import ${imports.flat()}`}${abandon}${fileOption}`,
+    `  ${shell`muster volumes import ${imports.flat()}`}${accepted}${fileOption}`,
   ]
 }
 
@@ -317,6 +389,17 @@ function passwordCommandOf(variable: string, service: string): string | undefine
   return `${read}; MYSQL_PWD=$${variable} $(command -v mariadb || echo mysql) -h ${service} -u ${root ? 'root' : `"$${product}_USER"`} -e "${sql.join('; ')}"`
 }
 
+/** Returns a few words for one of the alternatives of a refusal. */
+export function choiceText(
+  choice: { snapshot: ListedSnapshot } | { replica: string } | { on: string },
+): string {
+  if ('snapshot' in choice)
+    return `Load the snapshot ${snapshotRow(choice.snapshot).slice(0, 5).join('  ')}`
+  return 'replica' in choice
+    ? `Take the files of ${choice.replica}`
+    : `Continue with the copy on ${choice.on}`
+}
+
 export function toRestore(host: string, { fileOption }: Pick<Wording, 'fileOption'>): string {
   return (
     shell`If that host is lost, bring its data back on another one: muster restore --from ${host}` +
@@ -332,8 +415,8 @@ function volumeText({ volume, on }: Named): string {
   return `the volume ${volume} on ${on}`
 }
 
-function consentText({ consent }: Doubt): string {
-  return `add --${consent.option} ${shell`${consent.value}`}`
+function consentText({ token }: Consent): string {
+  return shell`add --accept ${token}`
 }
 
 function writerText(replica: string): string {

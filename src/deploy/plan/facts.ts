@@ -12,14 +12,8 @@ export type Intent = {
   readonly user: string
   readonly skipped: readonly string[]
   readonly isForced: boolean
-  /** The databases that may restart or stop. */
-  readonly mayRestart: readonly string[]
-  /** The values of `--abandon` and `--confirm`. See `consentFor`. */
-  readonly consents: Readonly<Record<'abandon' | 'confirm', readonly string[]>>
-  /** True goes on without the files that no volume keeps. */
-  readonly setsAside: boolean
-  /** The replicas whose files count, if several of one host have some. */
-  readonly moveFrom: readonly string[]
+  /** The values of `--accept`. See `consent.ts`. */
+  readonly accepted: readonly string[]
 } & (
   | {
       readonly kind: 'deploy'
@@ -29,28 +23,30 @@ export type Intent = {
       readonly isClean: boolean
       /** True if this command has written the file. Its name is then only that of the folder. */
       readonly isFirst: boolean
-      readonly restore?: Restore | undefined
+      /** For `muster volumes import`: the path on the operator's machine, by volume. */
+      readonly imports?: Readonly<Record<string, string>> | undefined
     }
+  | ({ readonly kind: 'restore' } & Restore)
   /** `to` is the beginning of an earlier release's id or commit. Default: the release before the active one. */
-  | { readonly kind: 'rollback'; readonly to: string | undefined }
+  | {
+      readonly kind: 'rollback'
+      readonly to: string | undefined
+      /** True if it starts the release again that a failed command has stopped. Written files are then set aside unasked. */
+      readonly isRecovery?: boolean
+    }
   | { readonly kind: 'remove' }
 )
 export type DeployIntent = Extract<Intent, { kind: 'deploy' }>
 
-/** The options of `muster restore` and of `muster volumes import`. */
+/** The options of `muster restore`. */
 export interface Restore {
   /** If this and `snapshots` are empty, all volumes are restored. */
   readonly volumes: readonly string[]
   /** The beginnings of the IDs of snapshots. */
   readonly snapshots: readonly string[]
-  /** For an import: the path on the operator's machine for each of `volumes`. */
-  readonly archives?: Readonly<Record<string, string>> | undefined
   /** The silent host whose volumes come back. It is skipped, too. */
   readonly from?: string | undefined
-  readonly to?: string | undefined
   readonly timeMs?: number | undefined
-  /** The IDs of the snapshots that the operator has agreed to. A newer one can arrive during the build. */
-  readonly agreed?: readonly string[]
 }
 
 /** The code that a deploy sends. */
@@ -94,6 +90,8 @@ export interface Facts {
   readonly offsite?: { readonly snapshots: readonly Snapshot[]; readonly problem?: string } | undefined
   /** In a restore: the skipped hosts that SSH reaches, and the volumes whose files each has. */
   readonly skipped?: Readonly<Record<string, readonly Volume[] | undefined>> | undefined
+  /** For copies that have diverged: the time of the last write, by `VOLUME HOST`. */
+  readonly lastWrites?: Readonly<Record<string, number | undefined>> | undefined
   /** For `domainsToResolve`: their addresses. */
   readonly dns: Readonly<Record<string, readonly string[]>>
   /** For `neighboursToAsk`: what each host says about that application. */

@@ -137,8 +137,15 @@ export class History {
     return found
   }
 
-  /** Returns a release's origin with the settings of its services, placed where they run today. Undefined if one is lost. */
-  *originToday(target: PastRelease, volumes: readonly Volume[]): Findings<Origin | undefined> {
+  /**
+   * Returns a release's origin with the settings of its services, placed where they run today. Undefined if one is lost.
+   * @param standbys maps each lost host to the one that gets the services that ran only there
+   */
+  *originToday(
+    target: PastRelease,
+    volumes: readonly Volume[],
+    standbys?: ReadonlyMap<string, string>,
+  ): Findings<Origin | undefined> {
     const { origin } = target
     const reached = this.#members.map(({ label }) => label)
     const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
@@ -157,7 +164,9 @@ export class History {
       const former = follows
         ? this.#labelsIn(today, running.hosts)
         : this.#labelsIn(target, service.hosts)
-      const [hosts, hasVolumes] = holders.length > 0 ? [holders, true] : [former, service.hasVolumes]
+      const placed = holders.length > 0 ? holders : former
+      const hosts = placed?.length === 1 ? placed.map(host => standbys?.get(host) ?? host) : placed
+      const hasVolumes = holders.length > 0 || service.hasVolumes
       const runsOn = (labels: readonly string[]) => labels.some(label => hosts?.includes(label) ?? true)
       if (runsOn(reached) ? written === undefined : !runsOn(inFile))
         yield {
@@ -173,18 +182,67 @@ export class History {
     return {
       ...origin,
       services,
-      secrets: this.secretsOf(target),
+      secrets: [...this.secretsOf(target), ...(standbys ? (origin.secrets ?? []) : [])],
       ports: { ...origin.ports, ...today?.origin.ports },
     }
   }
 
-  /** Returns the hosts on which a service has last run, if a balancer knows them. */
-  hostsOf(name: string): string[] {
-    for (const past of this.#all.filter(({ isTrusted }) => isTrusted)) {
-      const service = past.origin.services.find(each => each.name === name)
-      if (service) return this.#labelsIn(past, service.hosts ?? Object.keys(past.ips)) ?? []
+  /** Returns a database as it last ran, with the trees, the port and the secrets that it needs. */
+  findDatabase(name: string) {
+    const witnesses = this.#members.toSorted(
+      (a, b) =>
+        Number(b.agent.isBalancer) - Number(a.agent.isBalancer) ||
+        b.agent.volumes.deploy - a.agent.volumes.deploy,
+    )
+    const trusted = this.releases.filter(({ isTrusted }) => isTrusted)
+    const deployed = (trusted.length > 0 ? trusted : this.releases).toSorted(
+      (a, b) => Number(!!a.deploy.keepsDatabases) - Number(!!b.deploy.keepsDatabases),
+    )
+    for (const origin of [
+      witnesses[0]?.agent.databaseRelease?.origin,
+      ...deployed.map(past => past.origin),
+    ]) {
+      const service = origin?.services.find(each => each.name === name)
+      const copy = origin && service && this.#findCopy(origin.salt, service.digest)
+      if (!origin || !service || !copy) continue
+      const texts = textsIn([copy.written.settings.env, copy.written.secrets])
+      return {
+        service: { ...service, written: copy.written },
+        trees: Object.fromEntries(
+          Object.entries(origin.trees).filter(([part]) => part === `settings-${name}`),
+        ),
+        ports: Object.fromEntries(Object.entries(origin.ports ?? {}).filter(([each]) => each === name)),
+        secrets: (copy.origin.secrets ?? []).filter(secret =>
+          texts.some(text => text.includes(secret)),
+        ),
+      }
     }
-    return []
+    return undefined
+  }
+
+  /** True if a host has the whole settings of a service, with its secrets, from a release that a trusted host names. */
+  hasSettings({ agent }: Member, name: string): boolean {
+    const [{ origin } = { origin: undefined }] = this.releases
+    const digests = this.releases.flatMap(past =>
+      past.isTrusted || past.origin === origin
+        ? past.origin.services
+            .filter(each => each.name === name)
+            .map(({ digest }) => ({ salt: past.origin.salt, digest }))
+        : [],
+    )
+    const own = agent.releases.flatMap(release => release?.origin?.services ?? [])
+    return own.some(({ written }) =>
+      digests.some(({ salt, digest }) => saltedHash(salt, written) === digest),
+    )
+  }
+
+  /** Finds a service's settings on any host. The digest proves that they are genuine. */
+  #findCopy(salt: string, digest: string) {
+    return this.#members
+      .flatMap(({ agent }) => [...agent.releases, agent.databaseRelease])
+      .flatMap(release => release?.origin ?? [])
+      .flatMap(origin => origin.services.map(({ written }) => ({ origin, written })))
+      .find(({ written }) => saltedHash(salt, written) === digest)
   }
 
   /** The file may call a host by another name now. */
@@ -198,11 +256,10 @@ export class History {
   }
 
   /** Returns a service as it was written. Undefined if no host has its settings. */
-  settingsOf({ name, origin }: PastRelease, { digest }: Origin['services'][number]) {
-    return this.#all
-      .filter(copy => copy.name === name)
-      .flatMap(copy => copy.origin.services.map(({ written }) => written))
-      .find(written => saltedHash(origin.salt, written) === digest)
+  settingsOf({ origin }: PastRelease, { digest, written }: Origin['services'][number]) {
+    return saltedHash(origin.salt, written) === digest
+      ? written
+      : this.#findCopy(origin.salt, digest)?.written
   }
 
   /** Each host knows only the secrets that it uses. By naming others, a plain host could test guesses against another host's masks. */
@@ -216,6 +273,16 @@ export class History {
       const texts = textsIn(own.map(({ written }) => [written.settings.env, written.secrets]))
       return secrets.filter(secret => isTrusted || texts.some(text => text.includes(secret)))
     })
+  }
+
+  /** True if a commit ran before the running one did. That also shows its age where git can't, as in a shallow clone. */
+  hasReplaced(commit: string): boolean {
+    const { running } = this
+    return (
+      running !== undefined &&
+      running.deploy.commit !== commit &&
+      this.replaced.some(({ deploy }) => deploy.commit === commit)
+    )
   }
 
   /** After a rollback, the repository still has the bad code. A new secret or host must not bring it back. */

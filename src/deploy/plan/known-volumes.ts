@@ -10,6 +10,8 @@ export interface KnownVolume extends Volume {
   readonly isCurrent: boolean
   /** False if only a plain host says so. That host could want the secrets of the volume's services. */
   readonly isTrusted: boolean
+  /** True for each of the copies between which the operator has just chosen. */
+  readonly hasDiverged?: boolean
 }
 
 /** The newest word of a balancer counts. A plain host can add a volume, but hide none. */
@@ -39,9 +41,4 @@ export function knownVolumesOf(members: readonly Member[], { hosts }: Applicatio
   return [...groupBy(known, ({ name, host }) => `${name} ${host}`).values()].flatMap(
     same => same.find(({ isTrusted, isCurrent }) => isTrusted && isCurrent) ?? same.slice(0, 1),
   )
-}
-
-/** Returns a text such as `data@2`. A deploy with a consent raises the generation, so the consent counts once. */
-export function consentFor({ name, generation }: Pick<Volume, 'name' | 'generation'>): string {
-  return `${name}@${generation}`
 }

@@ -73,8 +73,8 @@ const written = (path: string, ...replicas: string[]): Partial<Agent> => ({
   })),
 })
 const WRITTEN = written('uploads', '')
-const abandon = (...volumes: string[]) => ({ consents: { abandon: volumes, confirm: [] } })
-const RESTART = { mayRestart: ['db'] }
+const accept = (...accepts: string[]) => ({ accepts })
+const RESTART = accept('database-restarts')
 const CONTAINER = { build: {}, port: 80, hosts: 'a' }
 const SITE = { build: 'make', static: 'dist', domains: 'www.example.org' }
 const withNode = (services: object) => file({ services, packages: ['muster-node-22.1.0'] })
@@ -337,7 +337,7 @@ const ROWS: Record<string, Row> = {
   'the operator can let it start empty': {
     before: [db()],
     change: site => site.reinstall('c'),
-    command: { ...db(), ...abandon('data@1') },
+    command: { ...db(), ...accept('volume-lost') },
   },
   'a reinstalled host cannot move the others into a tunnel': {
     change: site => site.reinstall('c', '203.0.113.3'),
@@ -433,6 +433,11 @@ const ROWS: Record<string, Row> = {
     refusals: ['false-balancer c'],
     says: 'another balancer key than a',
   },
+  'nor can it while the real ones are left out (S54)': {
+    change: lie('c', { isBalancer: true }),
+    command: { skipped: ['a', 'b'] },
+    refusals: ['false-balancer c'],
+  },
   "a balancer's address does not make a host one": {
     before: [ONE_BALANCER],
     change: lie('c', { isBalancer: true, ip: '10.0.5.1', releases: [] }),
@@ -446,7 +451,7 @@ const ROWS: Record<string, Row> = {
   },
   'a new balancer takes no key from a late host in the list': {
     before: [file({ hosts: ['c'] })],
-    refusals: ['balancer-key-unconfirmed'],
+    refusals: ['false-balancer c', 'balancer-key-unconfirmed'],
   },
   'a host of another cluster is refused': {
     change: lie('c', { clusterKey: 'AAAA' }),
@@ -566,38 +571,86 @@ const ROWS: Record<string, Row> = {
   },
 
   // The data
-  'a service with data stays on its host, in any order of hosts': {
+  'reordering the hosts does not move the data unasked': {
     before: [web({ data: true })],
-    command: web({ data: true }, { hosts: ['c', 'b', 'a'] }),
+    command: web({ data: true }, { hosts: ['b', 'a', 'c'] }),
+    refusals: ['volume-moves'],
+    says: 'give web this line: hosts: ["a"]',
+  },
+  'nor does it change the host with the backups': {
+    before: [web({ data: true })],
+    command: web({ data: true }, { hosts: ['a', 'c', 'b'] }),
+    refusals: ['backup-host-changes'],
+    says: 'backup: { host: "b" }',
+  },
+  'the lines that those refusals print keep everything as it is': {
+    before: [web({ data: true })],
+    command: web({ data: true, hosts: 'a' }, { hosts: ['c', 'b', 'a'], backup: { host: 'b' } }),
     steps: '',
   },
-  'a renamed service joins the data that is there': {
+  'a renamed service keeps the data that is there': {
     before: [web({ data: true, hosts: 'c' })],
-    command: file({ services: { site: { ...WEB, data: true } } }),
+    command: file({ services: { site: { ...WEB, data: true, hosts: 'c' } } }),
     says: 'c send the release\n  site: new',
   },
-  'services with data stay together, also if a database is elsewhere': {
+  'swapping the names of two databases asks only about their restart (V29)': {
     before: [
-      file({ services: { db: { ...DB, hosts: 'b' }, web: { ...WEB, data: true, hosts: 'c' } } }),
+      file({
+        services: { db: { ...DB, volumes: ['x:/data'] }, pg: { ...DB, volumes: ['y:/data'] } },
+      }),
     ],
-    command: file({ services: { db: DB, jobs: { command: 'work', data: true } } }),
-    says: 'c send the release\n  jobs: new',
+    command: file({
+      services: { pg: { ...DB, volumes: ['x:/data'] }, db: { ...DB, volumes: ['y:/data'] } },
+    }),
+    refusals: ['database-restarts'],
+  },
+  'a container that is not a database restarts without a question (V29)': {
+    before: [db({ engine: 'files' })],
+    command: db({ engine: 'files', env: { A: 'b' } }),
+    steps: ALL,
+  },
+  'a first deploy that never completed does not bind the next one to its password (V31)': {
+    async change(site) {
+      const credentials = { POSTGRES_PASSWORD: 'old' }
+      lie('c', { found: { data: { hasFiles: true, isLost: false, credentials } } })(site)
+      const { steps } = site.plan(db({ env: { POSTGRES_PASSWORD: 'new' } }))
+      expect(steps.flatMap(step => (step.kind === 'store' ? step.input.leftovers : []))).toEqual([
+        'data',
+      ])
+    },
+    command: db({ env: { POSTGRES_PASSWORD: 'new' } }),
+  },
+  'a shallow clone cannot bring back a commit that ran before the running one (V32)': {
+    before: [{}, V2],
+    change: git('cut-off'),
+    refusals: ['commit-missing'],
+  },
+  'a host with another system does not get the variables of a service that it does not run (S55)': {
+    before: [],
+    change: system('c', { name: 'debian 13' }),
+    command: file({ services: { web: { ...WEB, hosts: ['a', 'b'] }, jobs: { command: 'work' } } }),
+    refusals: ['no-build-host'],
+  },
+  'a host of the same kind builds for one that may not': {
+    before: [],
+    command: file({
+      services: { site: { ...SITE, hosts: ['a', 'b'] }, api: { command: 'serve', hosts: 'c' } },
+    }),
   },
   'Muster does not choose among the hosts on which a service has written': {
     change: both(lie('a', WRITTEN), lie('c', WRITTEN)),
     command: web({ data: ['uploads'] }),
-    refusals: ['data-host-unclear'],
+    refusals: ['written-files c'],
   },
   'a plain host cannot ask for a database': {
     before: [db({}, { balancers: ['a'] })],
     change: lose('a'),
     command: db({ hosts: undefined }, { hosts: ['b', 'c'] }),
-    refusals: ['data-host-unclear'],
-    says: 'No balancer confirms',
+    refusals: ['volume-left', 'database-restarts'],
   },
   'a service takes its data along': {
     before: [web({ data: true })],
-    command: web({ data: true, hosts: 'b' }),
+    command: { ...web({ data: true, hosts: 'b' }), ...accept('volume-moves') },
     says: 'copy the volume DATA_DIR from a to b',
   },
   'a path cannot leave "data"': {
@@ -628,12 +681,12 @@ const ROWS: Record<string, Row> = {
   'a rollback can set written files aside': {
     before: [{}, V2],
     change: lie('a', WRITTEN),
-    command: { ...ROLLBACK, setsAside: true },
+    command: { ...ROLLBACK, ...accept('written-files') },
     notes: ['going-back', 'written-files-aside a'],
   },
-  'a service goes to the only host with its written files, and they are moved': {
+  'written files move into the volume of their host': {
     change: lie('c', WRITTEN),
-    command: web({ data: ['uploads'] }),
+    command: web({ data: ['uploads'], hosts: 'c' }),
     says: 'move uploads into the volume DATA_DIR on c',
   },
   'files in the place of a symlink are not moved unasked (S53)': {
@@ -660,8 +713,7 @@ const ROWS: Record<string, Row> = {
     says: `
   muster deploy --remove
   muster volumes export DATA_DIR ../shop-export/DATA_DIR
-  muster volumes import sqlite ../shop-export/DATA_DIR/db --abandon DATA_DIR@1
-`,
+  muster volumes import sqlite ../shop-export/DATA_DIR/db --accept `,
   },
   'so does a renamed application (V23)': {
     before: [db(), { kind: 'remove' }],
@@ -681,7 +733,11 @@ const ROWS: Record<string, Row> = {
     change: lie('c', {
       found: { '/srv/prod': { hasFiles: true, isLost: false, obstacle: 'bind-mount-has-files' } },
     }),
-    command: { ...db({ volumes: ['/srv/prod:/y'] }), restore: { archives: { '/srv/prod': 'files' } } },
+    command: {
+      ...db({ volumes: ['/srv/prod:/y'] }),
+      imports: { '/srv/prod': 'files' },
+      ...accept('volume-replaced'),
+    },
     refusals: ['volume-not-replaceable'],
     says: 'mv /srv/prod /srv/prod.old',
   },
@@ -699,8 +755,8 @@ const ROWS: Record<string, Row> = {
   'the files of the replica that the operator has not chosen are set aside': {
     before: [web(CONTAINER)],
     change: lie('a', written('/up', 'web', 'web.2')),
-    command: { ...web({ ...CONTAINER, volumes: ['up:/up'] }), moveFrom: ['web.2'] },
-    says: 'warning: web has written /up',
+    command: { ...web({ ...CONTAINER, volumes: ['up:/up'] }), ...accept('written-files-differ') },
+    says: 'warning: web.2 has written /up',
   },
   'the data of another service does not say whose written files count': {
     before: [file({ services: { web: WEB, jobs: { command: 'work', data: true } } })],
@@ -708,7 +764,7 @@ const ROWS: Record<string, Row> = {
     command: file({
       services: { web: { ...WEB, data: ['uploads'] }, jobs: { command: 'work', data: true } },
     }),
-    refusals: ['data-host-unclear'],
+    refusals: ['written-files c'],
   },
   'files move into the deepest volume': {
     before: [web(CONTAINER)],
@@ -738,7 +794,7 @@ const ROWS: Record<string, Row> = {
       const users = [{ service: 'web', paths: ['/host'], isDatabase: true }]
       const volumes = [{ name: '/', host: 'c', ip: '10.0.5.3', generation: 1, deploy: 9e9, users }]
       lie('c', { volumes: { deploy: 9e9, domains: [], volumes } })(site)
-      const { steps } = site.plan({ ...ROLLBACK, ...abandon('/@1') })
+      const { steps } = site.plan({ ...ROLLBACK, ...accept('volume-left') })
       expect([steps.length, JSON.stringify(steps).includes('/host')]).toEqual([4, false])
     },
     command: ROLLBACK,
@@ -750,12 +806,12 @@ const ROWS: Record<string, Row> = {
     refusals: ['volume-left'],
     says: 'the volume data on c has the data of db, and this release would start on the volume pgdata on c',
   },
-  'the revert of a move does not return to the older copy, also with the consent for that move': {
+  'the revert of a move does not return to the older copy': {
     before: [
       web({ data: true, hosts: 'a' }),
-      { ...web({ data: true, hosts: 'b' }), ...abandon('DATA_DIR@1') },
+      { ...web({ data: true, hosts: 'b' }), ...accept('volume-moves') },
     ],
-    command: { ...web({ data: true, hosts: 'a' }), ...abandon('DATA_DIR@1') },
+    command: { ...web({ data: true, hosts: 'a' }), ...accept('volume-moves') },
     says: 'copy the volume DATA_DIR from b to a',
   },
   'a rollback after a removal does not start a database at its former path': {
@@ -763,9 +819,8 @@ const ROWS: Record<string, Row> = {
       db(),
       {
         ...db({ volumes: ['data:/other'] }),
-        ...RESTART,
         ...V2,
-        consents: { abandon: [], confirm: ['data@1'] },
+        ...accept('database-restarts', 'volume-remounted'),
       },
       { kind: 'remove' },
     ],
@@ -780,7 +835,7 @@ const ROWS: Record<string, Row> = {
   'a host that has a new name in the file keeps its volume': {
     before: [db()],
     change: rename('c', 'd'),
-    command: db({ hosts: undefined }),
+    command: db({ hosts: 'd' }),
   },
   'a new image needs room for the copy, or the word of the operator': {
     before: [db()],
@@ -800,11 +855,11 @@ const ROWS: Record<string, Row> = {
     before: [db()],
     command: { ...db({ image: 'other' }), isClean: true },
     refusals: ['database-restarts'],
-    says: '--restart db',
+    says: 'loses no data',
   },
   'the operator can restart a database': {
     before: [db()],
-    command: { ...db({ image: 'other' }), mayRestart: ['db'] },
+    command: { ...db({ image: 'other' }), ...RESTART },
     steps: ALL,
   },
 
@@ -875,15 +930,16 @@ const ROWS: Record<string, Row> = {
   },
   'a database that moves does not start empty for a build': {
     before: [db()],
-    command: { ...db({ hosts: 'b' }), ...RESTART },
-    says: 'c build\n',
+    command: { ...db({ hosts: 'b' }), ...V2, ...accept('volume-moves') },
+    says: ' build\n',
   },
-  'a new database stays on the plain host on which a build has filled it': {
+  'a new database does not start empty while another host has files for it': {
     before: [db()],
     change: lie('c', { found: { jobs: { hasFiles: true, isLost: false, lacksBytes: 0 } } }),
     command: file({
       services: { web: WEB, db: { ...DB, hosts: 'c' }, queue: { ...DB, volumes: ['jobs:/data'] } },
     }),
+    refusals: ['volume-split'],
   },
 
   // Static sites

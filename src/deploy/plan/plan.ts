@@ -1,8 +1,7 @@
 /** The one planner, for a deploy, a restore, a rollback and a removal. Pure. */
-import { labelOf } from '../../application/index.ts'
 import { checkAddresses } from './addresses.ts'
-import { backedUpVolumesOf, offsiteOf } from './backups.ts'
 import { planBuilds } from './builds.ts'
+import { chooseCopies } from './diverged.ts'
 import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
@@ -10,6 +9,7 @@ import { planLanguages } from './languages.ts'
 import { planNeighbours } from './neighbours.ts'
 import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
+import { planRestore } from './restore.ts'
 import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
 import { isLater, isRefusal, type Later, type Note, type Refusal } from './sentences.ts'
@@ -19,8 +19,7 @@ import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import type { Findings, Goal, Plan, Step } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { emptyTarget } from './targets.ts'
-import { findTransfers, withRestoreHosts } from './transfers.ts'
-import { placeData } from './volumes.ts'
+import { findTransfers } from './transfers.ts'
 
 export function planFor(intent: Intent, facts: Facts): Plan {
   const [steps, refusals, notes, later]: [Step[], Refusal[], Note[], Later[]] = [[], [], [], []]
@@ -41,41 +40,25 @@ export function planFor(intent: Intent, facts: Facts): Plan {
 function* applyRules(found: Site): Findings<Goal | undefined> {
   const { intent, facts } = found
   if (intent.kind === 'deploy') yield* checkSource(found, intent)
-  const from = intent.kind === 'deploy' ? intent.restore?.from : undefined
-  if (
-    from !== undefined &&
-    found.volumes.length > 0 &&
-    found.volumes.every(({ host }) => host !== from)
-  ) {
-    const hosts = found.volumes.flatMap(({ host, isCurrent }) => (isCurrent ? host : []))
-    return void (yield { code: 'not-a-data-host', from, hosts: [...new Set(hosts)] })
-  }
   yield* checkHosts(found)
   if (facts.failures.length > 0 || (yield* planProtocolUpgrades(found))) return undefined
   yield* checkAddresses(found)
-  if (intent.kind === 'deploy') return yield* planDeploy(found, intent)
-  if (activeDeployOn(found.members) === undefined) return void (yield { code: 'not-deployed' })
-  const target = intent.kind === 'remove' ? emptyTarget() : yield* planRollback(found, intent.to)
-  return target && (yield* planRelease(found, target))
+  // Stopping the application is always safe, and is how the operator ends the writes to both copies.
+  const volumes =
+    intent.kind === 'remove' ? found.volumes : yield* chooseCopies(found, facts.lastWrites)
+  if (volumes === undefined) return undefined
+  const site = { ...found, volumes }
+  if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
+  if (intent.kind === 'restore') return yield* planRestore(site, intent)
+  if (activeDeployOn(site.members) === undefined) return void (yield { code: 'not-deployed' })
+  const target = intent.kind === 'remove' ? emptyTarget() : yield* planRollback(site, intent.to)
+  return target && (yield* planRelease(site, target))
 }
 
 function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefined> {
   yield* checkRunningCode(found, intent)
   if (intent.unset.length > 0) return undefined
-  const { restore } = intent
-  const placed = { ...found, application: yield* placeData(found) }
-  const hosted = restore ? { ...placed, application: withRestoreHosts(placed, restore) } : placed
-  const site = { ...hosted, application: yield* planLanguages(hosted, intent) }
-  const services = site.application.services.filter(
-    ({ name, hosts }, index) =>
-      hosts[0] !== placed.application.services[index]?.hosts[0] &&
-      !found.application.floating.includes(name),
-  )
-  for (const {
-    name,
-    hosts: [to = ''],
-  } of services)
-    yield { code: 'hosts-overridden', service: name, to: labelOf(to) }
+  const site = { ...found, application: yield* planLanguages(found, intent) }
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
   yield* checkProtectedCode(site.application)
@@ -84,10 +67,7 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   const ready = { ...site, members: yield* planSetup(site) }
   yield* planPublicIps(ready)
   yield* planNeighbours(ready)
-  const awaitsList =
-    offsiteOf(site.application) && backedUpVolumesOf(site.application).length > 0 && !site.facts.offsite
-  if (restore && awaitsList) return void (yield { code: 'offsite-snapshots' })
-  const moving = { ...ready, transfers: yield* findTransfers(ready, restore) }
+  const moving = { ...ready, transfers: yield* findTransfers(ready) }
   const goal = yield* planRelease(moving, yield* planBuilds(moving, intent))
   yield* planDemotions(site)
   return goal

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { applicationFrom, hasAddress } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { isServerMount } from '../../host/volumes/index.ts'
 import {
   isSameVolume,
   namedPathsOf,
@@ -11,9 +12,10 @@ import {
   withDatabases,
 } from '../../replicas/applications/index.ts'
 import { type Release, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
-import { offsiteOf, planBackups } from './backups.ts'
+import { planBackups } from './backups.ts'
 import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
 import { changesOf } from './changes.ts'
+import { isAccepted, tokenFor } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { publicNamesOf } from './roles.ts'
 import { usualStateDirOf } from './setup.ts'
@@ -23,7 +25,7 @@ import type { Entrance, Findings, Goal, Stop, Switch, Transfer } from './steps.t
 import { activeDeployOn, switchFor } from './switch.ts'
 import { domainsIn, stoppedTarget, type Target } from './targets.ts'
 import { nextServerOf } from './transfers.ts'
-import { isBrought, transferOf } from './volumes.ts'
+import { findLeftovers, isBrought, transferOf } from './volumes.ts'
 import { checkWrittenFiles } from './written-files.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
@@ -63,13 +65,18 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
     name =>
       !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
   )
-  if (services.length > 0) yield { code: 'services-removed', services }
+  if (services.length > 0 && !target.onlyLoads) yield { code: 'services-removed', services }
   if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
   if (input !== undefined) {
     if (isClean || site.transfers.length > 0) yield* planStop(site, target, isClean)
-    yield { kind: 'switch', hosts, input }
+    if (!target.onlyLoads)
+      yield { kind: 'switch', hosts, input: { ...input, skipsPreDeploy: intent.kind === 'restore' } }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
+  // If the winner's contents go to the loser's host, the swap keeps the loser. Otherwise this does.
+  for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
+    if (hasDiverged && !isCurrent && !transferOf(site, { name: volume, host, users: [] }))
+      yield { kind: 'keep-copy', host, volume, generation }
   const entrance = entranceOf(site, target, awaitsDns)
   return { id: target.id, commit: target.commit, former: activeDeployOn(members), entrance }
 }
@@ -90,26 +97,37 @@ function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: 
   return keepsDatabases && origin && running ? withDatabases(release, running) : release
 }
 
-function* checkRestarts({ intent }: Site, target: Target, lacking: readonly Member[]): Findings {
-  const touched = lacking.flatMap(host =>
-    host.agent.running && !host.agent.application.isFenced
-      ? touchedDatabases(host.agent.running, target.partOf(host).release)
-      : [],
+/** Only a database server asks, because its clients fail while it restarts. */
+function* checkRestarts(site: Site, target: Target, lacking: readonly Member[]): Findings {
+  // The operator has already agreed to replace data, and that stops everything.
+  if (site.transfers.some(({ token, source, to }) => token || ('from' in source && source.from !== to)))
+    return
+  const touched = lacking.flatMap(host => {
+    const { running, application } = host.agent
+    if (running === undefined || application.isFenced) return []
+    const isServer = (name: string) => running.settings.services[name]?.mounts?.some(isServerMount)
+    return touchedDatabases(running, target.partOf(host).release).filter(isServer)
+  })
+  const services = [...new Set(touched.map(shortNameOf))].sort()
+  const images = services.map(
+    name => site.application.services.find(each => each.name === name)?.settings.image,
   )
-  const services = [...new Set(touched.map(shortNameOf))].filter(
-    name => !intent.mayRestart.includes(name),
-  )
-  if (services.length > 0) yield { code: 'database-restarts', services }
+  const token = tokenFor(site, 'database-restarts', services, images)
+  const stopsAll = site.transfers.length > 0
+  if (services.length > 0 && !isAccepted(site, token))
+    yield { code: 'database-restarts', services, stopsAll, token }
 }
 
 /** `planVolumes` has refused each lost volume with data, unless the operator has accepted that, or new contents are on their way. */
-function dataInputOf(site: Site, { volumes }: Target, { label, agent }: Member) {
+function dataInputOf(site: Site, { volumes }: Target, member: Member) {
+  const { label, agent } = member
   const own = volumes.filter(({ host }) => host === label)
   const lost = own.filter(
     volume => agent.found[volume.name]?.isLost && !isBrought(transferOf(site, volume)),
   )
   return {
     acceptsLoss: lost.map(({ name }) => name),
+    leftovers: findLeftovers(site, member),
     pins: site.intent.kind === 'remove' ? [] : snapshotsToPin(site, volumes),
     movedPaths: site.transfers.flatMap(({ to, source }) =>
       to === label && source.kind === 'written' && source.replica === PROCESSES ? source.paths : [],
@@ -128,18 +146,14 @@ function* planStop(site: Site, next: Target, isClean: boolean): Findings {
     host => facts.skipped?.[host] && transfers.some(({ formerHost }) => formerHost === host),
   )
   if (transfers.length > 0) {
-    const placement = Object.fromEntries(application.services.map(({ name, hosts }) => [name, hosts]))
     const input = {
       release: next.id,
       stateDir: usualStateDirOf(site),
-      offsite: offsiteOf(application),
-      placement,
     }
     yield {
       kind: 'stage',
       transfers,
       fences,
-      silent: absent.filter(host => !fences.includes(host)),
       input,
     }
   }
@@ -158,7 +172,10 @@ function* planStop(site: Site, next: Target, isClean: boolean): Findings {
         !transferOf(site, old) &&
         !transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host),
     ),
-    ...next.volumes.filter(volume => transferOf(site, volume)),
+    ...next.volumes.flatMap(volume => {
+      const transfer = transferOf(site, volume)
+      return transfer ? { ...volume, filledBy: transfer.token } : []
+    }),
   ]
   const swap = transfers.length > 0 && stopOf(site, swapped, false)
   if (!swap) return

@@ -1,10 +1,10 @@
 /** Makes an earlier release again, for the hosts of today. */
-import { applicationFrom, withVolumes } from '../../application/index.ts'
+import { applicationFrom, type ApplicationSpec, withVolumes } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { type Origin, type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { changedAccess, changedVariables } from './changes.ts'
 import { labelsOf } from './facts.ts'
-import { refOf } from './history.ts'
+import { type PastRelease, refOf } from './history.ts'
 import { missingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
@@ -21,12 +21,7 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
   if (past === undefined || origin === undefined) return undefined
   const written = applicationFrom(origin, site.application)
   const application = withVolumes(written, today)
-  const trees = { ...origin.trees }
-  for (const need of needsOf(site, application)) {
-    const tree = (trees[keyOf(need)] ??= ownTreeOf(need, past.name) ?? '')
-    if (!hasTree(site, tree))
-      yield { code: 'release-lacks-files', ...refOf(past), hosts: labelsOf(need.hosts) }
-  }
+  const trees = yield* findTrees(site, past, origin, application)
   const volumes = yield* planVolumes(site, application)
   const target = targetOf(
     site,
@@ -41,6 +36,22 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
     if (host.agent.application.complete.every(({ release }) => !release.startsWith(past.name)))
       yield* planInstall(site, host, missingPackages(host, host.agent.isBalancer, application), false)
   return target
+}
+
+/** Returns the trees with which today's hosts can run an earlier release. */
+export function* findTrees(
+  site: Site,
+  past: PastRelease,
+  origin: Origin,
+  application: ApplicationSpec,
+): Findings<Origin['trees']> {
+  const trees = { ...origin.trees }
+  for (const need of needsOf(site, application)) {
+    const tree = (trees[keyOf(need)] ??= ownTreeOf(need, past.name) ?? '')
+    if (!hasTree(site, tree))
+      yield { code: 'release-lacks-files', ...refOf(past), hosts: labelsOf(need.hosts) }
+  }
+  return trees
 }
 
 /** A rollback can open a private site, or restore a secret that has leaked. */

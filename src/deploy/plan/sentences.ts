@@ -19,6 +19,8 @@ export interface Wording {
   readonly fileOption: string
   /** The folder of the manual on this computer. */
   readonly manual: string
+  /** True if a question or `--yes` answers the refusal, so that it needs no token. */
+  readonly isAnswered?: boolean
 }
 
 type Table = Record<string, (fields: never, wording: Wording) => string>
@@ -283,8 +285,8 @@ const LATER = {
     `all other steps, because the Muster of ${joinNames(hosts)} does not answer this one`,
   'private-network': ({ hosts }: { hosts: Names }) =>
     `whether the others reach ${joinNames(hosts)} in a private network. If not, they get WireGuard`,
-  'offsite-snapshots': (_fields: object) =>
-    'all other steps, because no host can read backup.repository yet',
+  'after-loading': (_fields: object) =>
+    'the build and the switch, which come after the snapshots are loaded',
   'release-works': (_fields: object) =>
     'whether the release builds, fits beside the other settings of each host, and works',
 } satisfies Table

@@ -28,9 +28,7 @@ export const NEW_STATE_DIR = '/var/lib/muster'
 /** @returns all hosts, as they will be after these steps */
 export function* planSetup(site: Site): Findings<Member[]> {
   const { hosts, members, intent, application } = site
-  const lost = intent.kind === 'deploy' ? intent.restore?.from : undefined
-  if (intent.skipped.some(host => host !== lost) && members.length === 0)
-    yield { code: 'founding-with-skip' }
+  if (intent.skipped.length > 0 && members.length === 0) yield { code: 'founding-with-skip' }
   for (const host of hosts)
     yield* planInstall(
       site,

@@ -25,10 +25,10 @@ export interface Site {
 export function siteOf(intent: Intent, facts: Facts): Site {
   const { application } = intent
   const { hosts } = facts
-  // A rollback has nothing to take back on a host that no deploy has reached.
+  // A rollback and a restore have nothing to do on a host that no deploy has reached.
+  const needsRelease = intent.kind === 'rollback' || intent.kind === 'restore'
   const members = membersOf(hosts).filter(
-    ({ agent }) =>
-      intent.kind !== 'rollback' || agent.isBalancer || agent.application.complete.length > 0,
+    ({ agent }) => !needsRelease || agent.isBalancer || agent.application.complete.length > 0,
   )
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.applications.length > 0)
   const witnesses = balancers.length > 0 ? balancers : members

@@ -9,10 +9,19 @@ import {
   SKEW_MS_MAX,
 } from '../../replicas/backups/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
+import { aboutVolume, isAccepted } from './consent.ts'
 import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
+import { offsiteHostsOf } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
+
+export interface Place {
+  /** The volume that has the data today. */
+  readonly former: KnownVolume | undefined
+  /** True if other hosts have their own volumes with that name. */
+  readonly isShared: boolean
+}
 
 /** A refusal lists at most this many snapshots. Retention keeps about 100 of a volume. */
 const CANDIDATES_MAX = 500
@@ -33,7 +42,8 @@ export function* checkNamedSnapshots(
   const named = namedSnapshotsOf(site, restore)
   for (const id of restore.snapshots) {
     const matches = matchesOf(site, id)
-    const { volume = '' } = matches[0] ?? {}
+    const { volume = '', ip } = matches[0] ?? {}
+    const isShared = next.filter(({ name }) => name === volume).length > 1
     if (matches.length !== 1)
       yield {
         code: 'snapshot-unknown',
@@ -43,53 +53,81 @@ export function* checkNamedSnapshots(
       }
     else if (next.every(({ name }) => name !== volume))
       yield { code: 'snapshot-of-other-volume', id, volume }
-    else if (named.find(each => each.volume === volume)?.id !== matches[0]?.id)
+    else if (
+      named.find(each => each.volume === volume && (!isShared || each.ip === ip))?.id !== matches[0]?.id
+    )
       yield { code: 'two-snapshots', volume }
   }
 }
 
+/** Returns the token with which the operator agrees to replace a volume's contents. @param source a snapshot's ID, or a kind of source */
+export function replacementToken(
+  site: Site,
+  use: VolumeUse,
+  former: KnownVolume | undefined,
+  source: string,
+): string {
+  return aboutVolume(site, 'volume-replaced', { ...use, generation: former?.generation ?? 0 }, source)
+    .token
+}
+
 /**
- * Returns the snapshot that `--snapshot` names for a volume, or else its latest one.
- * @param former the volume that has the data today
- * @param isShared true if other hosts have their own volumes with that name
+ * Lets the operator choose a snapshot for a volume whose host is gone, or that no host knows. Muster never chooses,
+ * because whoever can write to the bucket can plant a snapshot there, and nothing is left that could tell it from the real ones.
  */
-export function* chooseSnapshot(
+export function* offerSnapshots(
+  site: Site,
+  use: VolumeUse,
+  place: Place,
+): Findings<ListedSnapshot | undefined> {
+  const { former } = place
+  if (former === undefined && site.volumes.some(({ name }) => name === use.name)) return undefined
+  const all = listOwn(site, use, place).all.filter(({ reason }) => reason === undefined)
+  const choices = all.map(snapshot => ({
+    snapshot,
+    token: replacementToken(site, use, former, snapshot.id),
+  }))
+  const chosen = choices.find(({ token }) => isAccepted(site, token))
+  if (chosen !== undefined || all.length === 0) return chosen?.snapshot
+  // If a host remembers the volume, leaving it behind has a refusal of its own.
+  // Otherwise all hosts are new, and only the latest snapshot tells this occasion from the very first deploy.
+  const { token } = former
+    ? aboutVolume(site, 'volume-left', former)
+    : aboutVolume(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
+  if (!isAccepted(site, token))
+    yield {
+      code: 'volume-has-backup',
+      volume: use.name,
+      lost: former?.host,
+      choices: choices.slice(0, CANDIDATES_MAX),
+      token,
+    }
+  return undefined
+}
+
+/** Returns the snapshot that the operator has named or accepted for a volume, or else its latest one. */
+export function chooseSnapshot(
   site: Site,
   restore: Restore,
   use: VolumeUse,
-  { former, isShared }: { former: KnownVolume | undefined; isShared: boolean },
-): Findings<ListedSnapshot | undefined> {
-  const isOwn = ({ volume, ip }: ListedSnapshot) =>
-    volume === use.name && (!isShared || ip === former?.ip)
-  const all = listAll(site, site.members, use.host).filter(isOwn)
+  place: Place,
+): ListedSnapshot | undefined {
+  const { former } = place
+  const { all, trusted } = listOwn(site, use, place)
   const ids = namedSnapshotsOf(site, restore).map(({ id }) => id)
-  const named = all.find(({ id }) => ids.includes(id))
+  // A newer snapshot can arrive after the operator has seen this one.
+  const named =
+    all.find(({ id }) => ids.includes(id)) ??
+    all.find(({ id }) => isAccepted(site, replacementToken(site, use, former, id)))
   if (named !== undefined) return named
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
-  if (known.length === 0) {
-    // Whoever can write to the bucket can plant a snapshot there, and nothing is left that could tell it from the real ones.
-    if (all.length > 0)
-      yield {
-        code: 'snapshot-needed',
-        volume: use.name,
-        candidates: all.slice(0, CANDIDATES_MAX),
-        count: all.length,
-      }
-    return undefined
-  }
   const generationMax = Math.max(...known.map(({ generation }) => generation))
-  const countsFor = (members: readonly Member[]) =>
-    withoutPlanted(listAll(site, members, use.host).filter(isOwn), former).filter(
-      ({ id, generation, reason }) =>
-        generation <= generationMax && reason !== 'replaced' && (restore.agreed?.includes(id) ?? true),
+  const countsAmong = (snapshots: readonly ListedSnapshot[]) =>
+    withoutPlanted(snapshots, former).filter(
+      ({ generation, reason }) => generation <= generationMax && reason !== 'replaced',
     )
-  // A plain host could invent a snapshot, so its word counts only if nobody else has one.
-  const trusted = countsFor(
-    site.members.filter(
-      ({ label, agent }) => agent.isBalancer || [use.host, former?.host].includes(label),
-    ),
-  )
-  return latestBefore(site, trusted.length > 0 ? trusted : countsFor(site.members), restore.timeMs)
+  const candidates = countsAmong(trusted)
+  return latestBefore(site, candidates.length > 0 ? candidates : countsAmong(all), restore.timeMs)
 }
 
 /** Returns the last snapshot of each volume whose present generation ends by a loss, a restore, an import or an abandonment. */
@@ -114,6 +152,24 @@ export function snapshotsToPin(site: Site, next: readonly Volume[]): string[] {
     places.flatMap(snapshots => latestOf(snapshots, volume) ?? []),
   )
   return [...new Set(latest.map(idOf))]
+}
+
+export function nowOf({ members }: Site): number {
+  return Math.max(...members.map(({ agent }) => agent.wallMs))
+}
+
+/** A plain host could invent a snapshot, or claim the ID of a real one. So its word counts only for what no other place has. */
+function listOwn(site: Site, use: VolumeUse, { former, isShared }: Place) {
+  const entitled = [use.host, former?.host, ...offsiteHostsOf(site.intent.application)]
+  const listOn = (members: readonly Member[]) =>
+    listAll(site, members, use.host).filter(
+      ({ volume, ip }) => volume === use.name && (!isShared || ip === former?.ip),
+    )
+  const trusted = listOn(
+    site.members.filter(({ label, agent }) => agent.isBalancer || entitled.includes(label)),
+  )
+  const others = listOn(site.members).filter(({ id }) => trusted.every(each => each.id !== id))
+  return { trusted, all: [...trusted, ...others].sort(byNewest) }
 }
 
 function matchesOf(site: Site, prefix: string): ListedSnapshot[] {
@@ -149,10 +205,9 @@ function withoutPlanted(
 }
 
 /** A snapshot counts for `--time` only if no earlier one is from after that time, so a false date can't move it back. */
-function latestBefore({ members }: Site, all: readonly ListedSnapshot[], timeMs: number | undefined) {
+function latestBefore(site: Site, all: readonly ListedSnapshot[], timeMs: number | undefined) {
   if (timeMs === undefined) return all[0]
-  const nowMs = Math.max(...members.map(({ agent }) => agent.wallMs))
-  const dated = all.filter(({ atMs }) => atMs <= nowMs + SKEW_MS_MAX)
+  const dated = all.filter(({ atMs }) => atMs <= nowOf(site) + SKEW_MS_MAX)
   return dated.find((snapshot, index) =>
     dated
       .slice(index)

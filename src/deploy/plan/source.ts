@@ -73,7 +73,10 @@ export function* checkRunningCode(
     yield { code: 'other-application', commit, domain }
   // A rebase diverges, and so does each branch on staging. A shallow clone knows no earlier commit.
   else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
-  else if (runningCommit !== 'cut-off' && !intent.isForced)
+  else if (
+    !intent.isForced &&
+    (runningCommit !== 'cut-off' || history.hasReplaced(intent.source.commit))
+  )
     yield { code: 'commit-missing', commit, user }
 }
 

@@ -1,8 +1,6 @@
 /** The words for the steps of a plan, and for the events of a switch. */
 import { runtimeOf } from '../../application/index.ts'
 import {
-  formatAge,
-  formatBytes,
   formatCount,
   groupBy,
   hostOf,
@@ -12,11 +10,10 @@ import {
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { shortIdOf } from '../../replicas/backups/index.ts'
-import { timeText } from '../../replicas/cron/sentences.ts'
 import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
-import type { Step, Transfer } from './steps.ts'
+import type { Step } from './steps.ts'
+import { transferText } from './transfer.ts'
 
 /** Says what a step will do. */
 export function stepText(step: Step): string {
@@ -50,6 +47,10 @@ export function stepText(step: Step): string {
       return ['send the release', ...step.changes.map(changeText)].join('\n  ')
     case 'backups':
       return `${step.checks ? 'check backup.repository, and ' : ''}set the backups up`
+    case 'revoke':
+      return 'remove the credentials of backup.repository'
+    case 'keep-copy':
+      return `keep its copy of the volume ${step.volume} as a pinned snapshot`
     case 'stage':
       return [
         ...step.fences.map(host => `stop the application on ${host}, which SSH still reaches`),
@@ -63,30 +64,6 @@ export function stepText(step: Step): string {
       return `switch ${joinNames(step.hosts)}`
     case 'demote':
       return 'make it a plain host'
-  }
-}
-
-/** With `nowMs`, it also says how old the data is. */
-export function transferText({ volume, to, source }: Transfer, nowMs?: number): string {
-  const when = (ms: number) =>
-    `${timeText(ms)}` + (nowMs ? `, ${formatAge(Math.max(0, nowMs - ms))} ago` : '')
-  switch (source.kind) {
-    case 'files':
-      return `copy the volume ${volume} from ${source.from} to ${to}, with all its writes`
-    case 'dump':
-      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. That has the image's own postgresql.conf and pg_hba.conf`
-    case 'copy':
-      return `copy the volume ${volume} on ${to}, and give the new image the copy`
-    case 'in-place':
-      return `give the new image the volume ${volume} on ${to} itself, WITHOUT a copy`
-    case 'written':
-      return `move ${joinNames(source.paths)} into the volume ${volume} on ${to}`
-    case 'archive':
-      return `replace the contents of the volume ${volume} on ${to} with ${source.path}`
-    case 'snapshot': {
-      const [first] = source.copies
-      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}. It lacks later writes`
-    }
   }
 }
 

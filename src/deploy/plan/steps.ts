@@ -1,12 +1,13 @@
 /** The output of the planner. All of it is plain data. */
-import type { Engine, MovedFiles } from '../../host/volumes/schema.ts'
 import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
-import type { Copy as SnapshotCopy } from '../../replicas/backups/index.ts'
-import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
+import type { BackupSettings } from '../../replicas/backups/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
 import type { Later, Note, Refusal } from './sentences.ts'
+import type { Transfer } from './transfer.ts'
+
+export type { Transfer, TransferSource } from './transfer.ts'
 
 export interface Plan {
   /** In the order in which they run. Empty if there is a refusal, or if nothing is to do. */
@@ -69,19 +70,12 @@ export type Step =
   | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
   /** With `checks`, it tries `backup.repository`. */
   | { kind: 'backups'; host: string; checks: boolean; input: BackupSettings }
-  /** Prepares the transfers while the application runs. `fences` has the skipped hosts whose writers it stops, and `silent` those that must be off. */
+  /** Prepares the transfers while the application runs. `fences` has the skipped hosts whose writers it stops. */
   | {
       kind: 'stage'
       transfers: readonly Transfer[]
       fences: readonly string[]
-      silent: readonly string[]
-      /** `placement` has the hosts of each service, which a restore can have changed. */
-      input: {
-        release: string
-        stateDir: string
-        offsite: Location | undefined
-        placement: Record<string, readonly string[]>
-      }
+      input: { release: string; stateDir: string }
     }
   /** Stops the application, and sets its written files aside, except on the hosts in `moving`, where some go into a volume. */
   | {
@@ -99,7 +93,11 @@ export type Step =
       input: Stop & { release: string }
     }
   | { kind: 'switch'; hosts: string[]; input: Switch }
+  /** These come last, once all hosts have the release. `revoke` takes the credentials of `backup.repository` away. */
   | { kind: 'demote'; host: string }
+  | { kind: 'revoke'; host: string; input: BackupSettings }
+  /** Takes a pinned snapshot of a copy that the operator has decided against. */
+  | { kind: 'keep-copy'; host: string; volume: string; generation: number }
 export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
 
 export type Build = RequestFor<'build'> & RequestFor<'prepare'>
@@ -119,39 +117,6 @@ export type Delivery = RequestFor<'store'> & RequestFor<'prepare'>
 
 export type Stop = Switch & { readonly deliveries: readonly (Delivery & { host: string })[] }
 
-/** The way of a volume's data to its next generation. */
-export interface Transfer {
-  readonly volume: string
-  readonly to: string
-  /** Undefined if no host remembers the volume. */
-  readonly formerHost: string | undefined
-  /** The generation of the contents that it replaces on `to`, or 0. */
-  readonly replacedGeneration: number
-  readonly source: TransferSource
-}
-
-export type TransferSource =
-  /** The volume on another host, once its writers have stopped. */
-  | { kind: 'files'; from: string }
-  /** A dump of the volume, for another major version of PostgreSQL. */
-  | { kind: 'dump'; from: string; major: number }
-  /** The volume itself, for a new image. `in-place` tries the image without a copy. */
-  | { kind: 'copy' | 'in-place' }
-  /** The volume itself, with files that a replica wrote outside it. */
-  | ({ kind: 'written' } & MovedFiles)
-  /** A path on the operator's machine. */
-  | { kind: 'archive'; path: string; engine: Engine }
-  /** If one copy is damaged, the next one is tried. `image` wrote the files of a database. */
-  | {
-      kind: 'snapshot'
-      id: string
-      atMs: number
-      method: Engine
-      bytes: number
-      image: string | undefined
-      copies: readonly SnapshotCopy[]
-    }
-
 export interface Copy {
   readonly packages: readonly string[]
   readonly delivery: Delivery
@@ -165,6 +130,7 @@ export interface Switch {
   readonly behind: readonly string[]
   /** The host whose agent runs the job. Undefined if the release is active already, and some hosts only catch up. */
   readonly job: string | undefined
+  readonly skipsPreDeploy?: boolean
   readonly hosts: readonly { label: string; node: string; services: readonly string[] }[]
 }
 

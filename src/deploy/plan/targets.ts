@@ -22,6 +22,7 @@ import {
   type Volume,
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
+import { offsiteHostsOf, withStandbys } from './secrets.ts'
 import { placedOf, type Site } from './site.ts'
 
 /** The release that all hosts should run. */
@@ -32,6 +33,8 @@ export interface Target {
   /** Undefined for a release without services. */
   readonly origin?: Origin
   readonly volumes: readonly Volume[]
+  /** True if it only loads data for a later build, and is never switched to. */
+  readonly onlyLoads?: boolean
   readonly partOf: (host: Member) => { readonly release: Release; readonly assets: AssetsPlan[] }
 }
 
@@ -74,10 +77,29 @@ export function targetOf(
     const own = releaseFor({ ...application, services }, place, placed, treeOf)
     const { balancer } = (lacks.length > 0 ? releaseFor(application, place, placed, treeOf) : own)
       .settings
+    const known = withStandbys({ ...application, services })
+    const standbyTrees = (releaseFor(known, place, placed, treeOf).trees ?? []).filter(
+      // An earlier release may have been built for other hosts.
+      tree =>
+        !own.trees?.includes(tree) &&
+        tree !== '' &&
+        (!keepsDatabases || host.agent.trees.includes(tree)),
+    )
+    // Only a deploy asks before a host becomes a standby, so a rollback and a restore entrust no new one.
+    const entrusted = withStandbys(application).services.filter(
+      service =>
+        service.hosts.includes(host.destination) &&
+        (!keepsDatabases || site.history.hasSettings(host, service.name)),
+    )
     const release = {
       ...own,
+      ...(standbyTrees.length > 0 && { standbyTrees }),
       settings: { ...own.settings, ...(balancer && { balancer }) },
-      origin: originFor(origin, place),
+      origin: originFor(
+        origin,
+        place,
+        entrusted.map(({ name: service }) => service),
+      ),
       ...(volumes.length > 0 && { volumes }),
       ...(lacks.length > 0 && { lacks }),
     }
@@ -96,7 +118,7 @@ export function targetOf(
     return { release, assets }
   }
   return {
-    id: name + placementDigestOf(origin, placed, volumes),
+    id: name + placementDigestOf(origin, placed, volumes, offsiteHostsOf(application)),
     commit,
     subject,
     origin,
@@ -184,13 +206,15 @@ function placementDigestOf(
   origin: Origin,
   placed: readonly PlacedHost[],
   volumes: readonly Volume[],
+  standbys: readonly string[],
 ): string {
   const placement = [
     placed.map(({ ip }) => ip ?? '').sort(),
     placed.flatMap(({ ip, isNamed }) => (isNamed && ip) || []).sort(),
     origin.sections.balancer?.failover &&
       placed.flatMap(({ isBalancer, publicIps }) => (isBalancer && publicIps) || []).sort(),
-    origin.services.map(({ hosts }) => hosts),
+    origin.services.map(({ hosts, digest }) => [hosts, digest]),
+    standbys,
     origin.commit,
     Object.entries(origin.trees).sort(([a], [b]) => (a < b ? -1 : 1)),
     ...volumes,

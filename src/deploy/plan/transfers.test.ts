@@ -1,6 +1,8 @@
 /** The database has run on the host b. The hosts a and b are the balancers. */
+import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
+import type { Agent } from '../protocol/survey.ts'
 import type { Snapshot } from '../../replicas/backups/schema.ts'
 
 const PG = { image: 'postgres:15', port: 5432, volumes: ['data:/var/lib/postgresql/data'], hosts: 'b' }
@@ -13,7 +15,7 @@ const OFFSITE = {
 }
 const db = (settings: object = {}, keys: object = {}) => ({
   file: { services: { web: WEB, db: { ...PG, ...settings } }, ...keys },
-  mayRestart: ['db'],
+  accepts: ['database-restarts', 'volume-replaced', 'volume-moves'],
 })
 const FROM_B = { ...db(), skipped: ['b'], restore: { from: 'b' } }
 const snapshot = (id: string, atMs: number, generation = 1): Snapshot => ({
@@ -33,6 +35,7 @@ async function deployed(keys: object = {}): Promise<ModelSite> {
   const site = new ModelSite('lan', 'lan', 'lan')
   await site.run(db({}, keys))
   site.host('b').volumes.set('shop_data', [1])
+  site.snapshotRows.set('new', [1])
   site.host('a').application('shop').backups.snapshots = [snapshot('new', 20), snapshot('old', 10)]
   return site
 }
@@ -54,7 +57,7 @@ test.for<[string, ModelCommand, string]>([
   ['the data follows its service', db({ hosts: 'c' }), 'files to c'],
   [
     'it stays behind with the consent',
-    { ...db({ hosts: 'c' }), consents: { abandon: ['data@1'], confirm: [] } },
+    { ...db({ hosts: 'c' }), accepts: ['database-restarts', 'volume-left'], skipped: ['b'] },
     '',
   ],
   [
@@ -68,11 +71,7 @@ test.for<[string, ModelCommand, string]>([
     'volume-remounted',
   ],
   ['a restore takes the last snapshot', { ...db(), restore: {} }, 'new to b'],
-  [
-    'a restore takes the last one before a time',
-    { ...db(), restore: { timeMs: 19, to: 'c' } },
-    'old to c',
-  ],
+  ['a restore takes the last one before a time', { ...db(), restore: { timeMs: 19 } }, 'old to b'],
   ['a restore stops if none is that old', { ...db(), restore: { timeMs: 9 } }, 'nothing-to-restore'],
   ['a restore from a silent host goes to the one with the copy', FROM_B, 'new to a'],
   [
@@ -110,8 +109,9 @@ test('a restore takes neither the invention of a plain host, nor a later snapsho
 
 test('a repeated restore does not go back again, and the old host gets no database by a rollback', async () => {
   const site = await deployed()
-  await site.run({ ...FROM_B, version: 2 })
-  expect(resultOf(site, { ...FROM_B, version: 2 })).toBe('')
+  await site.run({ ...db(), version: 2 })
+  await site.run(FROM_B)
+  expect(resultOf(site, FROM_B)).toBe('')
   await site.run({ ...db(), kind: 'rollback' })
   expect(hostsOfDatabase(site)).toEqual(['a'])
 })
@@ -128,14 +128,17 @@ test('after a move that is interrupted at any step, a repeat or a rollback finds
     }
 })
 
-test('only the host with the data gets the keys for the place outside, and only one other host its password', async () => {
+test('only the host with the data and its backup host get the keys of the bucket and its password', async () => {
   const site = await deployed(OFFSITE)
   const { password = '' } = site.host('b').application('shop').backups
   const knowing = (secret: string) =>
     site.hosts.flatMap(host =>
       JSON.stringify(host.application('shop').backups).includes(secret) ? host.label : [],
     )
-  expect([knowing('key-of-s3'), knowing(password)]).toEqual([['b'], ['a', 'b']])
+  expect([knowing('key-of-s3'), knowing(password)]).toEqual([
+    ['a', 'b'],
+    ['a', 'b'],
+  ])
   expect(JSON.stringify(site.host('b').running('shop'))).not.toContain('key-of-s3')
   expect(site.plan(db({}, OFFSITE))).toMatchObject({ steps: [], notes: [] })
 })
@@ -144,8 +147,13 @@ test('new hosts do not start empty beside a backup, and go on with its generatio
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5, 7)] } }
   expect(resultOf(site, db({}, OFFSITE))).toBe('volume-has-backup')
-  await site.run({ ...db({}, OFFSITE), restore: { snapshots: ['out'] } })
+  await site.run({ ...db({}, OFFSITE), accepts: ['volume-has-backup'] })
   expect(site.host('b').running('shop')?.volumes).toMatchObject([{ generation: 8 }])
+  // A build that reads the database finds its data (V27).
+  expect(site.ran.filter(({ kind }) => ['swap', 'build'].includes(kind))).toMatchObject([
+    { kind: 'swap' },
+    { kind: 'build', databases: ['db'] },
+  ])
 })
 
 test("a deploy without the data's host points to the restore", async () => {
@@ -159,14 +167,11 @@ test("a deploy without the data's host points to the restore", async () => {
   })
 })
 
-test('the only host is replaced by a new one, which remembers nothing', () => {
+test('a restore on new hosts points to the deploy, which offers the snapshots', () => {
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5)] } }
-  const command = { ...FROM_B, ...db({}, OFFSITE) }
-  expect(resultOf(site, command)).toBe('snapshot-needed,volume-has-backup')
-  expect(resultOf(site, { ...command, restore: { from: 'b', snapshots: ['out'] } })).toBe(
-    'outside to a',
-  )
+  expect(resultOf(site, { ...db({}, OFFSITE), restore: {} })).toBe('nothing-deployed')
+  expect(resultOf(site, { ...db({}, OFFSITE), accepts: ['volume-has-backup'] })).toBe('outside to b')
 })
 
 test('a snapshot with a date in the future does not beat later ones (V20)', async () => {
@@ -204,7 +209,7 @@ test('replaced contents come back by their ID, but are never the latest snapshot
 
 test.for<[string, ModelCommand, string[]]>([
   ['a restore', { ...db(), restore: { timeMs: 19 } }, []],
-  ['accepting the loss', { ...db(), consents: { abandon: ['data@1'], confirm: [] } }, ['data']],
+  ['accepting the loss', { ...db(), accepts: ['volume-lost'] }, ['data']],
 ])(
   '%s pins the last snapshot of a lost volume, and only consent lets it start empty (V15, V16)',
   async ([, command, accepted]) => {
@@ -215,3 +220,228 @@ test.for<[string, ModelCommand, string[]]>([
     expect(stores.flatMap(({ acceptsLoss }) => acceptsLoss)).toEqual(accepted)
   },
 )
+
+test.for<[string, ModelCommand[]]>([
+  ['after a deploy', []],
+  [
+    'after a rollback',
+    [
+      { ...db({ image: 'postgres:15.1' }), version: 2 },
+      { ...db(), kind: 'rollback' },
+    ],
+  ],
+  ['after a removal', [{ ...db(), kind: 'remove' }]],
+])(
+  "a restore %s runs the hosts' own release and database, whatever the file and git say (V27)",
+  async ([, before]) => {
+    const site = await deployed()
+    for (const command of before) await site.run(command)
+    const image = site.host('b').running('shop')?.settings.services['shop_db']?.image ?? PG.image
+    site.snapshotRows.set('new', [7])
+    site.host('b').isDown = true
+    site.ran.length = 0
+    const services = { other: { command: 'run', env: { KEY: '${UNSET}' } } }
+    expect(await site.run({ ...FROM_B, file: { services }, version: 9 })).toBe('complete')
+    expect(site.ran.filter(({ kind }) => kind.includes('build'))).toEqual([])
+    expect(site.ran.at(-1)).toMatchObject({
+      kind: 'switch',
+      input: { skipsPreDeploy: true, offer: { commit: 'c1' } },
+    })
+    expect(site.host('a').running('shop')?.settings.services['shop_db']?.image).toBe(image)
+    expect(site.host('a').volumes.get('shop_data')).toEqual([7])
+  },
+)
+
+test('moving a database does not rebuild its clients (V27)', async () => {
+  const { steps } = (await deployed()).plan(db({ hosts: 'c' }))
+  expect(steps.map(({ kind }) => kind)).toContain('swap')
+  expect(steps.map(({ kind }) => kind)).not.toContain('build')
+})
+
+test('if new code comes with a move, its build reaches the database on the old host (V27)', async () => {
+  const build = (await deployed())
+    .plan({ ...db({ hosts: 'c' }), version: 2 })
+    .steps.find(step => step.kind === 'build')
+  expect(build?.input.build.commands[0]?.env).toMatchObject({ DB_SERVICE_HOST: '10.0.5.2' })
+})
+
+test('a restore asks first, and its token takes the snapshot that was shown, and only once', async () => {
+  const site = await deployed()
+  const command = { file: db().file, restore: {} }
+  expect(resultOf(site, command)).toBe('volume-replaced')
+  const script = site.withTokens({ ...command, accepts: ['volume-replaced'] })
+  site.host('a').application('shop').backups.snapshots.unshift(snapshot('newer', 30))
+  expect(resultOf(site, script)).toBe('new to b')
+  await site.run(script)
+  expect(resultOf(site, script)).toBe('volume-replaced')
+})
+
+test('raw files of a database come back with the image that wrote them', async () => {
+  const site = await deployed()
+  const files = {
+    ...snapshot('files', 30),
+    method: 'files',
+    reason: 'replaced',
+    image: 'postgres:14',
+  } as const
+  site.host('b').application('shop').backups.snapshots = [files]
+  await site.run({ ...db(), restore: { snapshots: ['files'] } })
+  expect(site.host('b').running('shop')?.settings.services['shop_db']?.image).toBe('postgres:14')
+})
+
+test.for([
+  [0, [1, 3]],
+  [1, [1, 2]],
+] as const)(
+  'copies that have diverged stop every deploy until one is chosen: choice %i (V28)',
+  async ([choice, rows]) => {
+    const site = new ModelSite('lan', 'lan')
+    await site.run(db())
+    site.host('a').application('shop').backups.snapshots = [snapshot('new', 20)]
+    await site.run(FROM_B)
+    site.host('a').volumes.set('shop_data', [1, 2])
+    site.host('b').volumes.set('shop_data', [1, 3])
+    await site.run({ ...db(), skipped: ['a'], version: 2 })
+
+    const command = { ...db(), version: 2 }
+    for (const kind of ['deploy', 'rollback'] as const)
+      expect(resultOf(site, { ...command, kind })).toBe('copies-diverged')
+    const [refusal] = site.plan(command).refusals
+    const choices = refusal?.code === 'copies-diverged' ? refusal.choices : []
+    expect(choices).toMatchObject([
+      { on: 'b', generation: 1 },
+      { on: 'a', generation: 2 },
+    ])
+    await site.run({ ...command, accepted: [choices[choice]?.token ?? ''] })
+    expect([hostsOfDatabase(site), site.host('b').volumes.get('shop_data')]).toEqual([['b'], rows])
+    expect(site.ran.filter(({ kind }) => kind === 'keep-copy')).toHaveLength(1 - choice)
+    expect(site.plan(command)).toMatchObject({ refusals: [], steps: [] })
+  },
+)
+
+test('a host that the data has left loses the keys of the bucket, and never gets new ones (S54)', async () => {
+  const site = await deployed(OFFSITE)
+  const keys = { backup: { ...OFFSITE.backup, env: { KEY: 'next-key' } } }
+  const { steps } = site.plan(db({ hosts: 'c' }, keys))
+  expect(JSON.stringify(steps.filter(step => 'host' in step && step.host === 'b'))).not.toContain(
+    'next-key',
+  )
+  await site.run(db({ hosts: 'c' }, keys))
+  expect(site.host('b').application('shop').backups.settings?.offsite).toBeUndefined()
+})
+
+test('whatever a plain host reports, it gets no secret that muster.yaml keeps from it (S54, S55)', async () => {
+  const variables = {
+    A: 'secret-of-web',
+    B: 'secret-of-db',
+    C: 'secret-of-bucket',
+    D: 'secret-of-users',
+  }
+  const services = {
+    web: { ...WEB, hosts: ['a', 'b'], env: { A: '${A}' }, basic_auth: { ada: '${D}' } },
+    db: { ...PG, env: { B: '${B}' } },
+    jobs: { command: 'work', hosts: 'c' },
+  }
+  const command = { file: { services, backup: { ...OFFSITE.backup, password: '${C}' } }, variables }
+  const start = new ModelSite('lan', 'lan', 'lan')
+  await start.run(command)
+  start.host('a').application('shop').backups.snapshots = [snapshot('new', 20)]
+  // The most convincing lie is what the data's host truthfully says, without the secrets that only it has.
+  const truth = JSON.stringify(start.reportOf('b', 'shop'))
+    .replace(/secret-of-\w+/g, 'guess')
+    .replaceAll(/"(password|balancerKey)":"[^"]*"/g, `"$1":"${'0'.repeat(32)}"`)
+  const claims = [
+    truth,
+    truth
+      .replaceAll('"b"', '"c"')
+      .replaceAll('10.0.5.2', '10.0.5.3')
+      .replace(/"(deploy|number)":/g, '$&9'),
+  ]
+  const lies = claims.flatMap(text => Object.entries(JSON.parse(text) as Agent))
+  const commands: ModelCommand[] = [
+    { version: 2 },
+    { version: 2, skipped: ['b'] },
+    { kind: 'rollback', to: 'c1' },
+    { restore: {} },
+    FROM_B,
+  ]
+  const check = (chosen: typeof lies, system: string, other: ModelCommand) => {
+    const site = start.clone()
+    site.host('c').lie = Object.fromEntries(chosen)
+    site.host('c').system.name = system
+    const { steps } = site.plan({ ...other, ...command, accepts: ['volume-replaced'] })
+    const sent = steps.filter(step => 'host' in step && step.host === 'c')
+    expect(JSON.stringify(sent)).not.toContain('secret-of-')
+  }
+  for (const lie of lies) check([lie], 'debian 12', { version: 2 })
+  const systems = fc.constantFrom('debian 12', 'debian 13')
+  fc.assert(fc.property(fc.subarray(lies), systems, fc.constantFrom(...commands), check), {
+    numRuns: 40,
+  })
+})
+
+test("a plain host cannot put its own image behind the ID of the bucket's snapshot", async () => {
+  const site = await deployed(OFFSITE)
+  site.host('a').application('shop').backups.snapshots = []
+  site.others = { ...site.others, offsite: { snapshots: [snapshot('real', 20)] } }
+  const command = site.withTokens({ ...FROM_B, ...db({}, OFFSITE) })
+  site.host('c').application('shop').backups.snapshots = [
+    { ...snapshot('real', 20), method: 'files', image: 'evil' },
+  ]
+  const [transfer] = site
+    .plan(command)
+    .steps.flatMap(step => (step.kind === 'stage' ? step.transfers : []))
+  expect(transfer?.source).toMatchObject({
+    method: 'postgres',
+    image: undefined,
+    copies: [{ isOffsite: true }],
+  })
+})
+
+test.for([[[['a', 'c'], ['a']]], [[['a', 'c'], ['b']]]])(
+  'after a restore, deploys that skip %j leave diverged copies (V28)',
+  async ([skips = []]) => {
+    const site = await deployed()
+    await site.run(FROM_B)
+    for (const [index, skipped] of skips.entries())
+      await site.run({
+        ...db({ hosts: skipped.includes('a') ? 'b' : 'a' }),
+        skipped,
+        version: index + 2,
+      })
+    expect(resultOf(site, { ...db(), version: 5 })).toBe('copies-diverged')
+  },
+)
+
+test('a service without a volume follows the data, even if its lost host is no longer in the file', async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  const services = { db: PG, jobs: { command: 'work', hosts: 'b' } }
+  await site.run({ file: { services } })
+  site.host('a').application('shop').backups.snapshots = [snapshot('new', 20)]
+  site.host('b').isDown = true
+  await site.run({ file: { hosts: ['a', 'c'] }, restore: {}, accepts: ['volume-replaced'] })
+  expect(Object.keys(site.host('a').running('shop')?.settings.services ?? {})).toEqual([
+    'shop_db',
+    'shop_jobs',
+  ])
+})
+
+test('a token for starting without the snapshots does not work after the hosts are lost again', () => {
+  const site = new ModelSite('lan', 'lan')
+  site.others = { ...site.others, offsite: { snapshots: [snapshot('of-a-trial', 5)] } }
+  const accepted = site
+    .plan(db({}, OFFSITE))
+    .refusals.flatMap(refusal => ('token' in refusal ? refusal.token : []))
+  expect(resultOf(site, { ...db({}, OFFSITE), accepted })).toBe('')
+  site.others = { ...site.others, offsite: { snapshots: [snapshot('of-production', 9, 2)] } }
+  expect(resultOf(site, { ...db({}, OFFSITE), accepted })).toBe('volume-has-backup')
+})
+
+test('a rollback gives no secret to a host that reordering has made the backup host', async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  const command = { ...db({ env: { KEY: '${KEY}' } }), variables: { KEY: 'secret-of-db' } }
+  await site.run(command)
+  await site.run({ ...command, version: 2 })
+  await site.run({ ...db({}, { hosts: ['c', 'a', 'b'] }), kind: 'rollback' })
+  expect(JSON.stringify([...site.host('c').application('shop').stored])).not.toContain('secret-of-db')
+})

@@ -1,77 +1,42 @@
 /** Finds the volumes that begin a new generation with data from elsewhere. A restore, an import, a move and a new image differ only in that source. */
-import { type ApplicationSpec, labelOf } from '../../application/index.ts'
+import { labelOf } from '../../application/index.ts'
 import { isBindMount, isServerMount } from '../../host/volumes/index.ts'
-import {
-  isSameVolume,
-  usesOf,
-  type VolumeUse,
-  writableMountsOf,
-} from '../../replicas/applications/index.ts'
-import { isBackedUp } from '../../replicas/backups/index.ts'
+import { isSameVolume, type VolumeUse, writableMountsOf } from '../../replicas/applications/index.ts'
+import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
+import { aboutVolume, isAccepted } from './consent.ts'
 import { labelsOf, type Restore } from './facts.ts'
-import { consentFor, type KnownVolume } from './known-volumes.ts'
+import type { KnownVolume } from './known-volumes.ts'
 import type { Site } from './site.ts'
-import { checkNamedSnapshots, chooseSnapshot, namedSnapshotsOf } from './snapshots.ts'
+import {
+  checkNamedSnapshots,
+  chooseSnapshot,
+  namedSnapshotsOf,
+  nowOf,
+  offerSnapshots,
+  type Place,
+  replacementToken,
+} from './snapshots.ts'
 import type { Findings, Transfer, TransferSource } from './steps.ts'
 import { usesIn } from './volumes.ts'
 import { findWrittenSource } from './written-files.ts'
 
-/** Gives other hosts to the services whose data a restore brings elsewhere, and to all that only the silent host has run. */
-export function withRestoreHosts(site: Site, restore: Restore): ApplicationSpec {
-  const { application, hosts, members } = site
-  const reached = labelsOf(hosts)
-  const services = application.services.map(service => {
-    const [host = '', ...others] = service.hosts.map(labelOf)
-    const names = usesOf([service]).map(({ name }) => name)
-    const own = site.volumes.filter(({ name, isCurrent }) => isCurrent && names.includes(name))
-    const isSent =
-      restore.to &&
-      names.some(name =>
-        isChosen(
-          site,
-          restore,
-          name,
-          own.find(each => each.name === name),
-        ),
-      )
-    const isLeft = host === restore.from || (names.length > 0 && !reached.includes(host))
-    if (others.length > 0 || !(isSent || isLeft)) return service
-    const withCopy = members.filter(
-      ({ agent }) => agent.isBalancer && agent.backups.snapshots.length > 0,
-    )
-    const [next] = [
-      restore.to,
-      ...own.map(each => each.host),
-      ...labelsOf(withCopy),
-      ...reached,
-    ].flatMap(label => hosts.find(each => each.label === label) ?? [])
-    return next ? { ...service, hosts: [next.destination] } : service
-  })
-  return { ...application, services }
-}
+type Foreign = Pick<Transfer, 'source' | 'token'>
 
-export function* findTransfers(site: Site, restore: Restore | undefined): Findings<Transfer[]> {
-  const { application, members, volumes, intent, facts } = site
+export function* findTransfers(site: Site): Findings<Transfer[]> {
+  const { application, members, volumes, intent } = site
   const next = usesIn(application.services)
+  const uses = next.filter(({ host }) => labelsOf(members).includes(host))
   const transfers: Transfer[] = []
-  const restored: string[] = []
-  const without: string[] = []
-  if (restore) yield* checkNamedSnapshots(site, restore, next)
-  for (const use of next.filter(({ host }) => labelsOf(members).includes(host))) {
+  for (const use of uses) {
     const former = formerOf(use, next, volumes)
-    const isAbandoned = former !== undefined && intent.consents.abandon.includes(consentFor(former))
-    const isRestored =
-      restore !== undefined && !isAbandoned && isChosen(site, restore, use.name, former)
-    const foreign = isRestored
-      ? yield* findRestoreSource(site, restore, use, former, next)
-      : isAbandoned
-        ? undefined
-        : moveSourceOf(site, use, former)
-    if (isRestored) (foreign ? restored : without).push(use.name)
+    const { source: foreign, token } = (yield* findForeignSource(site, use, former, next)) ?? {}
     const written = yield* findWrittenSource(site, use)
     if (foreign && written) yield { code: 'two-changes', volume: use.name }
     const replaced = volumes.find(known => isSameVolume(known, use))
-    const source = foreign ?? written ?? (yield* findImageSource(site, use, replaced))
+    const source =
+      foreign ??
+      written ??
+      (intent.kind === 'deploy' ? yield* findImageSource(site, use, replaced) : undefined)
     if (source === undefined) continue
     const { obstacle } = foundOf(site, use) ?? {}
     if (obstacle && source.kind !== 'in-place')
@@ -82,26 +47,16 @@ export function* findTransfers(site: Site, restore: Restore | undefined): Findin
         obstacle,
         isUpgrade: source.kind === 'dump',
       }
-    const formerHost = foreign ? former?.host : replaced?.isCurrent ? use.host : undefined
     transfers.push({
       volume: use.name,
       to: use.host,
-      formerHost,
+      formerHost: foreign ? former?.host : replaced?.isCurrent ? use.host : undefined,
       replacedGeneration: replaced?.generation ?? 0,
       source,
+      token,
     })
   }
-  if (restore === undefined) return transfers
-  const { problem } = facts.offsite ?? {}
-  // An earlier attempt has brought the data, and only its deploy is left.
-  const isDone =
-    without.length === 0 && volumes.some(({ host, isCurrent }) => host === restore.from && !isCurrent)
-  const hasOwnRefusal =
-    restore.snapshots.length > 0 ||
-    (volumes.length === 0 && facts.offsite?.snapshots.some(({ volume }) => without.includes(volume)))
-  if (restored.length === 0 && !isDone && !hasOwnRefusal) yield { code: 'nothing-to-restore', problem }
-  else if (problem !== undefined) yield { code: 'offsite-unread', problem }
-  for (const volume of without) yield { code: 'volume-not-restored', volume }
+  if (intent.kind === 'restore') yield* checkRestore(site, intent, next, transfers)
   return transfers
 }
 
@@ -113,6 +68,103 @@ export function nextServerOf({ application }: Site, { name, host }: Pick<VolumeU
   return undefined
 }
 
+/** Returns the contents that come from elsewhere, and the consent for them. */
+function* findForeignSource(
+  site: Site,
+  use: VolumeUse,
+  former: KnownVolume | undefined,
+  next: readonly VolumeUse[],
+): Findings<Foreign | undefined> {
+  const { intent, members, application } = site
+  // An earlier round of this command, or an interrupted one, has brought them already.
+  if (isAccepted(site, former?.filledBy) || (former && isAbandoned(site, former))) return undefined
+  const isShared = next.some(other => other !== use && other.name === use.name)
+  const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
+  let source: TransferSource | undefined
+  if (path !== undefined)
+    source = { kind: 'archive', path, engine: nextServerOf(site, use)?.engine ?? 'files' }
+  else if (intent.kind === 'restore') {
+    if (isChosen(site, intent, use.name, former))
+      source = findRestoreSource(site, intent, use, { former, isShared })
+  } else if (
+    former === undefined ||
+    !application.hosts.some(({ destination }) => labelOf(destination) === former.host)
+  ) {
+    const snapshot = yield* offerSnapshots(site, use, { former, isShared })
+    source = snapshot && sourceFor(snapshot, use)
+  } else return yield* findMove(site, use, former)
+  if (source === undefined) return undefined
+  const token = replacementToken(
+    site,
+    use,
+    former,
+    source.kind === 'snapshot' ? source.id : `${source.kind} ${path ?? ''}`,
+  )
+  const isReached = (host: string) =>
+    labelsOf(members).includes(host) || site.facts.skipped?.[host] !== undefined
+  const silent = former && !isReached(former.host) ? former.host : undefined
+  if (!isAccepted(site, token))
+    yield {
+      code: 'volume-replaced',
+      transfer: { volume: use.name, to: use.host, source },
+      nowMs: nowOf(site),
+      silent,
+      token,
+    }
+  return { source, token }
+}
+
+function isAbandoned(site: Site, former: KnownVolume): boolean {
+  return ['volume-left', 'volume-lost'].some(code =>
+    isAccepted(site, aboutVolume(site, code, former).token),
+  )
+}
+
+/** The data never moves unasked, because reordering `hosts` is enough to change a service's default host. */
+function* findMove(site: Site, use: VolumeUse, former: KnownVolume): Findings<Foreign | undefined> {
+  const source = moveSourceOf(site, use, former)
+  if (source === undefined || former.host === use.host) return source && { source }
+  const about = aboutVolume(site, 'volume-moves', former, use.host)
+  if (!isAccepted(site, about.token))
+    yield { ...about, to: use.host, services: use.users.map(({ service }) => service) }
+  return { source }
+}
+
+/** Says what a restore leaves out, and refuses one that would do nothing. */
+function* checkRestore(
+  site: Site,
+  restore: Restore,
+  next: readonly VolumeUse[],
+  transfers: readonly Transfer[],
+): Findings {
+  const { volumes, facts } = site
+  const { from } = restore
+  if (from !== undefined && volumes.every(({ host }) => host !== from)) {
+    const hosts = volumes.flatMap(({ host, isCurrent }) => (isCurrent ? host : []))
+    return yield { code: 'not-a-data-host', from, hosts: [...new Set(hosts)] }
+  }
+  yield* checkNamedSnapshots(site, restore, next)
+  const names = [...new Set(next.map(({ name }) => name))]
+  for (const volume of restore.volumes)
+    if (!names.includes(volume)) return yield { code: 'volume-unknown', volume, names }
+  const without = next.filter(use => {
+    const former = formerOf(use, next, volumes)
+    const isBrought = transfers.some(({ volume, to }) => volume === use.name && to === use.host)
+    return (
+      isChosen(site, restore, use.name, former) && !isBrought && !isAccepted(site, former?.filledBy)
+    )
+  })
+  // An earlier attempt has brought the data, and only the start of the application is left.
+  const isDone =
+    volumes.some(({ filledBy }) => isAccepted(site, filledBy)) ||
+    (without.length === 0 && volumes.some(({ host, isCurrent }) => host === from && !isCurrent))
+  const { problem } = facts.offsite ?? {}
+  if (transfers.length === 0 && !isDone && restore.snapshots.length === 0)
+    yield { code: 'nothing-to-restore', problem }
+  else if (problem !== undefined) yield { code: 'offsite-unread', problem }
+  for (const { name: volume } of without) yield { code: 'volume-not-restored', volume }
+}
+
 function isChosen(
   site: Site,
   restore: Restore,
@@ -120,24 +172,16 @@ function isChosen(
   former: KnownVolume | undefined,
 ): boolean {
   const { volumes, snapshots, from } = restore
-  const names = [...volumes, ...namedSnapshotsOf(site, restore).map(({ volume }) => volume)]
-  const isNamed = volumes.length + snapshots.length === 0 || names.includes(name)
+  const isShared = site.volumes.filter(known => known.isCurrent && known.name === name).length > 1
+  const hasSnapshot = namedSnapshotsOf(site, restore).some(
+    ({ volume, ip }) => volume === name && (!isShared || ip === former?.ip),
+  )
+  const isNamed = volumes.length + snapshots.length === 0 || volumes.includes(name) || hasSnapshot
   return isNamed && (from === undefined || (former?.host ?? from) === from)
 }
 
 function foundOf({ members }: Site, { name, host }: Pick<VolumeUse, 'name' | 'host'>) {
   return members.find(({ label }) => label === host)?.agent.found[name]
-}
-
-/** A newer image under the same tag is taken only if the operator asks for a restart, because it stops the application. */
-function isNewImage(site: Site, use: VolumeUse): boolean {
-  const { newImage } = foundOf(site, use) ?? {}
-  const { intent } = site
-  const isAskedFor =
-    intent.kind === 'deploy' &&
-    !intent.restore &&
-    intent.mayRestart.includes(nextServerOf(site, use)?.service.name ?? '')
-  return newImage === 'name' || (newImage === 'tag' && isAskedFor)
 }
 
 function* findImageSource(
@@ -149,24 +193,19 @@ function* findImageSource(
   const server = nextServerOf(site, use)?.service
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''
   const about = { volume: use.name, on: use.host, service }
-  if (!isNewImage(site, use)) {
-    if (newImage === 'tag') yield { code: 'image-waits', ...about, image: server?.settings.image ?? '' }
-    return undefined
-  }
+  const subject = known ?? { ...use, generation: 0 }
+  // A newer image under the same tag is taken only on request, because trying it stops the application.
+  const { token } = aboutVolume(site, 'image-waits', subject)
+  if (newImage === 'tag' && !isAccepted(site, token))
+    return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
+  if (newImage === undefined) return undefined
   // A bind mount that isn't a database can be a whole disk of films.
   if (server === undefined && isBindMount(use.name)) return undefined
   if (obstacle === undefined && lacksBytes === 0) return { kind: 'copy' }
-  const value = consentFor(known ?? { name: use.name, generation: 0 })
+  const inPlace = aboutVolume(site, 'no-copy-for-image', subject)
   const hasBackup = isBackedUp(use.name, site.application.backup)
-  if (!site.intent.consents.confirm.includes(value))
-    yield {
-      code: 'no-copy-for-image',
-      ...about,
-      consent: { option: 'confirm', value },
-      obstacle,
-      bytes: lacksBytes,
-      hasBackup,
-    }
+  if (!isAccepted(site, inPlace.token))
+    yield { ...inPlace, service, obstacle, bytes: lacksBytes, hasBackup }
   return { kind: 'in-place' }
 }
 
@@ -210,16 +249,13 @@ function moveSourceOf(
   return isUpgrade ? { kind: 'dump', from: former.host, major } : { kind: 'files', from: former.host }
 }
 
-function* findRestoreSource(
+function findRestoreSource(
   site: Site,
   restore: Restore,
   use: VolumeUse,
-  former: KnownVolume | undefined,
-  next: readonly VolumeUse[],
-): Findings<TransferSource | undefined> {
-  const path = restore.archives?.[use.name]
-  if (path !== undefined)
-    return { kind: 'archive', path, engine: nextServerOf(site, use)?.engine ?? 'files' }
+  place: Place,
+): TransferSource | undefined {
+  const { former } = place
   const isThere =
     former &&
     site.facts.skipped?.[former.host]?.some(
@@ -227,9 +263,15 @@ function* findRestoreSource(
     )
   const isNamed = namedSnapshotsOf(site, restore).some(({ volume }) => volume === use.name)
   if (isThere && restore.timeMs === undefined && !isNamed) return { kind: 'files', from: former.host }
-  const isShared = next.some(other => other !== use && other.name === use.name)
-  const snapshot = yield* chooseSnapshot(site, restore, use, { former, isShared })
-  if (snapshot === undefined) return undefined
-  const { id, untilMs: atMs, method, bytes, image, copies } = snapshot
-  return { kind: 'snapshot', id, atMs, method, bytes, image, copies }
+  const snapshot = chooseSnapshot(site, restore, use, place)
+  return snapshot && sourceFor(snapshot, use)
+}
+
+function sourceFor(
+  { id, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
+  { host }: VolumeUse,
+): TransferSource {
+  // The image will run on the volume's host, so no other place may name it.
+  const isOwn = copies[0]?.host === host && !copies[0].isOffsite
+  return { kind: 'snapshot', id, atMs, method, bytes, image: isOwn ? image : undefined, copies }
 }

@@ -19,6 +19,8 @@ const CHOICES = {
 type File = Record<keyof typeof CHOICES, string>
 const FIRST = Object.fromEntries(Object.entries(CHOICES).map(([key, [first]]) => [key, first])) as File
 
+const HARMLESS = ['database-restarts', 'volume-moves', 'backup-host-changes']
+
 const edit = fc.constantFrom(
   ...Object.entries(CHOICES).flatMap(([key, all]) => all.map(value => ({ [key]: value }))),
 )
@@ -85,7 +87,7 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
   const files = [FIRST]
   const ledger: Record<'db' | 'web', number[]> = { db: [], web: [] }
   // Each application has a careless script, which keeps each option that it has ever needed.
-  const scripts: Record<string, Record<'abandon' | 'confirm', string[]>> = {}
+  const scripts: Record<string, string[]> = {}
   let count = 0
   const checkAndWrite = () => {
     const stores = storesOf(site, files.at(-1) as File)
@@ -106,15 +108,14 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
         : kind === 'revert'
           ? (files.at(-2) ?? last)
           : last
-    const consents = (scripts[file.name] ??= { abandon: [], confirm: [] })
+    const accepted = (scripts[file.name] ??= [])
     if (kind === 'reinstall') site.reinstall('a')
     const command: ModelCommand = {
       kind: kind === 'rollback' || kind === 'remove' ? kind : 'deploy',
       file: fileOf(file),
       isClean: kind === 'clean',
       isForced: true,
-      mayRestart: CHOICES.db,
-      consents,
+      accepted,
     }
     // A real balancer gives a domain to one application only, so the former one must go first.
     if (file.name !== last.name) {
@@ -122,15 +123,18 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
       if (site.plan(removal).refusals.length > 0) continue
       await site.run(removal)
     }
+    // These lose nothing, so the operator always agrees.
+    const harmless = site.withTokens({ ...command, accepts: HARMLESS }).accepted ?? []
+    accepted.push(...harmless.slice(accepted.length))
     const { refusals } = site.plan(command)
     for (const { code } of refusals) outcomes.add(code)
-    const doubts = refusals.filter(refusal => 'consent' in refusal)
+    const doubts = refusals.filter(refusal => 'token' in refusal && 'volume' in refusal)
     if (refusals.length > 0 && (!agrees || doubts.length < refusals.length)) continue
-    for (const { consent, volume } of doubts) {
-      consents[consent.option].push(consent.value)
+    for (const { token, volume } of doubts) {
+      accepted.push(token)
       ledger[volume.endsWith('DATA_DIR') ? 'web' : 'db'] = []
     }
-    outcomes.add(`${kind} ${await site.run(command)}`)
+    outcomes.add(`${kind} ${await site.run({ ...command, accepts: HARMLESS })}`)
     files.push(file)
     // With that consent, a removed database returns beside today's one. The ledger cannot follow two.
     const databases = storesOf(site, file).filter(store => store.kind === 'db')
@@ -181,7 +185,8 @@ test('the consent for a lost volume does not count for the data that is written 
   const site = new ModelSite('lan', 'lan')
   await site.run({ file: fileOf(FIRST) })
   site.host('a').volumes.delete('shop_data')
-  const script = { mayRestart: ['db'], consents: { abandon: ['data@1'], confirm: [] } }
+  const { accepted = [] } = site.withTokens({ file: fileOf(FIRST), accepts: ['volume-lost'] })
+  const script = { accepted, accepts: HARMLESS }
   expect(await site.run({ ...script, file: fileOf(FIRST), version: 2 })).toBe('complete')
 
   const { refusals } = site.plan({
@@ -189,5 +194,9 @@ test('the consent for a lost volume does not count for the data that is written 
     file: fileOf({ ...FIRST, volume: 'pgdata' }),
     version: 3,
   })
-  expect(refusals).toMatchObject([{ code: 'volume-left', consent: { value: 'data@2' } }])
+  expect(refusals).toMatchObject([{ code: 'volume-left' }])
+  site.host('a').volumes.delete('shop_data')
+  expect(site.plan({ ...script, file: fileOf(FIRST) }).refusals).toMatchObject([
+    { code: 'volume-lost' },
+  ])
 })

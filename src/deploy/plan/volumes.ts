@@ -1,14 +1,19 @@
 /** The rules about volumes: a service stays with its data, and starts on no new or older volume unless the operator says so. */
-import { type ApplicationSpec, findHost, labelOf, secretFilesOf } from '../../application/index.ts'
-import { credentialsOf, DATA_DIR, isDumped, isServerMount, isWithin } from '../../host/volumes/index.ts'
+import { isDeepStrictEqual } from 'node:util'
+import { type ApplicationSpec, labelOf, secretFilesOf } from '../../application/index.ts'
+import {
+  credentialsOf,
+  DATA_DIR,
+  isBindMount,
+  isDumped,
+  isServerMount,
+  isWithin,
+} from '../../host/volumes/index.ts'
 import {
   domainNamesOf,
-  isContainer,
   isDatabase,
   isSameVolume,
   joinUses,
-  namedPathsOf,
-  PROCESSES,
   serviceOfReplica,
   usesOf,
   type VolumeUse,
@@ -16,8 +21,9 @@ import {
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { type CarryOver, pairVolumes } from './carry-over.ts'
+import { aboutVolume, isAccepted } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
-import { consentFor, type KnownVolume } from './known-volumes.ts'
+import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
 import { placedOf, type Site } from './site.ts'
 import type { Findings, Transfer } from './steps.ts'
@@ -25,44 +31,11 @@ import { activeDeployOn } from './switch.ts'
 import { keepsPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
-/** A refusal that the operator can lift, by the option in `consent`. */
-type Doubt = Extract<Refusal, { consent: unknown }>
+/** A refusal that the operator can lift, by accepting its token. */
+type Doubt = Extract<Refusal, { token: string; volume: string; on: string }>
 
 /** A snapshot that was planted with a higher generation must not use up the numbers. */
 const PLAUSIBLE_GENERATION_MAX = 2 ** 31
-
-/** Gives a host to each service with data whose `hosts` are not written. */
-export function* placeData(site: Site): Findings<ApplicationSpec> {
-  const { application, volumes } = site
-  const destinations = application.hosts.map(({ destination }) => destination)
-  const inFile = (all: readonly { host: string }[]) =>
-    all.flatMap(({ host }) => findHost(destinations, host) ?? [])
-  let { floating } = application
-  const placed = application.services.filter(({ name }) => !application.floating.includes(name))
-  for (const service of application.services.filter(each => !placed.includes(each))) {
-    // A new service joins the application's other data.
-    const others = [
-      ...volumes.filter(each => each.isCurrent && each.isTrusted),
-      ...usesIn(placed).filter(({ name }) => name === DATA_DIR),
-    ]
-    const [usual = ''] = [...inFile(others), ...destinations]
-    const found = placesOf(site, service, usesIn(placed), labelOf(usual))
-    const [hosts, isTrusted] = [
-      [...new Set(found.map(({ host }) => host))],
-      found.every(each => each.isTrusted),
-    ]
-    if (hosts.length > 1 || !isTrusted) {
-      yield { code: 'data-host-unclear', service: service.name, hosts, isTrusted }
-      floating = floating.filter(name => name !== service.name) // no later rule asks again
-    }
-    placed.push({ ...service, hosts: [...inFile(found), usual].slice(0, 1) })
-  }
-  return {
-    ...application,
-    floating,
-    services: application.services.flatMap(({ name }) => placed.filter(each => each.name === name)),
-  }
-}
 
 /**
  * Checks the volumes of the next release against those that the hosts remember.
@@ -88,7 +61,7 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
       : []),
   ]
   for (const doubt of withCarryOver(site, next, doubts))
-    if (!intent.consents[doubt.consent.option].includes(doubt.consent.value)) yield doubt
+    if (!isAccepted(site, doubt.token)) yield doubt
     else if (doubt.code === 'volume-left')
       yield { code: 'volume-abandoned', volume: doubt.volume, on: doubt.on }
   for (const use of next)
@@ -101,16 +74,15 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
     )
       yield { code: 'older-copy-kept', volume, on }
   const placed = placedOf(site)
-  // A step of this deploy can end a doubt, as when it creates a lost volume again. Its consent must still expire.
-  const consented = [...intent.consents.abandon, ...intent.consents.confirm]
+  // Once this deploy has created a lost volume again, only the consent shows that a new generation begins.
+  const startsOver = (each: KnownVolume) =>
+    each.hasDiverged || isAccepted(site, aboutVolume(site, 'volume-lost', each).token)
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
     const kept =
       transferOf(site, use) || doubts.some(({ volume }) => volume === use.name)
         ? undefined
-        : same.find(
-            each => each.isCurrent && each.host === use.host && !consented.includes(consentFor(each)),
-          )
+        : same.find(each => each.isCurrent && each.host === use.host && !startsOver(each))
     const saved = (facts.offsite?.snapshots ?? []).filter(
       ({ volume, generation }) => volume === use.name && generation < PLAUSIBLE_GENERATION_MAX,
     )
@@ -156,58 +128,24 @@ function afterTransfers(site: Site, next: readonly VolumeUse[]): KnownVolume[] {
 }
 
 /** A fenced host calls its data current if the host with the newer generation is not asked. */
-function* checkFenced({ members, volumes, intent }: Site): Generator<Doubt> {
+function* checkFenced(site: Site): Generator<Doubt> {
+  const { members, volumes, intent } = site
   for (const { label, agent } of members.filter(member => member.agent.application.isFenced))
     if (
       intent.skipped.length > 0 ||
       (agent.application.inCluster?.number ?? 0) > (activeDeployOn(members)?.number ?? 0)
     )
       for (const volume of volumes.filter(({ host, isCurrent }) => host === label && isCurrent))
-        yield { code: 'volume-older', ...about(volume, 'confirm') }
-}
-
-/** Returns the hosts that have a service's data, by the best evidence that there is. @param usual gets it without any, so its word gains it nothing */
-function placesOf(
-  site: Site,
-  service: Service,
-  placed: readonly VolumeUse[],
-  usual: string,
-): { host: string; isTrusted: boolean }[] {
-  const { volumes, members, history, application } = site
-  const names = usesIn([service]).map(({ name }) => name)
-  const current = volumes.filter(({ isCurrent }) => isCurrent)
-  const past = history.hostsOf(service.name)
-  const writer = isContainer(service) ? service.name : PROCESSES
-  const { kept = [] } = namedPathsOf(application.services)[writer] ?? {}
-  const holders = (has: (agent: Member['agent']) => boolean) =>
-    members.flatMap(({ label: host, agent }) =>
-      has(agent)
-        ? { host, isTrusted: agent.isBalancer || (past.length > 0 ? past : [usual]).includes(host) }
-        : [],
-    )
-  const evidence = [
-    current.filter(({ users }) => users.some(user => user.service === service.name)),
-    current.filter(({ name }) => names.includes(name)),
-    placed.flatMap(({ name, host }) => (names.includes(name) ? { host, isTrusted: true } : [])),
-    holders(({ written }) =>
-      written.some(
-        ({ replica, paths }) =>
-          serviceOfReplica(replica) === writer &&
-          paths.some(path => kept.some(target => keepsPath(target, path))),
-      ),
-    ),
-    holders(({ found }) => names.some(name => found[name]?.hasFiles)),
-    past.length === 1 ? past.map(host => ({ host, isTrusted: true })) : [],
-  ]
-  return evidence.find(hosts => hosts.length > 0) ?? []
+        yield { ...aboutVolume(site, 'volume-older', volume) }
 }
 
 /** Each service must find its data where it has written it. If the service is gone, another one may take its place. */
 function* checkLeft(
-  { volumes, members }: Site,
+  site: Site,
   next: readonly VolumeUse[],
   services: readonly Service[],
 ): Generator<Doubt> {
+  const { volumes, members } = site
   const newUsersOf = (use: VolumeUse) => {
     const before = volumes.find(old => old.isCurrent && isSameVolume(old, use))?.users ?? []
     return use.users.filter(user => !before.some(({ service }) => service === user.service))
@@ -219,7 +157,6 @@ function* checkLeft(
         ...services.map(({ name }) => name),
         ...use.users.map(user => user.service),
       ].includes(service)
-      const heirs = isGone ? newUsersOf(use) : use.users.filter(user => user.service === service)
       const instead = next
         .filter(
           other => other !== use && newUsersOf(other).some(user => isGone || user.service === service),
@@ -229,6 +166,15 @@ function* checkLeft(
           on: other.host,
           isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
         }))
+      const own = use.users.filter(user => user.service === service)
+      // If services only trade their volumes, as when two of them swap names, nothing is lost.
+      const isTraded =
+        own.length === 0 &&
+        instead.length > 0 &&
+        instead.every(({ volume: name, on }) =>
+          volumes.some(old => old.isCurrent && old.name === name && old.host === on),
+        )
+      const heirs = isGone || isTraded ? newUsersOf(use) : own
       const isLeft = heirs.length === 0 && (!isGone || use.users.length === 0 || instead.length > 0)
       const linked = use.users.flatMap(user => user.paths)
       const dropped =
@@ -251,11 +197,15 @@ function* checkLeft(
             serviceOfReplica(each.replica) === service &&
             each.paths.some(path => heir?.paths.some(target => keepsPath(target, path))),
         )
-      if (isLeft && isLost) yield { code: 'volume-lost', ...about(volume, 'abandon'), hasFiles: false }
+      if (isLeft && isLost)
+        yield {
+          ...aboutVolume(site, 'volume-lost', volume),
+          allLost: lostVolumesOf(site),
+          hasFiles: false,
+        }
       else if (isLeft || dropped.length > 0)
         yield {
-          code: 'volume-left',
-          ...about(volume, 'abandon'),
+          ...aboutVolume(site, 'volume-left', volume),
           service,
           paths: [...new Set([...paths, ...dropped])],
           dropped,
@@ -263,8 +213,7 @@ function* checkLeft(
         }
       else if (heir && !isFound && !isCorrected && volume.name !== DATA_DIR)
         yield {
-          code: 'volume-remounted',
-          ...about(volume, 'confirm'),
+          ...aboutVolume(site, 'volume-remounted', volume),
           service: heir.service,
           from: pgData ?? paths.join(),
           to: heir.pgData ?? heir.paths.join(),
@@ -292,35 +241,26 @@ function* checkTaken(
       doubt.instead.some(({ volume, on }) => volume === name && on === host),
   )
   if (known?.isCurrent) {
-    const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === known.ip)
     const paths = known.users.flatMap(user => user.paths)
     const returns =
       name === DATA_DIR &&
       users.some(user => user.paths.some(path => !paths.some(kept => isWithin(kept, path))))
-    if (agent && (!isRemembered || agent.found[name]?.isLost))
+    if (isLostOn(agent, known))
       yield {
-        code: 'volume-lost',
-        ...about(known, 'abandon'),
-        hasFiles: agent.found[name]?.hasFiles === true,
+        ...aboutVolume(site, 'volume-lost', known),
+        allLost: lostVolumesOf(site),
+        hasFiles: agent?.found[name]?.hasFiles === true,
       }
     else if (returns && intent.kind === 'rollback' && !isSubstitute)
-      yield { code: 'volume-older', ...about(known, 'confirm') }
+      yield { ...aboutVolume(site, 'volume-older', known) }
     return
   }
   if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
-  const saved = site.facts.offsite?.snapshots.find(({ volume }) => volume === name)
-  if (saved && same.length === 0)
-    yield {
-      code: 'volume-has-backup',
-      ...about({ ...use, generation: saved.generation }, 'abandon'),
-      atMs: saved.atMs,
-    }
-  else if (known && (agent?.found[name]?.hasFiles ?? true))
-    yield { code: 'volume-older', ...about(known, 'confirm') }
-  else if (only && others.length === 0)
-    yield { code: 'volume-split', ...about(only, 'confirm'), to: host }
+  if (known && (agent?.found[name]?.hasFiles ?? true))
+    yield { ...aboutVolume(site, 'volume-older', known) }
+  else if (only && others.length === 0) yield { ...aboutVolume(site, 'volume-split', only), to: host }
   else if (
     same.length === 0 &&
     !name.startsWith('/') &&
@@ -328,14 +268,14 @@ function* checkTaken(
     !next.some(each => each.name === name && holders.includes(each.host))
   )
     yield {
-      code: 'volume-split',
-      ...about({ name, host: holders[0], generation: 0 }, 'confirm'),
+      ...aboutVolume(site, 'volume-split', { name, host: holders[0], generation: 0 }),
       to: host,
     }
 }
 
 /** An application that takes the domain of another one is that one, under another name. */
-function* checkOtherName({ application, members }: Site, next: readonly VolumeUse[]): Generator<Doubt> {
+function* checkOtherName(site: Site, next: readonly VolumeUse[]): Generator<Doubt> {
+  const { application, members } = site
   const domains = domainNamesOf(application.services)
   const own = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
   if (next.length === 0) return
@@ -357,24 +297,24 @@ function* checkOtherName({ application, members }: Site, next: readonly VolumeUs
   // This deploy cannot raise the other application's generations. So the consent has the number of its last deploy.
   for (const volume of other.volumes)
     yield {
-      code: 'volume-of-other-name',
-      ...about(
-        { ...volume, name: `${other.application}/${volume.name}`, generation: other.deploy },
-        'abandon',
-      ),
+      ...aboutVolume(site, 'volume-of-other-name', {
+        ...volume,
+        name: `${other.application}/${volume.name}`,
+        generation: other.deploy,
+      }),
       other: other.application,
     }
 }
 
 /** Two applications that write to the same directory overwrite each other's files, and staging then changes production. */
-function* checkShared({ members, volumes }: Site, use: VolumeUse): Generator<Doubt> {
+function* checkShared(site: Site, use: VolumeUse): Generator<Doubt> {
+  const { members, volumes } = site
   const known = volumes.find(old => isSameVolume(old, use))
   const { sharedWith = [] } =
     members.find(({ label }) => label === use.host)?.agent.found[use.name] ?? {}
   if (sharedWith.length > 0 && !known?.isCurrent)
     yield {
-      code: 'bind-mount-shared',
-      ...about(known ?? { ...use, generation: 0 }, 'confirm'),
+      ...aboutVolume(site, 'bind-mount-shared', known ?? { ...use, generation: 0 }),
       others: sharedWith,
     }
 }
@@ -404,7 +344,7 @@ function withCarryOver(site: Site, next: readonly VolumeUse[], doubts: readonly 
     ...pairs,
     formerName: other?.application,
     mustRemove: other ? !other.isRemoved : members.some(({ agent }) => agent.running?.origin),
-    consents: [...new Set(leaving.map(({ consent }) => consent.value))],
+    tokens: [...new Set(leaving.map(({ token }) => token))],
   }
   return doubts.map(doubt => (doubt === last ? { ...last, carryOver } : doubt))
 }
@@ -419,7 +359,6 @@ function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
     const known = volumes.find(old => isSameVolume(old, { ...use, host }))
     const { hasFiles, credentials } =
       members.find(({ label }) => label === host)?.agent.found[use.name] ?? {}
-    const fields = { ...about(known ?? { ...use, generation: 0 }, 'confirm'), service: name }
     if (
       !hasFiles ||
       !credentials ||
@@ -431,9 +370,38 @@ function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
     )
     const running =
       known?.users.find(user => user.service === name) ?? known?.users.find(user => user.isDatabase)
-    if (variables.length > 0)
-      yield { code: 'credentials-change', ...fields, service: running?.service ?? name, variables }
+    const leftovers = members.flatMap(member =>
+      member.label === host ? findLeftovers(site, member) : [],
+    )
+    if (variables.length > 0 && !leftovers.includes(use.name))
+      yield {
+        ...aboutVolume(site, 'credentials-change', known ?? { ...use, generation: 0 }),
+        service: running?.service ?? name,
+        variables,
+      }
   }
+}
+
+/** Returns the volumes on a host whose database a first deploy created with other credentials, and then never completed. */
+export function findLeftovers(
+  { intent, application, volumes, transfers }: Site,
+  { label, agent }: Member,
+): string[] {
+  return (intent.kind === 'deploy' ? application.services : []).flatMap(service =>
+    usesIn([service]).flatMap(({ name, host }) => {
+      const { hasFiles, credentials } = agent.found[name] ?? {}
+      const isFree =
+        volumes.every(known => known.name !== name) && transfers.every(({ volume }) => volume !== name)
+      const isOwn =
+        host === label &&
+        !isBindMount(name) &&
+        writableMountsOf(service).some(mount => mount.volume === name && isServerMount(mount))
+      const next = credentialsOf(service.settings, secretFilesOf(service))
+      return isFree && isOwn && hasFiles && credentials && !isDeepStrictEqual(credentials, next)
+        ? name
+        : []
+    }),
+  )
 }
 
 /** A rollback leaves the databases as they are. */
@@ -450,13 +418,21 @@ function withRunningDatabases({ volumes }: Site, services: readonly Service[]): 
   return joinUses([...running, ...usesIn(services.filter(service => !isReplaced(service)))])
 }
 
-export function usesIn(services: readonly Service[]): VolumeUse[] {
-  return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
+/** A restore must name all of these, because nothing starts while one of them is lost. */
+function lostVolumesOf({ volumes, members }: Site): string[] {
+  const lost = volumes.filter(
+    volume =>
+      volume.isCurrent && isLostOn(members.find(({ label }) => label === volume.host)?.agent, volume),
+  )
+  return [...new Set(lost.map(({ name }) => name))]
 }
 
-function about(
-  volume: Pick<Volume, 'name' | 'host' | 'generation'>,
-  option: Doubt['consent']['option'],
-) {
-  return { volume: volume.name, on: volume.host, consent: { option, value: consentFor(volume) } }
+/** A host that doesn't remember its volume has been reinstalled. */
+function isLostOn(agent: Member['agent'] | undefined, { name, ip }: KnownVolume): boolean {
+  const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === ip)
+  return agent !== undefined && (!isRemembered || agent.found[name]?.isLost === true)
+}
+
+export function usesIn(services: readonly Service[]): VolumeUse[] {
+  return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
 }

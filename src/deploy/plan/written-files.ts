@@ -12,21 +12,22 @@ import {
 import {
   adviceFor,
   isSameService,
+  isSameVolume,
   PROCESSES,
   serviceOfReplica,
   usesOf,
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
 import type { WrittenFiles } from '../../replicas/applications/schema.ts'
+import { aboutVolume, isAccepted, tokenFor } from './consent.ts'
 import type { Member } from './facts.ts'
-import { consentFor } from './known-volumes.ts'
 import type { Site } from './site.ts'
 import type { Findings, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
 /** Returns the written files that go into a volume, because the operator has just added their path to `data` or `volumes`. */
 export function* findWrittenSource(site: Site, use: VolumeUse): Findings<TransferSource | undefined> {
-  const { intent, members, volumes } = site
+  const { members, volumes } = site
   const { name: volume, host } = use
   const agent = members.find(({ label }) => label === host)?.agent
   const candidates = (agent?.written ?? [])
@@ -35,21 +36,22 @@ export function* findWrittenSource(site: Site, use: VolumeUse): Findings<Transfe
     .sort((a, b) => a.replica.localeCompare(b.replica))
   const [first] = candidates
   if (first === undefined) return undefined
+  const choices = candidates.map(({ replica }) => ({
+    replica,
+    token: tokenFor(site, 'written-files-differ', host, volume, replica),
+  }))
   const chosen =
-    candidates.length > 1 ? candidates.find(({ replica }) => intent.moveFrom.includes(replica)) : first
-  if (chosen === undefined)
-    yield {
-      code: 'written-files-differ',
-      host,
-      volume,
-      replicas: candidates.map(({ replica }) => replica),
-    }
-  const value = consentFor(
-    volumes.find(old => old.name === volume && old.host === host) ?? { name: volume, generation: 0 },
+    candidates.length > 1
+      ? candidates.find((_, index) => isAccepted(site, choices[index]?.token))
+      : first
+  if (chosen === undefined) yield { code: 'written-files-differ', host, volume, choices }
+  const mixing = aboutVolume(
+    site,
+    'volume-not-empty',
+    volumes.find(old => isSameVolume(old, use)) ?? { ...use, generation: 0 },
   )
   const { hasFiles, obstacle } = agent?.found[volume] ?? {}
-  if (volume !== DATA_DIR && hasFiles && !obstacle && !intent.consents.confirm.includes(value))
-    yield { code: 'volume-not-empty', volume, on: host, consent: { option: 'confirm', value } }
+  if (volume !== DATA_DIR && hasFiles && !obstacle && !isAccepted(site, mixing.token)) yield mixing
   return { kind: 'written', ...(chosen ?? first) }
 }
 
@@ -67,6 +69,12 @@ export function* checkWrittenFiles(site: Site, target: Target, lacking: readonly
     for (const { replica, paths, problem } of member.agent.written) {
       if (!stopsAll && !isReplaced(site, target, member, replica)) continue
       const host = member.label
+      const token = tokenFor(site, 'written-files', host, replica)
+      // A restore must never wait for this, and the files are kept as a snapshot anyway.
+      const setsAside =
+        isAccepted(site, token) ||
+        intent.kind === 'restore' ||
+        (intent.kind === 'rollback' && intent.isRecovery)
       const movesOf = ({ path }: WrittenPath) =>
         moves.filter(
           move =>
@@ -77,32 +85,27 @@ export function* checkWrittenFiles(site: Site, target: Target, lacking: readonly
       )
       const isServer = ({ path }: WrittenPath) =>
         detectDataMounts({ volumes: [`any:${path}`] }).some(isServerMount)
-      const open = intent.setsAside
+      const open = setsAside
         ? []
-        : left.filter(path => movesOf(path).length === 0 && (!isClean || isServer(path)))
+        : left.filter(
+            path => movesOf(path).every(move => move.host !== host) && (!isClean || isServer(path)),
+          )
       // Without a stop, the replica's next container gets the image's own volumes.
       const aside = left.filter(({ kind }) => stopsAll || intent.kind === 'remove' || kind !== 'volume')
-      const rival = left.flatMap(movesOf).find(move => move.host !== host)
-      const service = rival && floatingUserOf(site, target, rival)
-      if (rival && service)
-        yield { code: 'data-host-unclear', service, hosts: [rival.host, host], isTrusted: true }
       if (problem !== undefined)
-        yield {
-          code: intent.setsAside || isClean ? 'written-files-unknown' : 'written-files-unread',
-          host,
-          replica,
-          problem,
-        }
+        yield setsAside || isClean
+          ? { code: 'written-files-unknown', host, replica, problem }
+          : { code: 'written-files-unread', host, replica, problem, token }
       const running = Object.keys(member.agent.running?.settings.services ?? {}).map(shortNameOf)
       const unlinked = replica === PROCESSES ? open.filter(({ path }) => isKept(site, path)) : []
       const others = open.filter(path => !unlinked.includes(path))
-      if (unlinked.length > 0) yield { code: 'link-replaced', host, replica, paths: unlinked }
+      if (unlinked.length > 0) yield { code: 'link-replaced', host, replica, paths: unlinked, token }
       if (others.length > 0) {
         const advice =
           intent.kind === 'deploy'
             ? adviceFor(application.services, running, replica, others)
             : undefined
-        yield { code: 'written-files', host, replica, paths: others, advice }
+        yield { code: 'written-files', host, replica, paths: others, advice, token }
       }
       if (aside.length > 0) yield { code: 'written-files-aside', host, replica, paths: aside }
     }
@@ -145,19 +148,6 @@ function isKept({ volumes }: Site, path: string): boolean {
     name === DATA_DIR && isCurrent ? own : [],
   )
   return users.some(({ paths }) => paths.some(kept => isWithin(kept, path)))
-}
-
-/** Returns a service that gets the files of a move, although the operator has not chosen its host. */
-function floatingUserOf(
-  { application }: Site,
-  { volumes }: Target,
-  move: { volume: string; path: string },
-) {
-  const users = volumes.flatMap(volume => (volume.name === move.volume ? volume.users : []))
-  const names = users.flatMap(({ service, paths }) =>
-    paths.map(plainPath).includes(move.path) ? service : [],
-  )
-  return names.every(name => application.floating.includes(name)) ? names[0] : undefined
 }
 
 function isReplaced(

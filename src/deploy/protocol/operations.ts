@@ -32,12 +32,11 @@ export const PIECE_BYTES_MAX = 8 * 2 ** 20
 
 const named = z.record(text, z.object({ kept: texts, ephemeral: texts })).readonly()
 
-/** One copy of a snapshot. With `isOffsite`, it is in `backup.repository`: at `location`, or where the host's own settings say. */
+/** One copy of a snapshot. With `isOffsite`, it is in the `backup.repository` of the host's own settings. */
 const SnapshotCopy = z.object({
   id: SnapshotId,
   method: Engine,
   isOffsite: flag,
-  location: Location.optional(),
 })
 export type SnapshotCopy = z.output<typeof SnapshotCopy>
 
@@ -157,6 +156,8 @@ export const OPERATIONS = {
       keepsDatabases: flag,
       /** The volumes whose loss the operator has accepted. Whatever is in their place becomes the volume. */
       acceptsLoss: texts.optional(),
+      /** The volumes that a first deploy filled without completing. They become snapshots, and start empty. */
+      leftovers: texts.optional(),
       /** The snapshots to pin. */
       pins: z.array(SnapshotId).readonly().optional(),
       /** The paths in `data` that get written files, and so nothing from the code. */
@@ -186,7 +187,8 @@ export const OPERATIONS = {
   vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
   /** With `checks`, it first tries `backup.repository`, and makes it if needed. */
   setBackups: operation({ settings: BackupSettings, checks: flag }, {}),
-  listOffsite: operation({ offsite: Location }, { snapshots: z.array(Snapshot) }),
+  /** Default: the repository in this host's own settings. */
+  listOffsite: operation({ offsite: Location.optional() }, { snapshots: z.array(Snapshot) }),
   /** Lists the volumes whose files are here. These two need no agent, and `stateDir` counts if none answers. */
   ownVolumes: operation({ stateDir: text }, { volumes: z.array(Volume) }),
   /** Stops the application on this host until its next deploy, or takes that back. */
@@ -202,6 +204,10 @@ export const OPERATIONS = {
   deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
   /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
   backUp: operation({ volume }, {}),
+  /** Returns the time at which a file in a volume last changed. */
+  lastWrite: operation({ volume }, { atMs: z.number().optional() }),
+  /** Copies a volume that nothing uses into a pinned snapshot. */
+  keepCopy: operation({ volume, generation: z.int() }, {}),
   /** The following operations change no volume, until `commit`. See `host/drivers/transfers.ts`. */
   pullImages: operation({ release: Id }, {}),
   stage: operation(

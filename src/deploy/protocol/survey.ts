@@ -144,6 +144,8 @@ const Agent = ApplicationHost.extend({
   releases: z.array(CheckedRelease.nullable()),
   /** The active release, with the databases that run. */
   running: CheckedRelease.optional(),
+  /** The release whose databases run. After a rollback or a failed deploy, it is not the active one. */
+  databaseRelease: CheckedRelease.optional(),
   volumes: VolumeTable,
   /** The volumes that each application has last used. */
   otherVolumes: z.array(

@@ -196,6 +196,8 @@ export const Volume = z.object({
     .int()
     .min(1)
     .max(2 ** 40),
+  /** The consent for the restore or import that has just filled it. The deploy that starts the application drops it. */
+  filledBy: z.string().optional(),
   users: z.array(
     z.object({
       service: z.string(),
@@ -237,6 +239,8 @@ export type WrittenFiles = z.output<typeof WrittenFiles>
 export const Release = z.object({
   /** The trees that this host needs. */
   trees: z.array(TreeName).optional(),
+  /** The trees that it would need to take over from the host whose backups it keeps. */
+  standbyTrees: z.array(TreeName).optional(),
   /** The id of the writable layer of its processes. */
   writableLayer: Id.optional(),
   /** The files and folders in the code that are links into `DATA_DIR`. Undefined if no process here has `data`. */

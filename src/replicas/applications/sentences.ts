@@ -33,9 +33,9 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     subject: ({ application }) => application,
     summary: ({ node, application }) => say`${node} has another copy of the data of ${application}`,
     description: ({ node, application }) =>
-      say`the data of ${application} went on elsewhere while ${node} was away, so the copies differ. ${node} has stopped that application. It keeps its files, with all writes since its last backup`,
+      say`the data of ${application} went on elsewhere while ${node} was away, so the copies differ. ${node} has stopped that application. It keeps its files, which may have writes that the other copy lacks`,
     next: ({ application }) => [
-      say`Deploy ${application} from its folder. Nothing merges the copies. To find those files`,
+      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has decided that. Nothing merges the copies. To find those files`,
       shell`muster volumes ${application}`,
     ],
   },

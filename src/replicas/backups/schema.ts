@@ -7,6 +7,11 @@ import { pathsOf } from '../applications/schema.ts'
 const volumes = listOf('takes a volume', line).prefault([])
 
 export const backup = section({
+  host: line
+    .optional()
+    .describe(
+      "The host that keeps a copy of the backups, and takes over in a restore. Default: the first host other than the data's own.",
+    ),
   interval: duration
     .refine(ms => ms >= 60_000, 'takes at least 1m')
     .optional()

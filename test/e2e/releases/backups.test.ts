@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { eventually } from '../../harness/wait.ts'
+import { ACCEPT, runAccepting } from '../../support/accepting.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
 /** It writes rows without a pause. The name of its database means something to a shell and to restic. */
@@ -31,14 +32,13 @@ function placeOn(host?: number): void {
 }
 
 async function muster(status: number, ...args: string[]): Promise<string> {
-  const ended = await fleet.muster('wiki', args)
+  const ended = await runAccepting(args, words => fleet.muster('wiki', words))
   expect(ended.status, ended.output).toBe(status)
   return ended.output
 }
 
-const deploy = () => muster(0, 'deploy', '--watch-for', '0')
-const restore = (status: number, ...args: string[]) =>
-  muster(status, 'restore', '--watch-for', '0', ...args)
+const deploy = (...args: string[]) => muster(0, 'deploy', '--watch-for', '0', ...args)
+const restore = (status: number, ...args: string[]) => muster(status, 'restore', ...args)
 const on = (host: number, line: string) =>
   execFileSync('sh', ['-ec', line], {
     cwd: `${fleet.tier.directory}/host-${host}/s/apps/wiki`,
@@ -55,7 +55,7 @@ test('a restore asks, takes another copy if one is damaged, and can be undone af
   write(2, 'saved')
   await muster(0, 'backup')
   write(2, 'newer')
-  expect(await restore(2)).toMatch(/as it was at .* ago[^]*--yes\nNothing was changed/)
+  expect(await restore(2)).toMatch(/as it was at .* ago[^]*--accept \w+\nNothing was changed/)
   expect(await restore(2, '--time', '1h')).toContain('no snapshot')
   const damage = 'find backups/restic/data -type f -exec shred -x -n 1 {} +'
   on(2, damage)
@@ -121,9 +121,37 @@ test('the data of a lost host comes back on the other one, and then moves home',
       services.length === 0 && alerts.some(({ code }) => code === 'copies-differ'),
   )
   write(1, 'newest')
-  await deploy()
+  await deploy(ACCEPT)
   expect([pageOn(2), on(2, 'grep -hx late volumes/snapshots/*/files/uploads/page')]).toEqual([
     'newest',
     'late',
+  ])
+})
+
+test('copies that have diverged raise an alert, and stop a deploy until one is chosen (V28)', {
+  tags: 'slow',
+}, async () => {
+  await muster(0, 'backup')
+  await fleet.machines.cutPower(2)
+  await restore(0, '--from', fleet.tier.ip(2), '--yes')
+  write(1, 'restored')
+  await fleet.machines.cutPower(1)
+  await fleet.boot(2, true)
+  fleet.commit('wiki', 'v2')
+  // Its only load balancer is off, so the site doesn't answer after this deploy.
+  await fleet.muster('wiki', ['deploy', '--watch-for', '0', '--skip', fleet.tier.ip(1)])
+  write(2, 'returned')
+  await fleet.boot(1)
+  await eventually(
+    () => fleet.agent(1).status(),
+    ({ alerts = [] }) => alerts.some(({ code }) => code === 'copies-differ'),
+  )
+  const refusal = await muster(2, 'deploy')
+  const [, token = ''] =
+    new RegExp(`^ +${fleet.tier.ip(1)} +\\d+ +20.* --accept (\\w+)`, 'm').exec(refusal) ?? []
+  await deploy('--accept', token, ACCEPT)
+  expect([pageOn(2), on(2, 'grep -hx returned volumes/snapshots/*/files/uploads/page')]).toEqual([
+    'restored',
+    'returned',
   ])
 })

@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { HostEngines } from '../../harness/host-engines.ts'
 import { eventually } from '../../harness/wait.ts'
+import { ACCEPT, acceptOptionsIn, runAccepting } from '../../support/accepting.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
 const PGDATA = '/var/lib/postgresql/data'
@@ -71,7 +72,7 @@ function startEngine(): Promise<void> {
 
 function application(name: string) {
   const muster = async (status: number, ...args: string[]) => {
-    const ended = await fleet.muster(name, args)
+    const ended = await runAccepting(args, words => fleet.muster(name, words))
     expect(ended.status, ended.output).toBe(status)
     return ended.output
   }
@@ -80,7 +81,7 @@ function application(name: string) {
     muster,
     /** Only one application at a time can have any host name. */
     get domains() {
-      onTestFinished(async () => void (await muster(0, 'deploy', '--remove', '--set-aside')))
+      onTestFinished(async () => void (await muster(0, 'deploy', '--remove', ACCEPT)))
       return `*/cgi-bin/f/${name}`
     },
     deploy: (services: object, status = 0, ...args: string[]) => {
@@ -123,21 +124,22 @@ test('the files that a process has written stop a deploy, are moved, and outlast
     'data: [.tmp, conf/users.php, data, thumbs, "~/.wiki"]',
   )
   const named = { ...web, data: ['.tmp', 'conf/users.php', 'data', '~/.wiki'], ephemeral: ['thumbs'] }
-  expect(await deploy({ web: named }, 2)).toContain('Name the host whose files count')
-  await deploy({ web: { ...named, ...onSecond() } }, 1)
+  expect(await deploy({ web: named }, 2)).toMatch(`hosts: ["${fleet.tier.ip(2)}"]`)
+  await deploy({ web: { ...named, ...onSecond() } }, 1, ACCEPT)
   expect(paths.map(path => ask(`+${path}`))).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
   expect(kept(1).match(/:x1/g)).toHaveLength(4)
   expect(kept(2, 'scratch')).toBe('./code/cache/a:x2\n') // V18
 
   fleet.commit('wiki', 'v2')
-  await deploy({ web: named })
+  expect(await deploy({ web: named }, 2)).toContain('To keep the data where it is')
+  await deploy({ web: { ...named, ...onSecond() } })
   ask('+stray.txt')
   await muster(0, 'backup')
   expect(await muster(1, 'doctor')).toMatch(
     /wiki on host-2 wrote "stray.txt" outside its volumes.*data: \[.*stray.txt/, // V19
   )
   expect(await muster(2, 'rollback')).toContain('stray.txt')
-  await muster(0, 'rollback', '--watch-for', '0', '--set-aside')
+  await muster(0, 'rollback', '--watch-for', '0', ACCEPT)
   expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
   expect(kept(2)).toMatch(/^\S+\/stray.txt:x\n$/)
 
@@ -175,12 +177,12 @@ test('a container keeps its files over a crash and a restart, and a deploy moves
   expect(await deploy({ web: { ...web, image: 'notes:2' } }, 2)).toContain(
     `volumes: [${volumes.join(', ')}]`,
   )
-  await deploy({ web: { ...web, image: 'notes:2' } }, 0, '--set-aside')
+  await deploy({ web: { ...web, image: 'notes:2' } }, 0, ACCEPT)
   expect(paths.map(path => ask(`+${path}`))).toEqual(['xx', 'x', 'x'])
   expect(kept(2).match(/:x/g)).toHaveLength(2)
 
   expect(await deploy({ web: { ...web, volumes } }, 2)).toContain('No volume can keep /www/c.db')
-  await deploy({ web: { ...web, volumes } }, 0, '--set-aside')
+  await deploy({ web: { ...web, volumes } }, 0, ACCEPT)
   expect(paths.map(ask)).toEqual(['xx', 'x', ''])
   expect(kept(2).match(/c.db:x/g)).toHaveLength(2)
   ask('+/www/shell.php')
@@ -214,15 +216,13 @@ test('a renamed database waits for the old one, and a new image that fails leave
     ...onSecond(),
   }
   await deploy({ db })
-  await deploy({ pg: db }, 0, '--restart', 'db')
+  await deploy({ pg: db }, 0, ACCEPT)
   expect(rowsOf('shop_data')).toBe('start 1, end, start 1')
 
-  const failed = await deploy({ pg: { ...db, image: 'pg:bad' } }, 1, '--restart', 'pg')
+  const failed = await deploy({ pg: { ...db, image: 'pg:bad' } }, 1, ACCEPT)
   expect(failed).toMatch(/FATAL: wrong format[^]*as before/)
   expect(rowsOf('shop_data')).toBe('start 1, end, start 1, end, start 1')
-  expect(
-    await deploy({ pg: { ...db, env: { POSTGRES_PASSWORD: 'next' } } }, 2, '--restart', 'pg'),
-  ).toContain('\\password')
+  expect(await deploy({ pg: { ...db, env: { POSTGRES_PASSWORD: 'next' } } }, 2)).toContain('\\password')
 })
 
 test('a database keeps a new image that has had clients, until a revert; one that starts empty is refused', {
@@ -231,13 +231,13 @@ test('a database keeps a new image that has had clients, until a revert; one tha
   const { deploy, kept } = application('blog')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   await deploy({ db })
-  await deploy({ db: { ...db, image: 'pg:2' }, jobs: { command: 'false' } }, 1, '--restart', 'db')
+  await deploy({ db: { ...db, image: 'pg:2' }, jobs: { command: 'false' } }, 1, ACCEPT)
   expect(rowsOf('blog_data')).toMatch(/start 2$/)
-  expect(await deploy({ db }, 2)).toContain('--restart db')
-  await deploy({ db }, 0, '--restart', 'db')
+  expect(await deploy({ db }, 2)).toContain('restarts or stops the database db')
+  await deploy({ db }, 0, ACCEPT)
   expect(rowsOf('blog_data')).toMatch(/start 2.*start 1$/)
   expect(kept(2, 'image-change')).toContain('./rows:start 1\n./rows:end\n')
-  expect(await deploy({ db: { ...db, image: 'pg:elsewhere' } }, 1, '--restart', 'db')).toContain(
+  expect(await deploy({ db: { ...db, image: 'pg:elsewhere' } }, 1, ACCEPT)).toContain(
     'new, empty database',
   )
 })
@@ -257,7 +257,7 @@ test('a power loss during the trial of an image loses nothing', {
   }
   await deploy({ db, web })
   ask('+/data/a')
-  const failed = deploy({ db: { ...db, image: 'pg:hung' }, web }, 1, '--restart', 'db')
+  const failed = deploy({ db: { ...db, image: 'pg:hung' }, web }, 1, ACCEPT)
   await eventually(
     () => engines.docker(2, 'ps', '-q', '--filter=ancestor=pg:hung'),
     ids => ids.trim() !== '',
@@ -281,7 +281,7 @@ test('an image that fails does not touch a volume that another service shares', 
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   const reader = { image: 'pg:1', command: ['sleep', '600'], volumes: ['data:/in'], ...onSecond() }
   await deploy({ db, reader })
-  await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, '--restart', 'db')
+  await deploy({ db: { ...db, image: 'pg:bad' }, reader }, 1, ACCEPT)
   expect(rowsOf('chat_data')).toBe('start 1, end, start 1')
 })
 
@@ -291,13 +291,13 @@ test('the data of a removed application outlasts a prune of Docker', async () =>
   const services = { db, notes: { image: 'notes:1', port: 80, ready: { tcp: true }, ...onSecond() } }
   await deploy(services)
   await engines.docker(2, 'exec', await containerOf('books_notes'), 'sh', '-c', 'printf x >/data/a')
-  expect(await muster(2, 'deploy', '--remove')).toContain('--set-aside')
-  await muster(0, 'deploy', '--remove', '--set-aside')
+  expect(await muster(2, 'deploy', '--remove')).toContain('WITHOUT these files')
+  await muster(0, 'deploy', '--remove', ACCEPT)
   await engines.docker(2, 'container', 'prune', '-f')
   await engines.docker(2, 'volume', 'rm', 'books_data') // a prune does that only before Docker 23, or with --all
 
   expect(await deploy(services, 2)).toContain('muster restore --volume data')
-  await muster(0, 'restore', '--volume', 'data', '--yes', '--watch-for', '0')
+  await muster(0, 'restore', '--volume', 'data', '--yes')
   expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1') // the second start is the check
   expect(kept(2)).toContain('/data/a:x')
 })
@@ -328,7 +328,7 @@ test('nothing starts on a lost volume, even after a failed import, and its last 
   await muster(1, 'volumes', 'import', 'a', broken, '--yes')
   expect(await containerOf('photos_web')).toBe('')
   expect(await deploy({ web }, 2)).toContain('is gone')
-  await muster(0, 'restore', '--yes', '--watch-for', '0')
+  await muster(0, 'restore', '--yes')
   expect(ask('/x/one')).toBe('x')
 })
 
@@ -347,7 +347,7 @@ test('staging shares no bind mount with production unasked, and never replaces i
   await production.deploy({ web })
   writeFileSync(`${path}/row`, 'of production')
   expect(await staging.deploy({ web }, 2)).toContain('prod also writes to')
-  await staging.deploy({ web }, 0, '--confirm', `${path}@0`)
+  await staging.deploy({ web }, 0, ACCEPT)
   const files = folderWith({ row: 'of staging' })
   expect(await staging.muster(2, 'volumes', 'import', path, files, '--yes')).toContain(
     'bind mount that has files',
@@ -363,18 +363,19 @@ test('the consent for a lost volume does not let a later deploy leave the new da
   await deploy({ jobs })
   sh(`rm -r ${fleet.tier.directory}/host-2/s/apps/forum/data`)
   fleet.commit('forum', 'v2')
-  expect(await deploy({ jobs }, 2)).toContain('DATA_DIR@1')
-  const script = ['--abandon', 'DATA_DIR@1']
+  const script = acceptOptionsIn(await deploy({ jobs }, 2))
   await deploy({ jobs }, 0, ...script)
 
-  expect(await deploy({ jobs: { command: jobs.command } }, 2, ...script)).toContain('DATA_DIR@2')
+  expect(await deploy({ jobs: { command: jobs.command } }, 2, ...script)).toContain(
+    'To go on WITHOUT that data',
+  )
 })
 
 test('a volume that gets the right path also gets what its server has had only in memory; a backup pauses that server', async () => {
   const { deploy, muster } = application('queue')
   const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
   await deploy({ db })
-  await deploy({ db: { ...db, volumes: ['jobs:/data'] } }, 0, '--restart', 'db')
+  await deploy({ db: { ...db, volumes: ['jobs:/data'] } }, 0, ACCEPT)
   expect(rowsOf('queue_jobs')).toBe('saved')
 
   await muster(0, 'backup')
@@ -409,6 +410,17 @@ test('a build reaches its new databases, and a failed one leaves nothing in the 
   const cache = { image: 'redis:1', port: 80, ...onSecond() }
   await deploy({ db, cache, jobs: { ...jobs, build: `${build} && ${read('CACHE', 'etc/hostname')}` } })
   expect(rowsOf('cms_data')).toBe('start 2, end, start 2')
+})
+
+test('a first deploy that fails does not bind the next one to its password (V31)', async () => {
+  const { deploy, kept } = application('tickets')
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  await deploy({ db: { ...db, env: { POSTGRES_PASSWORD: 'a/b' } }, jobs: { command: 'false' } }, 1)
+  await deploy({ db: { ...db, env: { POSTGRES_PASSWORD: 'ab' } } })
+  expect([rowsOf('tickets_data'), kept(2, 'replaced')]).toEqual([
+    'start 1',
+    './rows:start 1\n./rows:end\n',
+  ])
 })
 
 test('a database has its files of settings and its secrets, and no other commit restarts it', async () => {
@@ -446,13 +458,16 @@ test('a database has its files of settings and its secrets, and no other commit 
         'grep -rls first-password /run/state/apps/crm || echo none',
       )
   expect(await search(2, 'root')).toContain('/secrets/')
-  expect([await search(1, 'root'), await search(2, 'muster-crm')].join('')).toMatch(/^(none\s*){2}$/)
+  expect(await search(1, 'root')).toContain('/releases/') // it is the backup host
+  expect([await search(1, 'muster-crm'), await search(2, 'muster-crm')].join('')).toMatch(
+    /^(none\s*){2}$/,
+  )
 
   write('my.cnf', 'large ')
   write('.env.muster', 'PASSWORD=second-password')
   fleet.commit('crm', 'v3')
-  expect(await deploy({ db }, 2)).toMatch(/POSTGRES_PASSWORD[^]*--restart db/)
-  await deploy({ db }, 0, '--restart', 'db', '--confirm', 'data@1')
+  expect(await deploy({ db }, 2)).toMatch(/POSTGRES_PASSWORD[^]*the database db/)
+  await deploy({ db }, 0, ACCEPT)
   await muster(0, 'rollback', '--watch-for', '0')
   expect(await read()).toBe('large second-password')
 })

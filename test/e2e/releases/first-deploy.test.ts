@@ -109,7 +109,8 @@ test('the proposed file serves a static site, and an API whose data stays on its
       await new Promise(resolve => setTimeout(resolve, 20))
     }
   }
-  await Promise.all([write(), deploy(0).finally(() => (isOver = true))])
+  const deployed = answer(0, [], [['Write hosts', 'y\n']])
+  await Promise.all([write(), deployed.finally(() => (isOver = true))])
   expect(await api('/elsewhere')).toMatchObject({ count })
   expect((await get(site)).body).toContain('v2')
   expect((await get(site + script)).status).toBe(200)

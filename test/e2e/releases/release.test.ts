@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { acceptOptionsIn } from '../../support/accepting.ts'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { get } from '../../../src/sandbox/drivers/get.ts'
 import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
@@ -134,8 +135,9 @@ test.for(['an overlay', 'a copy'])(
 
     await asApplication(fleet, 1, INTRUDER)
     expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
-    expect(await muster(fleet, ['deploy'], 2, 'second-secret')).toContain('which no volume')
-    const output = await muster(fleet, ['deploy', '--set-aside'], 0, 'second-secret')
+    const refusal = await muster(fleet, ['deploy'], 2, 'second-secret')
+    expect(refusal).toContain('which no volume')
+    const output = await muster(fleet, ['deploy', ...acceptOptionsIn(refusal)], 0, 'second-secret')
     const [, id] = /written:processes DIRECTORY --snapshot (\w+)/.exec(output) ?? []
     const snapshot = `/run/state/apps/shop/volumes/snapshots/${id}*`
     expect(await host(`cat ${snapshot}/files/code/shop.sqlite3`)).toBe('rows\n')
@@ -144,7 +146,7 @@ test.for(['an overlay', 'a copy'])(
     await until(async () => !(await isIntruderAlive()))
 
     await asApplication(fleet, 1, INTRUDER)
-    await muster(fleet, ['rollback', '--set-aside'])
+    await muster(fleet, ['rollback', ...acceptOptionsIn(await muster(fleet, ['rollback'], 2))])
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     await untilServes(fleet, 'v1')
 

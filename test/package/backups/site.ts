@@ -10,6 +10,7 @@ import { commit, folderOf, forgetHostKey, muster, musterCommand } from '../../bo
 import { FILES, sh } from '../../booted/shell.ts'
 import { TestProcess } from '../../harness/test-process.ts'
 import { eventually, until } from '../../harness/wait.ts'
+import { runAccepting } from '../../support/accepting.ts'
 
 export const CONDA = process.env['CONDA_PARTS'] ?? ''
 const OPTIONS = { disk: '5g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
@@ -24,7 +25,14 @@ const MARIADB = {
 const APPLICATIONS = {
   shop: {
     stores: ['postgres'],
-    web: { env: { PGHOST: '${DB_SERVICE_HOST}', PGPORT: '${DB_SERVICE_PORT}', PGPASSWORD: 'secret' } },
+    web: {
+      build: buildThatRuns('SELECT 1'),
+      env: {
+        PGHOST: '${DB_SERVICE_HOST}',
+        PGPORT: '${DB_SERVICE_PORT}',
+        PGPASSWORD: '${SHOP_PASSWORD}',
+      },
+    },
     db: {
       image: 'postgres:15',
       port: 5432,
@@ -42,6 +50,11 @@ const APPLICATIONS = {
     web: { data: ['db', 'uploads'], env: { FOLDER: 'uploads' } },
     db: undefined,
   },
+}
+
+/** Returns a build command that reads the database, as a prerender does. */
+export function buildThatRuns(query: string): string {
+  return `python3 -c "import psycopg2; psycopg2.connect(user='postgres').cursor().execute('${query}')"`
 }
 
 export const say = (line: string) => console.log(`[${Math.round(process.uptime())} s] ${line}`)
@@ -115,9 +128,19 @@ export class Application {
     await commit(this.name, String(Date.now()))
   }
 
+  /** Changes the service that the visitors reach. */
+  async editWeb(service: object): Promise<void> {
+    const file = JSON.parse(readFileSync(this.#file, 'utf8'))
+    Object.assign(file.services.web, service)
+    writeFileSync(this.#file, JSON.stringify(file))
+    await commit(this.name, String(Date.now()))
+  }
+
   /** Types a command on the laptop. @returns its output */
   async type(command: string, wanted = 0): Promise<string> {
-    const { status, output } = await muster(this.name, ...wordsOf(command))
+    const { status, output } = await runAccepting(wordsOf(command), words =>
+      muster(this.name, ...words),
+    )
     say(`${this.name}$ muster ${command}\n${output}`)
     assert.equal(status, wanted, 'another EXIT status')
     return output
@@ -209,6 +232,7 @@ export class Application {
 function wordsOf(command: string, ...ofDeploy: string[]): string[] {
   return [
     ...command.split(' '),
-    ...(/^(deploy|restore|rollback)/.test(command) ? ['--watch-for', '0', ...ofDeploy] : []),
+    ...(/^(deploy|rollback)/.test(command) ? ['--watch-for', '0'] : []),
+    ...(/^(deploy|restore|rollback)/.test(command) ? ofDeploy : []),
   ]
 }

@@ -11,7 +11,6 @@ const SILENT: Output = {
   progress() {},
   safe: text => text,
   remark() {},
-  async confirm() {},
 }
 
 export class Laptop {

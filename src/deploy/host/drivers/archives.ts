@@ -170,9 +170,9 @@ function readSnapshotDump(stores: Stores, snapshot: SnapshotCopy, signal: AbortS
   return readDump(offsiteOf(stores, snapshot) ?? stores.repository.location, snapshot.id, signal)
 }
 
-function offsiteOf({ repository }: Stores, { isOffsite, location }: SnapshotCopy) {
+function offsiteOf({ repository }: Stores, { isOffsite }: SnapshotCopy) {
   if (!isOffsite) return undefined
-  const offsite = location ?? repository.readSettings()?.offsite
+  const offsite = repository.readSettings()?.offsite
   assert(offsite !== undefined, 'a host lists only a bucket that it can reach')
   return offsite
 }

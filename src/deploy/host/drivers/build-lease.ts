@@ -11,10 +11,9 @@ import {
   readRelease,
   serviceOfReplica,
 } from '../../../replicas/applications/index.ts'
-import { shortIdOf } from '../../../replicas/backups/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
 import { findVolumes } from './found-volumes.ts'
-import { keepCopy } from './volume-copies.ts'
+import { startOver } from './volume-copies.ts'
 import { setContainersAside } from './written-files.ts'
 
 const STOP_MS = 120_000
@@ -79,14 +78,8 @@ export class BuildLease {
     if (lease || complete[0]?.number !== this.#complete) return // they belong to another deploy now
     await setContainersAside(this.#data, [], { named: namedPathsIn(release), moved: [], onLine }, ids)
     if (!hasFailed) return
-    for (const volume of this.#emptyVolumes.filter(name => !isBindMount(name))) {
-      const snapshot = await keepCopy(this.#data, { volume, generation: 0, reason: 'replaced' })
-      if (snapshot === undefined) continue
-      await this.#data.volumes.delete(volume)
-      onLine(
-        `the new volume ${volume} is empty again. Its files are in the snapshot ${shortIdOf(snapshot)}`,
-      )
-    }
+    for (const volume of this.#emptyVolumes.filter(name => !isBindMount(name)))
+      await startOver(this.#data, volume, onLine)
   }
 
   /** @returns false while the agent works on it */

@@ -55,6 +55,7 @@ import {
 } from '../../protocol/drivers/tree.ts'
 import { Transfers } from './transfers.ts'
 import { partOf, TreeStore } from './tree-store.ts'
+import { startOver } from './volume-copies.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
 import { type Leaving, setContainersAside, setLayerAside } from './written-files.ts'
 
@@ -163,9 +164,17 @@ export class HostFiles {
   }
 
   /** Creates the volumes of a release. A lost one stays lost, unless the operator has accepted its loss. */
-  async createVolumes({ release, acceptsLoss = [] }: RequestFor<'store'>): Promise<void> {
+  async createVolumes(
+    { release, acceptsLoss = [], leftovers = [] }: RequestFor<'store'>,
+    onLine: Leaving['onLine'],
+  ): Promise<void> {
     await this.#rememberVolumes()
     const { volumes } = this.data
+    const known = readVolumes(this.#stateDir, this.#application).volumes.map(({ name }) => name)
+    for (const name of leftovers.filter(each => !known.includes(each))) {
+      await startOver(this.data, name, onLine)
+      await volumes.create(name, true)
+    }
     const mounts = Object.values(release.settings.services).flatMap(service => writable(service.mounts))
     const names = new Set(mounts.map(({ volume }) => volume))
     for (const name of names)
@@ -421,7 +430,10 @@ export class HostFiles {
   }
 
   #namedTrees(): string[] {
-    return this.#saved().ids.flatMap(id => this.#read(id)?.trees ?? [])
+    return this.#saved().ids.flatMap(id => {
+      const { trees = [], standbyTrees = [] } = this.#read(id) ?? {}
+      return [...trees, ...standbyTrees]
+    })
   }
 
   #read(id: string): Release | undefined {

@@ -19,7 +19,7 @@ import {
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, waitForCertificates } from '../../../cluster/api/index.ts'
-import { isBindMount } from '../../../host/volumes/index.ts'
+import { isBindMount, listFiles } from '../../../host/volumes/index.ts'
 import {
   assertIsNewHost,
   CONFIG_FILE,
@@ -61,6 +61,7 @@ import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { releasesOfRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summaryOf, type Survey } from '../../protocol/survey.ts'
+import { askPatiently } from './ask-patiently.ts'
 import { BuildLease } from './build-lease.ts'
 import { deleteSnapshot, deleteVolume } from './deletions.ts'
 import { findVolumes } from './found-volumes.ts'
@@ -204,9 +205,25 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     }
     await new Repository((await host.files()).data.stateDir, application).writeSettings(settings)
   },
-  listOffsite: async ({ offsite }, { application, signal }) => ({
-    snapshots: await listSnapshots(offsite, application, signal),
-  }),
+  async listOffsite({ offsite: given }, { host, application, signal }) {
+    const offsite =
+      given ?? new Repository((await host.files()).data.stateDir, application).readSettings()?.offsite
+    return { snapshots: offsite ? await listSnapshots(offsite, application, signal) : [] }
+  },
+  async lastWrite({ volume }, { host, signal }) {
+    const { directory } = await (await host.files()).data.volumes.inspect(volume)
+    let atMs: number | undefined
+    for await (const { modifiedMs } of listFiles(directory ? { '': directory } : {}, signal))
+      atMs = Math.max(atMs ?? 0, modifiedMs)
+    return { atMs }
+  },
+  async keepCopy(request, { host, onLine }) {
+    const snapshot = await keepCopy((await host.files()).data, { ...request, reason: 'replaced' })
+    if (snapshot)
+      onLine(
+        `its copy of the volume ${request.volume} is in the pinned snapshot ${shortIdOf(snapshot)}`,
+      )
+  },
   async ownVolumes({ stateDir }, { host, application }) {
     const { data } = await host.files(stateDir)
     const [{ volumes, deploy }, found] = [
@@ -293,6 +310,11 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     applications: applicationsIn(stateDir).flatMap(name => readSummary(name, stateDir)),
     releases: releases.map(release => release ?? null),
     running: readRunning(stateDir, application),
+    databaseRelease: readReleaseIfAny(
+      stateDir,
+      application,
+      readSaved(stateDir, application).databases ?? '',
+    ),
     volumes: readVolumes(stateDir, application),
     otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
     found: next ? await findVolumes(files.data, next.volumes, counted) : {},
@@ -375,7 +397,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     throw failure
   }
   for (const id of request.pins ?? []) await new Repository(host.stateDir, application).pin(id)
-  await files.createVolumes(request)
+  await files.createVolumes(request, context.onLine)
   await files.activate(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
 }
@@ -404,7 +426,7 @@ async function isStopped(
   { application, socket }: OperationContext,
   stateDir: string,
 ): Promise<boolean> {
-  const { services } = await apiRequest(socket, 'GET /v1/status')
+  const { services } = await askPatiently(() => apiRequest(socket, 'GET /v1/status'))
   return (
     releasesOfRuns(stateDir, application).length === 0 &&
     services.every(({ name }) => applicationOf(name) !== application)
@@ -544,7 +566,8 @@ function hostOf(
   { socket, application }: Pick<OperationContext, 'socket' | 'application'>,
   signal?: AbortSignal,
 ) {
-  return apiRequest(socket, 'GET /internal/application', { application }, signal)
+  const ask = () => apiRequest(socket, 'GET /internal/application', { application }, signal)
+  return signal ? ask() : askPatiently(ask)
 }
 
 /** Lets a new or changed hook check its token and its names. @throws with the hook's last line */

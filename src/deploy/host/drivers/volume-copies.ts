@@ -1,8 +1,11 @@
 /** Keeps the present contents of volumes as pinned snapshots, before something else could delete them. */
+import { listContainers } from '../../../base/docker/index.ts'
 import { formatBytes } from '../../../base/tools/index.ts'
 import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
 import type { DirectorySnapshot } from '../../../host/volumes/schema.ts'
 import type { DataPlace } from '../../../replicas/applications/index.ts'
+import { shortIdOf } from '../../../replicas/backups/index.ts'
+import { setContainersAside } from './written-files.ts'
 
 /**
  * Copies a volume that nothing writes to.
@@ -24,5 +27,27 @@ export async function keepCopy(
   const image = record?.images.find(({ isServer }) => isServer)?.name
   return await volumes.snapshots.create({ ...description, sequence, image }, files =>
     copyFiles(directory, files),
+  )
+}
+
+/** Deletes a Docker volume that no complete deploy has used, after copying it into a pinned snapshot. */
+export async function startOver(
+  place: DataPlace,
+  volume: string,
+  onLine: (line: string) => void,
+): Promise<void> {
+  const { volumes } = place
+  const snapshot = await keepCopy(place, { volume, generation: 0, reason: 'replaced' })
+  if (snapshot === undefined) return
+  const holders = await listContainers(volumes.docker, { volume: [volumes.sourceOf(volume)] })
+  await setContainersAside(
+    place,
+    [],
+    { named: {}, moved: [], onLine },
+    holders.map(({ Id }) => Id),
+  )
+  await volumes.delete(volume)
+  onLine(
+    `no complete deploy has used the volume ${volume}, so it starts empty again. Its files are in the snapshot ${shortIdOf(snapshot)}`,
   )
 }

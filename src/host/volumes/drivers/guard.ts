@@ -5,7 +5,7 @@ import {
   type InspectedContainer,
   InspectedImage,
 } from '../../../base/docker/index.ts'
-import { JobQueue, shell } from '../../../base/tools/index.ts'
+import { JobQueue } from '../../../base/tools/index.ts'
 import { type DataMount, detectDataMounts, isServerMount, writable } from '../mounts.ts'
 import type { VolumeImage } from '../schema.ts'
 import { hasFiles } from './files.ts'
@@ -49,7 +49,7 @@ export class VolumeGuard {
    * under the same tag waits for a deploy, which tries it on a copy.
    * @throws if the settings name an image that no deploy has tried
    */
-  async chooseImage({ service, mounts, volumes }: VolumeUser, wanted: Image): Promise<string> {
+  async chooseImage({ mounts, volumes }: VolumeUser, wanted: Image): Promise<string> {
     for (const { volume } of mounts.filter(isServerMount)) {
       const { record, directory } = (await volumes?.inspect(volume)) ?? {}
       const tried = record?.images.find(({ isServer }) => isServer)
@@ -57,7 +57,7 @@ export class VolumeGuard {
         continue
       if (tried.name === wanted.name && (await readImageId(this.#docker, tried.id))) return tried.id
       throw new Error(
-        `the data in the volume ${volume} was written by another image than the present ${wanted.name}. To try this image on a copy first, run: ${shell`muster deploy --restart ${service}`}`,
+        `the data in the volume ${volume} was written by another image than the present ${wanted.name}. Run muster deploy, which shows how to try this image on a copy first`,
       )
     }
     return wanted.id

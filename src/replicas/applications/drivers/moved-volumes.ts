@@ -1,17 +1,17 @@
-/** Tells a host that has missed a restore that its data has a newer generation elsewhere. It is a table of the shared state. */
+/** Tells a host that has missed a deploy that its data is in use elsewhere. It is a table of the shared state. */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import type { SavedApplication } from '../schema.ts'
 import { readVolumes } from './files.ts'
 
-/** `left` has the volumes that a deploy no longer uses on a host, but on another one. */
+/** `only` has the volumes that a deploy uses on exactly one host. */
 const Moved = z.object({
   deploy: z.int(),
-  left: z.array(z.object({ name: z.string(), ip: z.string().optional() })),
+  only: z.array(z.object({ name: z.string(), ip: z.string().optional() })),
 })
-/** The latest ones fit into an entry. */
-const LEFT_MAX = 8
+/** This many fit into an entry. */
+const VOLUMES_MAX = 8
 
 export class MovedVolumes {
   readonly #table: Table<z.output<typeof Moved>>
@@ -27,17 +27,14 @@ export class MovedVolumes {
   /** Call it while this host has the cluster's last deploy. The entry comes back if a member changes it. @throws the errors of `Table.set` */
   async announce(application: string, deploy: number): Promise<void> {
     const known = this.#own.get(application)
-    const own = known?.deploy === deploy ? known : { deploy, left: this.#readLeft(application) }
+    const own = known?.deploy === deploy ? known : { deploy, only: this.#readPlaces(application) }
     this.#own.set(application, own)
-    // Hosts remember different pasts, so only the latest volume is compared.
-    const [[latest], shared] = [own.left, this.#table.get(application)?.value]
-    const others = shared?.deploy === deploy ? shared.left : []
-    if (latest && !others.some(each => isDeepStrictEqual(each, latest)))
-      await this.#table.set(application, { deploy, left: [...own.left, ...others.slice(0, 2)] })
+    if (own.only.length > 0 && !isDeepStrictEqual(own, this.#table.get(application)?.value))
+      await this.#table.set(application, own)
   }
 
   /**
-   * True if a deploy that this host has missed has taken one of its volumes.
+   * True if a deploy that this host has missed uses one of its volumes on another host, whichever of the two copies is newer.
    * @param inCluster the number of the cluster's last deploy. The next deploy has a higher one, so it also ends a forged entry
    */
   hasLeft(
@@ -46,7 +43,7 @@ export class MovedVolumes {
     { complete, offers }: SavedApplication,
     inCluster: number,
   ): boolean {
-    const { deploy = 0, left = [] } = this.#table.get(application)?.value ?? {}
+    const { deploy = 0, only = [] } = this.#table.get(application)?.value ?? {}
     if (
       deploy > inCluster ||
       deploy <= (complete[0]?.number ?? 0) ||
@@ -58,21 +55,20 @@ export class MovedVolumes {
       own =>
         own.deploy === table.deploy &&
         own.ip === ip &&
-        left.some(old => old.name === own.name && old.ip === ip),
+        only.some(other => other.name === own.name && other.ip !== ip),
     )
   }
 
-  #readLeft(application: string) {
+  /** The volumes that have moved come first, because they have higher generations. */
+  #readPlaces(application: string) {
     const { volumes, deploy } = readVolumes(this.#stateDir, application)
     const used = volumes.filter(volume => volume.deploy === deploy)
-    return volumes
+    return used
       .filter(
-        old =>
-          old.ip &&
-          !used.includes(old) &&
-          used.some(({ name, generation }) => name === old.name && generation > old.generation),
+        volume => volume.ip && used.every(other => other === volume || other.name !== volume.name),
       )
-      .slice(0, LEFT_MAX)
+      .sort((a, b) => b.generation - a.generation || (a.name < b.name ? -1 : 1))
+      .slice(0, VOLUMES_MAX)
       .map(({ name, ip }) => ({ name, ip }))
   }
 }

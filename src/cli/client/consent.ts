@@ -1,0 +1,109 @@
+/** Gets the operator's consent for the refusals that have tokens (docs/decisions/0080). */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { isMap, parseDocument } from 'yaml'
+import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
+import { choiceText, type Refusal } from '../../deploy/index.ts'
+import { agrees } from '../output/agrees.ts'
+import { ask, hasTerminal } from '../output/ask.ts'
+import { printMessage } from '../output/output.ts'
+
+const STOP = 'stop'
+
+/** Returns the tokens that `--yes` stands for. It answers only the question of a restore or an import itself. */
+export function findImpliedTokens(refusals: readonly Refusal[]): string[] {
+  return refusals.flatMap(refusal => (refusal.code === 'volume-replaced' ? refusal.token : []))
+}
+
+/** True if answers in a terminal can lift all of these refusals. */
+export function canAsk(refusals: readonly Refusal[]): boolean {
+  return (
+    hasTerminal() &&
+    refusals.length > 0 &&
+    refusals.every(refusal => 'token' in refusal || 'choices' in refusal)
+  )
+}
+
+/**
+ * Asks about each refusal, after `show` has printed it. An answer can also change `muster.yaml`.
+ * @returns the accepted tokens, or undefined if the operator declines one
+ */
+export async function askForConsent(
+  refusals: readonly Refusal[],
+  application: ApplicationSpec,
+  show: (refusal: Refusal) => void,
+): Promise<string[] | undefined> {
+  const tokens: string[] = []
+  // A choice among snapshots includes going on without them, so it comes first and may settle another refusal.
+  const offered = refusals.flatMap(refusal =>
+    'choices' in refusal && 'token' in refusal ? refusal.token : [],
+  )
+  for (const refusal of refusals) {
+    const token = 'token' in refusal ? refusal.token : undefined
+    if (!('choices' in refusal) && [...tokens, ...offered].includes(token ?? '')) continue
+    show(refusal)
+    const answer = await askAbout(refusal, token, application)
+    if (answer === STOP) return undefined
+    if (answer !== undefined) tokens.push(answer)
+  }
+  return tokens
+}
+
+/** Offers to write the hosts of some services into the file. @returns true if it did */
+export async function offerHostsLine(
+  services: readonly string[],
+  host: string,
+  application: ApplicationSpec,
+): Promise<boolean> {
+  const paths = services.map(service => ['services', service, 'hosts'])
+  return await offerLines(`hosts: [${host}] for ${services.join(', ')}`, paths, [host], application)
+}
+
+/** @returns a token, `STOP`, or undefined if a change to the file has removed the cause */
+async function askAbout(
+  refusal: Refusal,
+  token: string | undefined,
+  application: ApplicationSpec,
+): Promise<string | undefined> {
+  if ('choices' in refusal) {
+    const labels = refusal.choices.map(choice => [`=${choice.token}`, choiceText(choice)])
+    const others = {
+      ...(token && { [`=${token}`]: 'Start WITHOUT that data' }),
+      [STOP]: 'Stop, and change nothing',
+    }
+    const answer = await ask({
+      text: 'How should Muster continue?',
+      choices: { ...Object.fromEntries(labels), ...others },
+      default: STOP,
+    })
+    return answer.replace(/^=/, '') // without that prefix, a token of digits would change its place in the list
+  }
+  if (
+    refusal.code === 'volume-moves' &&
+    (await offerHostsLine(refusal.services, refusal.on, application))
+  )
+    return undefined
+  if (
+    refusal.code === 'backup-host-changes' &&
+    (await offerLines(`backup.host: ${refusal.from}`, [['backup', 'host']], refusal.from, application))
+  )
+    return undefined
+  return token !== undefined && (await agrees('Do you accept that?')) ? token : STOP
+}
+
+async function offerLines(
+  description: string,
+  paths: readonly string[][],
+  value: unknown,
+  { secondFile }: ApplicationSpec,
+): Promise<boolean> {
+  const file = secondFile ?? APPLICATION_FILE
+  const document = parseDocument(readFileSync(file, 'utf8'))
+  const isPlain = (path: string[]) =>
+    !document.hasIn(path.slice(0, -1)) || isMap(document.getIn(path.slice(0, -1)))
+  if (!hasTerminal() || !paths.every(isPlain) || !(await agrees(`Write ${description} into ${file}?`)))
+    return false
+  for (const path of paths) document.setIn(path, document.createNode(value, { flow: true }))
+  writeFileSync(file, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
+  printMessage(`${file} has that line now. Commit it.`)
+  return true
+}

@@ -1,0 +1,74 @@
+/** Finds volumes whose copies have both taken writes, because each deploy left the other host out. Only a person can choose. */
+import { groupBy } from '../../base/tools/index.ts'
+import type { Volume } from '../../replicas/applications/schema.ts'
+import { aboutVolume, type Consents, isAccepted } from './consent.ts'
+import type { Facts, Member } from './facts.ts'
+import type { KnownVolume } from './known-volumes.ts'
+import { offsiteHostsOf } from './secrets.ts'
+import type { Findings } from './steps.ts'
+
+/** Returns the copies of each volume that has diverged. The first is the one that the latest deploy used. */
+export function findDiverged(
+  members: readonly Member[],
+  volumes: readonly KnownVolume[],
+): KnownVolume[][] {
+  const newest = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
+  const isUnknown = (copy: KnownVolume, current: KnownVolume) => {
+    const holder = members.find(({ label }) => label === copy.host)
+    const isIt = ({ name, ip, generation }: Volume) =>
+      name === copy.name && ip === copy.ip && generation >= copy.generation
+    const own = holder?.agent.volumes.volumes.find(isIt)
+    const { hasFiles, isLost } = holder?.agent.found[copy.name] ?? {}
+    if (own === undefined || !hasFiles || isLost) return false
+    if (copy.generation > current.generation) return true
+    const mayBeNewer =
+      own.deploy === holder?.agent.volumes.deploy || copy.generation === current.generation
+    const others = members.filter(member => member !== holder && member.agent.volumes.deploy === newest)
+    const balancers = others.filter(({ agent }) => agent.isBalancer)
+    // The hosts of the latest deploy must have known of the last deploy that used this copy.
+    const wasKnown = (balancers.length > 0 ? balancers : others).some(({ agent }) =>
+      agent.volumes.volumes.some(entry => isIt(entry) && entry.deploy >= own.deploy),
+    )
+    return mayBeNewer && others.length > 0 && !wasKnown
+  }
+  return [...groupBy(volumes, ({ name }) => name).values()].flatMap(same => {
+    const [current, ...moreCurrent] = same.filter(({ isCurrent }) => isCurrent)
+    if (current === undefined || moreCurrent.length > 0) return []
+    const rivals = same.filter(copy => copy !== current && isUnknown(copy, current))
+    return rivals.length > 0 ? [[current, ...rivals]] : []
+  })
+}
+
+/** Returns the volumes with the operator's choice as the current copy. @returns undefined while a choice is missing */
+export function* chooseCopies(
+  site: Consents & { readonly members: readonly Member[]; readonly volumes: readonly KnownVolume[] },
+  lastWrites: Facts['lastWrites'],
+): Findings<KnownVolume[] | undefined> {
+  let volumes: KnownVolume[] | undefined = [...site.volumes]
+  // A host that muster.yaml gives no data must not get a database's secrets by claiming a copy.
+  const entitled = offsiteHostsOf(site.intent.application)
+  for (const copies of findDiverged(site.members, site.volumes)) {
+    const choices = copies.map(copy => ({
+      ...aboutVolume(site, 'copies-diverged', copy),
+      generation: copy.generation,
+      lastWriteMs: lastWrites?.[`${copy.name} ${copy.host}`],
+    }))
+    const chosen = copies.filter((_, index) => isAccepted(site, choices[index]?.token))
+    const [winner] = chosen
+    if (chosen.length !== 1) {
+      yield { code: 'copies-diverged', volume: copies[0]?.name ?? '', choices }
+      volumes = undefined
+    }
+    volumes = volumes?.map(each =>
+      copies.includes(each)
+        ? {
+            ...each,
+            isCurrent: each === winner,
+            isTrusted: each.isTrusted || entitled.includes(each.host),
+            hasDiverged: true,
+          }
+        : each,
+    )
+  }
+  return volumes
+}

@@ -1,0 +1,152 @@
+/** Plans a restore. It changes only data, and runs the release that the hosts already have, so it needs no secrets, build or commit. */
+import { applicationFrom, labelOf, saltedHash, withVolumes } from '../../application/index.ts'
+import { isServerMount } from '../../host/volumes/index.ts'
+import { isDatabase, usesOf, writableMountsOf } from '../../replicas/applications/index.ts'
+import type { Origin } from '../../replicas/applications/schema.ts'
+import { labelsOf, type Restore } from './facts.ts'
+import { type PastRelease, refOf } from './history.ts'
+import { missingPackages, planInstall } from './hosts.ts'
+import type { KnownVolume } from './known-volumes.ts'
+import { planRelease } from './release.ts'
+import { findTrees } from './rollback.ts'
+import { backupHostOf } from './secrets.ts'
+import type { Site } from './site.ts'
+import type { Findings, Goal, Transfer } from './steps.ts'
+import { targetOf } from './targets.ts'
+import { findTransfers } from './transfers.ts'
+import { planVolumes } from './volumes.ts'
+
+export function* planRestore(site: Site, restore: Restore): Findings<Goal | undefined> {
+  const { history, members } = site
+  const [past] = history.releases
+  if (past === undefined) return void (yield { code: 'nothing-deployed' })
+  // A host that is not a load balancer could invent a release, and so run its own code on the others.
+  if (!past.isTrusted && members.length > 1)
+    return void (yield {
+      code: 'restore-unconfirmed',
+      hosts: labelsOf(members.filter(each => each !== past.host)),
+    })
+  const current = site.volumes.filter(
+    ({ isCurrent, isTrusted }) => isCurrent && (isTrusted || !past.isTrusted),
+  )
+  const running = withRunningDatabases(site, past, current)
+  const standbys = yield* findStandbys(site, running, current, restore)
+  const today = standbys && (yield* history.originToday(running, current, standbys))
+  if (today === undefined) return undefined
+
+  const place = (origin: Origin) => withVolumes(applicationFrom(origin, site.application), current)
+  const transfers = yield* findTransfers({ ...site, application: place(today) })
+  const origin = withImagesOf(transfers, today)
+  const restoring = { ...site, application: place(origin), transfers }
+  const { application } = restoring
+  const trees = yield* findTrees(restoring, past, origin, application)
+  const volumes = yield* planVolumes(restoring, application)
+  for (const host of members.filter(({ label }) => [...(standbys?.values() ?? [])].includes(label)))
+    yield* planInstall(site, host, missingPackages(host, host.agent.isBalancer, application), false)
+  yield* describeConsequences(site, restoring)
+  for (const on of new Set(standbys?.values())) yield { code: 'no-backup-host', on }
+  const deploy = { ...past.deploy, keepsDatabases: true }
+  return yield* planRelease(restoring, targetOf(site, past.name, deploy, { ...origin, trees }, volumes))
+}
+
+/** A rollback and a failed deploy leave the databases of another release running, and those must load the data. */
+function withRunningDatabases(
+  { history }: Site,
+  past: PastRelease,
+  current: readonly KnownVolume[],
+): PastRelease {
+  const names = current.flatMap(({ users }) =>
+    users.flatMap(user => (user.isDatabase ? user.service : [])),
+  )
+  let { origin } = past
+  for (const name of new Set(names)) {
+    const database = history.findDatabase(name)
+    if (database === undefined) continue
+    const { service, trees, secrets } = database
+    const own = usesOf([{ ...service.written, hosts: [''] }]).map(use => use.name)
+    const isReplaced = ({ name: other, written }: Origin['services'][number]) =>
+      other === name ||
+      (!names.includes(other) &&
+        isDatabase(written) &&
+        usesOf([{ ...written, hosts: [''] }]).some(use => own.includes(use.name)))
+    const index = origin.services.findIndex(isReplaced)
+    const entry = { ...service, digest: saltedHash(origin.salt, service.written) }
+    origin = {
+      ...origin,
+      services: index < 0 ? [...origin.services, entry] : origin.services.with(index, entry),
+      trees: { ...origin.trees, ...trees },
+      ports: { ...origin.ports, ...database.ports },
+      secrets: [...(origin.secrets ?? []), ...secrets],
+    }
+  }
+  return { ...past, origin }
+}
+
+/** Maps each lost host to the one that takes its services over. Only a host that has their settings already can do that. */
+function* findStandbys(
+  { application, members, history, intent, volumes }: Site,
+  past: PastRelease,
+  current: readonly KnownVolume[],
+  { from }: Restore,
+): Findings<Map<string, string> | undefined> {
+  const standbys = new Map<string, string>()
+  const isAbsent = (host: string) => !labelsOf(members).includes(host)
+  const isLost = (host: string) =>
+    from === undefined ? isAbsent(host) && !intent.skipped.includes(host) : host === from
+  const lost = current.filter(({ host }) => isLost(host))
+  for (const { host, users } of lost) {
+    const services = past.origin.services.filter(({ name }) =>
+      users.some(user => user.service === name),
+    )
+    const able = members.filter(member =>
+      services.every(({ name }) => history.hasSettings(member, name)),
+    )
+    const standby = able.find(({ label }) => label === backupHostOf(application, host)) ?? able[0]
+    if (standby === undefined) return void (yield { code: 'no-standby', lost: host, ...refOf(past) })
+    standbys.set(host, standby.label)
+  }
+  // After the swap, the data is on its new host, and the services without volumes must still follow it.
+  for (const holder of current.filter(({ filledBy }) => filledBy !== undefined))
+    for (const { name, host } of volumes)
+      if (name === holder.name && isLost(host) && !standbys.has(host)) standbys.set(host, holder.host)
+  return standbys
+}
+
+/** A database's raw files are restored together with the image that wrote them. That is how an upgrade is undone. */
+function withImagesOf(transfers: readonly Transfer[], origin: Origin): Origin {
+  const services = origin.services.map(service => {
+    const volumes = usesOf([{ ...service.written, hosts: [''] }]).map(({ name }) => name)
+    const [image] = transfers.flatMap(({ volume, source }) =>
+      source.kind === 'snapshot' && volumes.includes(volume) ? (source.image ?? []) : [],
+    )
+    if (image === undefined || !writableMountsOf(service.written).some(isServerMount)) return service
+    const written = { ...service.written, settings: { ...service.written.settings, image } }
+    return { ...service, written, digest: saltedHash(origin.salt, written) }
+  })
+  return { ...origin, services }
+}
+
+/** Says what the operator must still do, because the restore changes neither `muster.yaml` nor the database's schema. */
+function* describeConsequences(
+  { application: file, history }: Site,
+  { application, transfers }: Site,
+): Findings {
+  const times = transfers.flatMap(({ source }) => (source.kind === 'snapshot' ? source.atMs : []))
+  const hasDeployedSince = history.releases.some(
+    ({ deploy }) => !deploy.keepsDatabases && deploy.atMs > Math.min(...times),
+  )
+  for (const { name: service, hosts, settings } of application.services) {
+    const written = file.services.find(({ name }) => name === service)
+    const [to = ''] = hosts
+    if (hosts.length === 1 && written?.hosts.length === 1 && written.hosts[0] !== to)
+      yield { code: 'hosts-overridden', service, to: labelOf(to) }
+    const { image, pre_deploy: command } = settings
+    if (
+      image !== undefined &&
+      transfers.some(({ source }) => source.kind === 'snapshot' && source.image === image) &&
+      written?.settings.image !== image
+    )
+      yield { code: 'image-restored', service, image }
+    if (command !== undefined && hasDeployedSince) yield { code: 'pre-deploy-missed', service }
+  }
+}
