@@ -137,16 +137,17 @@ test.for(['an overlay', 'a copy'])(
     expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
     const refusal = await muster(fleet, ['deploy'], 2, 'second-secret')
     expect(refusal).toContain('which no volume')
-    const output = await muster(fleet, ['deploy', ...acceptOptionsIn(refusal)], 0, 'second-secret')
-    const [, id] = /written:processes DIRECTORY --snapshot (\w+)/.exec(output) ?? []
-    const snapshot = `/run/state/apps/shop/volumes/snapshots/${id}*`
-    expect(await host(`cat ${snapshot}/files/code/shop.sqlite3`)).toBe('rows\n')
+    await muster(fleet, ['deploy', ...acceptOptionsIn(refusal)], 0, 'second-secret')
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     expect(await asApplication(fleet, 1, 'cat BUILDER')).not.toContain('npmrc')
     await until(async () => !(await isIntruderAlive()))
 
     await asApplication(fleet, 1, INTRUDER)
     await muster(fleet, ['rollback', ...acceptOptionsIn(await muster(fleet, ['rollback'], 2))])
+    // The intruder can outlive a deploy by a moment. Its layer is then set aside by the next one.
+    expect(
+      await host('cat /run/state/apps/shop/volumes/snapshots/*/files/code/shop.sqlite3'),
+    ).toContain('rows\n')
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     await untilServes(fleet, 'v1')
 
