@@ -18,7 +18,8 @@ export function findDiverged(
     const isIt = ({ name, ip, generation }: Volume) =>
       name === copy.name && ip === copy.ip && generation >= copy.generation
     const own = holder?.agent.volumes.volumes.find(isIt)
-    const { hasFiles, isLost } = holder?.agent.found[copy.name] ?? {}
+    // A host whose Docker is down can't describe its copy, and that copy must still stop the deploy.
+    const { hasFiles = true, isLost } = holder?.agent.found[copy.name] ?? {}
     if (own === undefined || !hasFiles || isLost) return false
     if (copy.generation > current.generation) return true
     const mayBeNewer =

@@ -445,3 +445,11 @@ test('a rollback gives no secret to a host that reordering has made the backup h
   await site.run({ ...db({}, { hosts: ['c', 'a', 'b'] }), kind: 'rollback' })
   expect(JSON.stringify([...site.host('c').application('shop').stored])).not.toContain('secret-of-db')
 })
+
+test("a diverged copy stops a deploy even if its host's Docker does not answer (V28)", async () => {
+  const site = await deployed()
+  await site.run(FROM_B)
+  await site.run({ ...db(), skipped: ['a', 'c'], version: 2 })
+  site.host('a').lie = { found: {} }
+  expect(resultOf(site, { ...db(), version: 2 })).toBe('copies-diverged')
+})
