@@ -96,7 +96,7 @@ function costOf(
     .map(({ name, host }) => reports.find(each => each.name === name && each.host === host))
     .map(report => Math.max(report?.copyMs ?? 0, report?.offsiteMs ?? 0))
   if (times.length === 0) return EFFECTS.down
-  if (times.includes(0)) return 'down, with data that has no copy elsewhere yet'
+  if (times.includes(0)) return 'down, and no other host has confirmed a backup of its current data yet'
   const minutes = Math.max(1, Math.ceil((nowMs - Math.min(...times)) / 60_000))
   return `down until you restore a backup, which lacks the last ${formatCount(minutes, 'minute')} now`
 }
