@@ -200,7 +200,8 @@ export class ModelSite {
   }
 
   async run(command: ModelCommand = {}): Promise<Outcome> {
-    const [given, fresh] = [this.#intentOf(this.withTokens(command)), this.#fresh()]
+    const given = this.#intentOf(this.withTokens(command))
+    const fresh = this.#fresh()
     const built: string[] = []
     const run = async (steps: readonly Step[]) => {
       for (const step of steps) {

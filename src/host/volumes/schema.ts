@@ -1,4 +1,4 @@
-/** What a host stores about the volumes of one application. */
+/** The formats of the files in which a host describes one application's volumes and snapshots. */
 import * as z from 'zod'
 
 /**

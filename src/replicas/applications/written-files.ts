@@ -11,7 +11,7 @@ export const NO_PATHS: NamedPaths = { kept: [], ephemeral: [] }
 
 export type NamedByService = Readonly<Record<string, NamedPaths>>
 
-/** What to add to a service in `muster.yaml`, for the data that it wrote outside its volumes. */
+/** The settings to add to a service in `muster.yaml`, for the data that it wrote outside its volumes. */
 export interface Advice {
   readonly service: string
   /** The complete new value of `data` or `volumes`. Empty if no volume can keep any of the paths. */

@@ -335,7 +335,8 @@ test('nothing starts on a lost volume, even after a failed import, and its last 
 test('staging shares no bind mount with production unasked, and never replaces it (V17)', {
   tags: 'slow',
 }, async () => {
-  const [production, staging] = [application('prod'), application('stage')]
+  const production = application('prod')
+  const staging = application('stage')
   const path = `${fleet.tier.directory}/shared/uploads`
   const web = {
     image: 'notes:1',

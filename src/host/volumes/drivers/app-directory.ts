@@ -33,7 +33,7 @@ export function revealPath(directory: AppDirectory): string {
   return places.get(directory)?.path as string
 }
 
-/** What `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is absent because it can open files by handle. */
+/** The capabilities that `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is absent because it can open files by handle. */
 const FILE_CAPABILITIES = ['dac_override', 'chown', 'fowner', 'fsetid']
 
 export interface Confinement extends Omit<RunOptions, 'cwd' | 'killSignal'> {

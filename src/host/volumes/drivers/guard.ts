@@ -1,4 +1,4 @@
-/** What the supervisor asks before it starts a service on volumes. */
+/** Keeps the supervisor from starting a service on a lost volume, or a second database server on the same volume. */
 import {
   type DockerClient,
   ignoreMissing,

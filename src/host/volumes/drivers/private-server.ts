@@ -37,7 +37,7 @@ export interface PrivateServer {
   readonly security: object
 }
 
-/** What a private server gets in place of one of its volumes. */
+/** The files that a private server gets in place of one of its volumes. */
 export interface ServerFiles {
   readonly volume: string
   readonly directory: AppDirectory | undefined

@@ -230,7 +230,8 @@ export class Volumes {
 
   /** True if a bind mount of this application and one of another application have files in common. */
   overlaps(name: string, other: string): boolean {
-    const [own, theirs] = [name, other].map(realPath) as [string, string]
+    const own = realPath(name)
+    const theirs = realPath(other)
     return [name, other].every(isBindMount) && (isWithin(own, theirs) || isWithin(theirs, own))
   }
 

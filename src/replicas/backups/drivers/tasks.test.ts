@@ -209,7 +209,8 @@ test('a lock in the bucket is removed once its owner has died (V26)', async () =
 })
 
 test("idle connections of strangers can't keep a host from pulling a snapshot (S61)", async () => {
-  const [source, target] = [await host(), await host()]
+  const source = await host()
+  const target = await host()
   await source.runTask()
   const { id = '' } = source.repository.catalog.snapshots[0] ?? {}
   await target.repository.create(signal)
