@@ -60,6 +60,7 @@ export {
   isApartFromCode,
   type PlacedHost,
   releaseFor,
+  BALANCER_SECTIONS,
   secretsPartOf,
   settingsPartOf,
 } from './release/release.ts'

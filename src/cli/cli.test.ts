@@ -331,6 +331,12 @@ test('the error for an unknown option starts with muster:, like all other errors
   expect(text).toMatch(/^muster: unknown option '--nope'/)
 })
 
+test('a restore has no option that skips the failing statements of a dump (V24)', async () => {
+  vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const restored = runMuster(['restore', '--ignore-errors']).finally(() => vi.restoreAllMocks())
+  await expect(restored).rejects.toThrow("unknown option '--ignore-errors'")
+})
+
 test('an empty plan id, from an unset variable, does not mean any plan', async () => {
   await expect(runApply({ plan: '', socket: '/nowhere' })).rejects.toThrow(UsageError)
 })

@@ -6,7 +6,7 @@
 export { Deployment } from './drivers/deployment.ts'
 export { dockerIn } from './drivers/docker.ts'
 export { execute, type Outcome, WentBackError } from './drivers/execute.ts'
-export { inspect, isDeployed } from './drivers/inspect.ts'
+export { inspect, surveyCluster } from './drivers/inspect.ts'
 export { checkExportPath, checkImportPath } from './drivers/local-archives.ts'
 export { Session } from './drivers/session.ts'
 export { projectIn } from './drivers/source.ts'

@@ -121,7 +121,12 @@ export class DeployTier implements AsyncDisposable {
 
   /** Writes an application's `muster.yaml`. */
   configure(application: string, hosts: readonly number[], services: object, more: object = {}): void {
-    const head = { name: application, hosts: hosts.map(host => this.destination(host)) }
+    const head = {
+      name: application,
+      hosts: hosts.map(host => this.destination(host)),
+      // A host that was set up by hand can't be made a load balancer.
+      balancers: hosts.includes(1) ? [this.destination(1)] : undefined,
+    }
     mkdirSync(this.folderOf(application), { recursive: true })
     writeFileSync(
       join(this.folderOf(application), 'muster.yaml'),

@@ -1,4 +1,4 @@
-/** Hosts in memory, for the tests of the planner. Each step changes the facts as it does on a real host. */
+/** Hosts in memory, for the tests of the planner. Each step changes the facts as it does on a real host, and each can fail. */
 import { createHash } from 'node:crypto'
 import { readApplication, withSecrets } from '../../src/application/index.ts'
 import { assert } from '../../src/base/tools/index.ts'
@@ -14,13 +14,16 @@ import {
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
 import { neighboursToAsk } from '../../src/deploy/plan/neighbours.ts'
 import { hostsToDial } from '../../src/deploy/plan/network.ts'
+import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
+import { findSecrets, mayReceive, type Request } from '../../src/deploy/plan/secrets.ts'
 import { newAgent } from '../../src/deploy/plan/setup.ts'
 import { siteOf } from '../../src/deploy/plan/site.ts'
-import type { Delivery, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
+import type { Delivery, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
 import { bringsDatabases, historyBefore } from '../../src/replicas/applications/application.ts'
 import { releasesOf } from '../../src/replicas/applications/release-set.ts'
+import type { Snapshot } from '../../src/replicas/backups/schema.ts'
 import { NO_VOLUMES, withDeploy } from '../../src/replicas/applications/volumes.ts'
 import { fullNameOf } from '../../src/cluster/tags/tags.ts'
 import { DATA_DIR, isBindMount, writable } from '../../src/host/volumes/index.ts'
@@ -53,7 +56,33 @@ export interface ModelCommand
   readonly isFirst?: boolean
 }
 
+/**
+ * - `fails`: the step has no effect.
+ * - `times-out`: it has its effect, but the response is lost.
+ * - `reconnects`: it succeeds, but each `muster receive` then ends, and deletes what it has staged.
+ */
+export type Fault = 'fails' | 'times-out' | 'reconnects'
+
+/** The state of one command, which ends with its connections. */
+interface Session {
+  readonly fresh: Facts['fresh']
+  readonly built: string[]
+  readonly receivers: Map<ModelHost, Receiver>
+  intent: Intent
+}
+
+/** What one `muster receive` remembers. */
+interface Receiver {
+  /** Maps each release to the deploy that had last changed the volumes when it was stored. */
+  readonly stored: Map<string, number>
+  readonly verified: string[]
+  /** The staged contents of each volume, as entries for `ModelHost.volumes`. */
+  readonly contents: Map<string, [string, number[]][]>
+}
+
 interface ModelApplication {
+  /** The number of a complete deploy whose services must not run here. */
+  fence?: number | undefined
   complete: Deploy[]
   stored: Map<string, Release>
   trees: string[]
@@ -78,6 +107,8 @@ export class ModelHost {
   readonly volumes = new Map<string, number[]>()
   muster: Survey | undefined
   isDown = false
+  /** True if SSH still reaches it while a restore skips it. */
+  answersRestore = false
   /** The host says this in place of the truth. */
   lie: Partial<Agent> = {}
 
@@ -144,6 +175,8 @@ export class ModelSite {
   readonly snapshotRows = new Map<string, number[]>()
   /** The laptop dies after so many further steps. */
   stepsLeft = Number.POSITIVE_INFINITY
+  /** It is called before each step. It may also change the hosts, for example by writing rows or switching one off. */
+  beforeStep: (step: Step) => Fault | void = () => {}
   /** Each host that has ever joined, by its name. */
   readonly #members = new Map<string, Agent>()
   #count = 0
@@ -174,6 +207,7 @@ export class ModelSite {
     const [hosts, members] = structuredClone([this.hosts, this.#members] as const)
     copy.hosts.push(...hosts.map(host => Object.assign(new ModelHost('', ''), host)))
     for (const [name, agent] of members) copy.#members.set(name, agent)
+    for (const [id, rows] of this.snapshotRows) copy.snapshotRows.set(id, rows)
     copy.#count = this.#count
     return copy
   }
@@ -181,7 +215,7 @@ export class ModelSite {
   /** Returns the plan of a dry run. */
   plan(command: ModelCommand = {}): Plan {
     const intent = this.#intentOf(this.withTokens(command))
-    return planFor(intent, this.#factsOf(intent, this.#fresh(), []))
+    return planFor(intent, this.#factsOf(this.#sessionFor(intent)))
   }
 
   /** Replaces `accepts` with the tokens that those refusals have now. */
@@ -200,25 +234,58 @@ export class ModelSite {
   }
 
   async run(command: ModelCommand = {}): Promise<Outcome> {
-    const given = this.#intentOf(this.withTokens(command))
-    const fresh = this.#fresh()
-    const built: string[] = []
-    const run = async (steps: readonly Step[]) => {
-      for (const step of steps) {
-        if (this.stepsLeft-- <= 0) throw new Error('the laptop has died')
-        this.#apply(step, given.application.name, built)
-        this.ran.push(step)
-      }
-      return steps[0]?.kind === 'switch' ? 'complete' : undefined
-    }
-    return (
-      await execute(given, {
-        observe: async intent => this.#factsOf(intent, fresh, built),
-        run,
-        note() {},
-        ignoreInterrupt() {},
-      })
-    ).outcome
+    const session = this.#sessionFor(this.#intentOf(this.withTokens(command)))
+    const { outcome } = await execute(session.intent, {
+      observe: async intent => this.#factsOf(Object.assign(session, { intent })),
+      run: async steps => steps.map(step => this.#runStep(step, session))[0],
+      note() {},
+      ignoreInterrupt() {},
+    })
+    return outcome
+  }
+
+  /** Takes a snapshot of a volume on its host, and copies it to the backup host. @returns its ID */
+  backUp(label: string, name: string, volume: string): string {
+    const host = this.host(label)
+    const { copyHost } = host.application(name).backups.settings ?? {}
+    const holders = this.hosts.filter(
+      each => each === host || (each.label === copyHost && !each.isDown),
+    )
+    const { generation = 0 } =
+      host.application(name).volumes.volumes.find(each => each.name === volume) ?? {}
+    return this.#takeSnapshot(host, name, { volume, generation }, holders)
+  }
+
+  #takeSnapshot(
+    host: ModelHost,
+    name: string,
+    fields: Pick<Snapshot, 'volume' | 'generation' | 'reason'>,
+    holders = [host],
+  ): string {
+    const id = this.#fresh().salt
+    const atMs = this.#count
+    const times = { sequence: atMs, atMs, untilMs: atMs, storedMs: atMs }
+    const snapshot = { ...fields, ...times, id, ip: host.agent.ip, method: 'files', bytes: 1 } as const
+    this.snapshotRows.set(id, [...(host.volumes.get(sourceOf(name, fields.volume)) ?? [])])
+    for (const holder of holders) holder.application(name).backups.snapshots.unshift(snapshot)
+    return id
+  }
+
+  #sessionFor(intent: Intent): Session {
+    return { intent, fresh: this.#fresh(), built: [], receivers: new Map() }
+  }
+
+  #runStep(step: Step, session: Session): Outcome | undefined {
+    if (this.stepsLeft-- <= 0) throw new Error('the laptop has died')
+    const fault = this.beforeStep(step)
+    if (fault === 'fails' && (step.kind === 'switch' || step.kind === 'stage-stopped')) return 'failed'
+    if (fault === 'fails') throw new Error(`${step.kind} has failed`)
+    this.#apply(step, session)
+    this.ran.push(step)
+    if (fault !== undefined) session.receivers.clear()
+    if (fault === 'times-out' && step.kind !== 'switch') throw new Error(`${step.kind} has timed out`)
+    if (step.kind !== 'switch') return undefined
+    return fault === 'times-out' ? 'unknown' : 'complete'
   }
 
   #fresh(): Facts['fresh'] {
@@ -281,7 +348,7 @@ export class ModelSite {
     } as Intent
   }
 
-  #factsOf(intent: Intent, fresh: Facts['fresh'], built: string[]): Facts {
+  #factsOf({ intent, fresh, built, receivers }: Session): Facts {
     const wanted = intent.application.hosts.filter(
       ({ destination }) => !intent.skipped.includes(destination),
     )
@@ -289,8 +356,9 @@ export class ModelSite {
     const hosts = wanted
       .filter(spec => !down.includes(spec))
       .map(spec => {
-        const { label, system, muster } = this.host(spec.destination)
-        const agent = this.reportOf(label, intent.application.name)
+        const host = this.host(spec.destination)
+        const { label, system, muster } = host
+        const agent = this.reportOf(label, intent.application.name, receivers.get(host))
         // The schema also keeps a placeholder of the planner from passing for a fact.
         return {
           ...spec,
@@ -313,6 +381,7 @@ export class ModelSite {
       built,
       ways: {},
       neighbours: {},
+      skipped: intent.kind === 'restore' ? this.#askSkipped(intent) : undefined,
       ...this.others,
     }
     const site = siteOf(intent, facts)
@@ -335,10 +404,23 @@ export class ModelSite {
     })
   }
 
-  reportOf(label: string, name: string): Agent | undefined {
+  #askSkipped({ skipped, application: { name } }: Intent): Facts['skipped'] {
+    const reached = this.hosts.filter(
+      ({ label, isDown, answersRestore }) => skipped.includes(label) && answersRestore && !isDown,
+    )
+    const volumesOn = (host: ModelHost) => {
+      const { volumes, deploy } = host.application(name).volumes
+      return volumes.filter(
+        each => each.deploy === deploy && host.volumes.get(sourceOf(name, each.name))?.length,
+      )
+    }
+    return Object.fromEntries(reached.map(host => [host.label, volumesOn(host)]))
+  }
+
+  reportOf(label: string, name: string, receiver?: Receiver): Agent | undefined {
     const host = this.host(label)
     if (host.muster?.agent === undefined) return undefined
-    const { complete, stored, databases, ...others } = host.application(name)
+    const { complete, stored, databases, fence, ...others } = host.application(name)
     const found = others.volumes.volumes.map(volume => {
       const rows = host.volumes.get(sourceOf(name, volume.name))
       return [volume.name, { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }]
@@ -352,6 +434,10 @@ export class ModelSite {
       ...host.agent,
       ...others,
       wallMs: (this.#count + 1) * 10_000,
+      stored: [...(receiver?.stored ?? [])].flatMap(([id, deploy]) =>
+        deploy === others.volumes.deploy ? id : [],
+      ),
+      staged: receiver?.verified ?? [],
       running: host.running(name),
       databaseRelease: stored.get(databases ?? ''),
       found: Object.fromEntries(found),
@@ -371,6 +457,7 @@ export class ModelSite {
         offers: [],
         inCluster,
         isOutdated: complete[0]?.number !== inCluster?.number,
+        ...(fence !== undefined && fence === complete[0]?.number && { isFenced: true }),
       },
       releases: complete.map(({ release }) => stored.get(release) ?? null),
       applications: [...host.applications].flatMap(([other, own]) => {
@@ -386,24 +473,15 @@ export class ModelSite {
     }
   }
 
-  #apply(step: Step, name: string, built: string[]): void {
+  #apply(step: Step, session: Session): void {
+    const { built, intent } = session
+    const { name } = intent.application
     const newTree = (prefix: string) => `${prefix}.${this.#fresh().salt.slice(0, 32)}`
     if (step.kind === 'build-image') return void built.push(newTree(step.input.prefix))
-    if (step.kind === 'stage') return
-    if (step.kind === 'swap') for (const transfer of step.transfers) this.#transfer(name, transfer)
-    if (step.kind === 'stop' || step.kind === 'swap')
-      for (const each of step.input.deliveries) this.#store(each.host, name, each, built)
-    if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch') {
-      for (const label of step.input.behind) {
-        const { written } = this.host(label).application(name)
-        this.#complete(label, name, step.input.offer)
-        // Files that are on their way into a volume stay where they are until the swap.
-        if (step.kind === 'stop' && step.moving.includes(label))
-          this.host(label).application(name).written = written
-      }
-      return
-    }
-    const host = this.host(step.host)
+    if (step.kind === 'stage' || step.kind === 'stage-stopped') return this.#stage(step, session)
+    if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch')
+      return this.#switch(step, session)
+    const host = this.#reach(step.host)
     switch (step.kind) {
       case 'install':
         host.system.packages.push(...step.packages)
@@ -427,6 +505,7 @@ export class ModelSite {
       case 'renew-join':
         return void (host.agent.joinList = step.input.join.map(address => address.replace(/:.*/, '')))
       case 'promote':
+        this.#send(session, step.host, 'promote', step.input)
         return void Object.assign(host.agent, { isBalancer: true, balancerKey: step.input.balancerKey })
       case 'public-ips':
         return void Object.assign(host.agent, { publicIps: step.input })
@@ -434,6 +513,7 @@ export class ModelSite {
         return void Object.assign(host.agent, { isBalancer: false, balancerKey: undefined })
       case 'first-balancer':
       case 'join':
+        this.#send(session, step.host, 'init', step.input)
         return this.#join(host, step.input)
       case 'copy':
         assert(step.input, 'the copy has no input')
@@ -444,28 +524,118 @@ export class ModelSite {
         built.push(newTree(step.input.prefix))
         return void host.application(name).trees.push(...built.slice(-1))
       case 'build':
+        this.#send(session, step.host, 'build', step.input.build)
         built.push(newTree(step.input.build.prefix))
         host.application(name).salt = step.input.build.salt
         return void host.application(name).trees.push(...built.slice(-1))
       case 'revoke':
-      case 'backups':
-        return void Object.assign(host.application(name).backups, {
-          settings: step.input,
-          password: step.input.password,
-        })
+        return void (host.application(name).backups.settings = step.input)
+      case 'backups': {
+        const { backups } = host.application(name)
+        const { settings, keepsOffsite } = step.input
+        const { offsite } = (keepsOffsite ? backups.settings : settings) ?? {}
+        this.#send(session, step.host, 'setBackups', { settings, checks: step.checks })
+        backups.settings = JSON.parse(JSON.stringify({ ...settings, offsite }))
+        return void (backups.password = settings.password)
+      }
       case 'store':
-        return this.#store(step.host, name, step.input, built)
+        return this.#deliver(session, step.host, step.input)
     }
   }
 
-  #transfer(name: string, { volume, to, source }: Transfer): void {
-    const { volumes } = this.host(to)
-    const isIn = (key: string) => key.split(' ')[0] === sourceOf(name, volume)
-    if (source.kind === 'snapshot')
-      volumes.set(sourceOf(name, volume), [...(this.snapshotRows.get(source.id) ?? [])])
-    if (source.kind !== 'files') return
-    for (const key of volumes.keys()) if (isIn(key)) volumes.delete(key)
-    for (const [key, rows] of this.host(source.from).volumes) if (isIn(key)) volumes.set(key, [...rows])
+  #reach(label: string): ModelHost {
+    const host = this.host(label)
+    if (host.isDown) throw new Error(`${label} does not answer`)
+    return host
+  }
+
+  #receiverOn({ receivers }: Session, label: string): Receiver {
+    const host = this.#reach(label)
+    const receiver = receivers.get(host) ?? { stored: new Map(), verified: [], contents: new Map() }
+    receivers.set(host, receiver)
+    return receiver
+  }
+
+  /** Refuses the same secrets as `call` does, so that each test also shows that the planner sends no others. */
+  #send({ intent }: Session, label: string, ...request: Request): void {
+    const { muster, lie } = this.host(label)
+    const hasBalancerKey = lie.isBalancer ?? isRunningBalancer({ muster })
+    for (const secret of findSecrets(...request))
+      assert(
+        mayReceive(intent, label, secret, hasBalancerKey),
+        `${label} gets the secrets of ${secret}`,
+      )
+  }
+
+  #deliver(session: Session, label: string, delivery: Delivery): void {
+    const { name } = session.intent.application
+    const { trees = [], standbyTrees = [] } = delivery.release
+    for (const tree of [...trees, ...standbyTrees])
+      this.#send(session, label, 'beginTree', { tree, payload: Buffer.alloc(0) })
+    this.#send(session, label, 'store', delivery)
+    this.#store(label, name, delivery, session.built)
+    const { deploy } = this.host(label).application(name).volumes
+    this.#receiverOn(session, label).stored.set(delivery.id, deploy)
+  }
+
+  #stage(step: StepOf<'stage' | 'stage-stopped'>, session: Session): void {
+    const { name } = session.intent.application
+    for (const label of step.kind === 'stage' ? step.fences : []) {
+      const own = this.#reach(label).application(name)
+      own.fence = own.complete[0]?.number
+    }
+    for (const transfer of step.kind === 'stage' ? step.input.early : step.transfers)
+      this.#receiverOn(session, transfer.to).contents.set(transfer.volume, this.#read(name, transfer))
+    for (const { to } of step.transfers) this.#receiverOn(session, to).verified.push(step.input.id)
+  }
+
+  /** Returns the rows that a transfer's source has now. */
+  #read(name: string, { volume, to, source }: Transfer): [string, number[]][] {
+    const key = sourceOf(name, volume)
+    if (source.kind === 'archive') return [[key, []]]
+    if (source.kind === 'snapshot') return [[key, [...(this.snapshotRows.get(source.id) ?? [])]]]
+    const { volumes } = this.#reach('from' in source ? source.from : to)
+    return structuredClone([...volumes].filter(([other]) => other.split(' ')[0] === key))
+  }
+
+  #switch(step: StepOf<'stop' | 'swap' | 'switch'>, session: Session): void {
+    const { name } = session.intent.application
+    for (const label of step.input.behind)
+      this.#receiverOn(session, label).stored.delete(step.input.offer.release)
+    if (step.kind !== 'switch')
+      for (const each of step.input.deliveries) this.#deliver(session, each.host, each)
+    if (step.kind === 'swap') this.#commit(step, session)
+    for (const label of step.input.behind) {
+      const own = this.host(label).application(name)
+      const { written } = own
+      this.#complete(label, name, step.input.offer)
+      // Files that are on their way into a volume stay where they are until the swap.
+      if (step.kind === 'stop' && step.moving.includes(label)) own.written = written
+    }
+  }
+
+  #commit({ transfers, input }: StepOf<'swap'>, session: Session): void {
+    const { name } = session.intent.application
+    const commits = transfers.map(transfer => {
+      const host = this.host(transfer.to)
+      const contents = this.#receiverOn(session, transfer.to).contents.get(transfer.volume)
+      if (host.application(name).complete[0]?.number !== input.stop)
+        throw new Error('another deploy has come in between')
+      if (contents === undefined) throw new Error(`the new contents of ${transfer.volume} are gone`)
+      return { ...transfer, host, contents }
+    })
+    for (const { host, volume, replacedGeneration: generation, contents } of commits) {
+      const key = sourceOf(name, volume)
+      if (host.volumes.get(key)?.length)
+        this.#takeSnapshot(host, name, { volume, generation, reason: 'replaced' })
+      for (const other of host.volumes.keys())
+        if (other.split(' ')[0] === key) host.volumes.delete(other)
+      for (const [other, rows] of contents) host.volumes.set(other, rows)
+    }
+    for (const { verified, contents } of session.receivers.values()) {
+      verified.length = 0
+      contents.clear()
+    }
   }
 
   #join(
@@ -485,8 +655,13 @@ export class ModelSite {
     this.#members.set(name, host.agent)
   }
 
-  #store(label: string, name: string, { id, release, salt }: Delivery, built: readonly string[]): void {
-    const own = this.host(label).application(name)
+  #store(
+    label: string,
+    name: string,
+    { id, release, salt, acceptsLoss = [] }: Delivery,
+    built: readonly string[],
+  ): void {
+    const own = this.#reach(label).application(name)
     const known = [...built, ...this.hosts.flatMap(host => host.application(name).trees)]
     const { trees = [] } = release
     assert(
@@ -498,8 +673,12 @@ export class ModelSite {
     own.salt = salt ?? own.salt
     const { volumes } = this.host(label)
     for (const { mounts } of Object.values(release.settings.services))
-      for (const source of writable(mounts).map(({ volume }) => sourceOf(name, volume)))
-        volumes.set(source, volumes.get(source) ?? [])
+      for (const { volume } of writable(mounts)) {
+        const source = sourceOf(name, volume)
+        const hasHad = own.volumes.volumes.some(each => each.name === volume && each.host === label)
+        // A lost volume stays lost, unless the operator has accepted that.
+        if (!volumes.has(source) && (!hasHad || acceptsLoss.includes(volume))) volumes.set(source, [])
+      }
   }
 
   #complete(label: string, name: string, offer: Switch['offer']): void {

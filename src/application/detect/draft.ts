@@ -8,6 +8,8 @@ export type Service = Record<string, unknown>
 export interface Site {
   readonly name: string
   readonly hosts: readonly string[]
+  /** The load balancers of a running cluster, if they aren't the default ones. */
+  readonly balancers?: readonly string[] | undefined
   /** The entry for `domains`, without a path. */
   readonly domain: string
   /** The name by which visitors find it. Without a domain, that of the first host. */
@@ -185,6 +187,7 @@ export class Draft {
       {
         name: this.site.name,
         hosts: [...this.site.hosts],
+        balancers: this.site.balancers && [...this.site.balancers],
         runtimes: unlessEmpty(this.runtimes),
         packages: unlessEmpty([...this.packages]),
         include: unlessEmpty(Object.keys(this.files)),

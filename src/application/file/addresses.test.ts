@@ -87,3 +87,12 @@ test('each single point of failure has one line', () => {
   )
   expect(linesOf([A.ip, B.ip], true)).toEqual([data])
 })
+
+test('data whose backup no host has confirmed is not said to have no copy (V29)', () => {
+  const release = releaseOn(A, { db: DB })
+  const volumes = [{ name: 'data', host: 'b', generation: 2, users: [{ service: 'db', paths: [] }] }]
+  const releases = new Map([['shop', { ...release, volumes }]])
+  expect(singlePointsOf(releases, true, { volumes: [], nowMs: 0 })).toEqual([
+    'if b dies, db of shop is down, and no other host has confirmed a backup of its current data yet',
+  ])
+})

@@ -78,9 +78,7 @@ export const head = z.object({
     .describe('The hosts, as `ssh` takes them. `node` and `cluster` change only a new host.'),
   balancers: destinations
     .optional()
-    .describe(
-      'Default: the hosts that are balancers already, and then the first hosts, until the cluster has two.',
-    ),
+    .describe('The hosts that run a load balancer. Default: the first two in `hosts`.'),
   wireguard: z
     .boolean('takes true or false')
     .optional()

@@ -87,6 +87,16 @@ async function askAbout(
     (await offerLines(`backup.host: ${refusal.from}`, [['backup', 'host']], refusal.from, application))
   )
     return undefined
+  if (
+    refusal.code === 'balancers-change' &&
+    (await offerLines(
+      `balancers: [${refusal.from.join(', ')}]`,
+      [['balancers']],
+      refusal.from,
+      application,
+    ))
+  )
+    return undefined
   return token !== undefined && (await agrees('Do you accept that?')) ? token : STOP
 }
 
@@ -99,7 +109,7 @@ async function offerLines(
   const file = secondFile ?? APPLICATION_FILE
   const document = parseDocument(readFileSync(file, 'utf8'))
   const isPlain = (path: string[]) =>
-    !document.hasIn(path.slice(0, -1)) || isMap(document.getIn(path.slice(0, -1)))
+    path.length === 1 || !document.hasIn(path.slice(0, -1)) || isMap(document.getIn(path.slice(0, -1)))
   if (!hasTerminal() || !paths.every(isPlain) || !(await agrees(`Write ${description} into ${file}?`)))
     return false
   for (const path of paths) document.setIn(path, document.createNode(value, { flow: true }))

@@ -231,7 +231,10 @@ function printRefusals(
   for (const refusal of refusals) terminal.remark(refusal)
   terminal.say(stateText(steps, terminal))
   printData({ outcome: 'refused', steps, refusals }, options, terminal)
-  process.exitCode = refusals.some(({ code }) => code === 'unreachable') ? EXIT.failed : EXIT.usage
+  const isFailure = refusals.some(({ code }) =>
+    ['unreachable', 'no-effect', 'data-changed'].includes(code),
+  )
+  process.exitCode = isFailure ? EXIT.failed : EXIT.usage
 }
 
 function printFailure(

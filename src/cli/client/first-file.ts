@@ -25,7 +25,7 @@ import {
   systemRandom,
   UsageError,
 } from '../../base/tools/index.ts'
-import { dockerIn, hostnameOf, isDeployed, projectIn } from '../../deploy/index.ts'
+import { dockerIn, hostnameOf, projectIn, surveyCluster } from '../../deploy/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
@@ -137,7 +137,8 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
 async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse: boolean }> {
   const { hosts, domain: given } = await placeOf(options)
   const domain = given.replace('*.', '')
-  const isTaken = async (name: string) => !options.dryRun && isDeployed(name, hosts)
+  const survey = async (name: string) =>
+    options.dryRun ? { isDeployed: false, balancers: undefined } : await surveyCluster(name, hosts)
   let name =
     basename(resolve('.'))
       .toLowerCase()
@@ -146,7 +147,8 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
       .slice(0, 24)
       .replace(/-$/, '')
       .replace(/^site$/, 'my-site') || 'app'
-  let isInUse = await isTaken(name)
+  const { isDeployed, balancers } = await survey(name)
+  let isInUse = isDeployed
   while (isInUse && hasTerminal()) {
     const answer = await ask({
       text: `These hosts have an application ${name} already. Type that name to replace it, and to use its data. Or give this one another name.`,
@@ -158,13 +160,14 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
     })
     if (answer === name) break
     name = answer
-    isInUse = await isTaken(name)
+    isInUse = (await survey(name)).isDeployed
   }
   const { host, isHttps } = splitDomain(domain)
   const [first = ''] = hosts
   const hostname = host === '*' ? ((await hostnameOf(first)) ?? labelOf(first)) : host
   const origin = `${isHttps ? 'https' : 'http'}://${hostname}`
-  return { site: { name, hosts, domain, hostname, origin, hasSubdomains: domain !== given }, isInUse }
+  const hasSubdomains = domain !== given
+  return { site: { name, hosts, balancers, domain, hostname, origin, hasSubdomains }, isInUse }
 }
 
 async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; domain: string }> {

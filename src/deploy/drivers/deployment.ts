@@ -2,7 +2,9 @@
 import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
+import { isRunningBalancer } from '../plan/balancers.ts'
 import { type Facts, type Intent, labelsOf, membersOf } from '../plan/facts.ts'
+import { mayReceive, type Secret } from '../plan/secrets.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
 import { rolloutText } from '../plan/step-text.ts'
 import { transferText } from '../plan/transfer.ts'
@@ -16,7 +18,7 @@ import { Session } from './session.ts'
 import { collectSource, projectIn } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type Pace, runSwitch } from './switch.ts'
-import { needsStop, stageAll, stageEarly } from './transfers.ts'
+import { stageAll, stageEarly } from './transfers.ts'
 import { type Holders, Trees } from './trees.ts'
 import { visitSite } from './visit.ts'
 import { tryPorts } from './visitor.ts'
@@ -32,6 +34,7 @@ const OF_RELEASE: readonly Step['kind'][] = [
   'backups',
   'stage',
   'stop',
+  'stage-stopped',
   'swap',
   'switch',
 ]
@@ -47,10 +50,9 @@ export class Deployment implements World, Disposable {
   readonly #pace: Pace
   readonly #trees: Trees
   #connections: Map<string, Connection | Error> | undefined
-  /** The number of the deploy that has stopped the application. */
-  #stopNumber = 0
   /** True if this command goes on without a host that the application had. */
   #lacksHost = false
+  #intent: Intent | undefined
   #facts = firstFacts()
   #about = { commit: '', subject: '', user: '' }
 
@@ -60,7 +62,14 @@ export class Deployment implements World, Disposable {
       if (connection instanceof Connection) return connection
       throw connection
     }
-    this.#work = { application, output, signal, folder: this.#session.folder, connectionTo }
+    this.#work = {
+      application,
+      output,
+      signal,
+      folder: this.#session.folder,
+      connectionTo,
+      mayReceive: (host, secret) => this.#mayReceive(this.#intent, host, secret),
+    }
     this.#pace = pace
     this.#trees = new Trees(this.#work)
   }
@@ -87,6 +96,7 @@ export class Deployment implements World, Disposable {
 
   async observe(intent: Intent): Promise<Facts> {
     this.#work.output.progress('asking the hosts')
+    this.#intent = intent
     if (intent.kind === 'deploy')
       this.#about = { commit: intent.source.commit, subject: intent.source.subject, user: intent.user }
     const wanted = intent.application.hosts.map(({ destination }) => destination)
@@ -145,8 +155,8 @@ export class Deployment implements World, Disposable {
     await onEach(all('take-site'), ({ host, input }) => trees.build(host, input, holders, () => {}))
     await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
     // Two hosts must not both make the repository.
-    for (const { host, checks, input: settings } of all('backups'))
-      await onEach([host], () => call(work, host, 'setBackups', { settings, checks }))
+    for (const { host, checks, input } of all('backups'))
+      await onEach([host], () => call(work, host, 'setBackups', { ...input, checks }))
     await onEach(all('revoke'), ({ host, input: settings }) =>
       call(work, host, 'setBackups', { settings, checks: false }),
     )
@@ -159,7 +169,8 @@ export class Deployment implements World, Disposable {
     )
     for (const step of all('stage')) await stageEarly(step, work)
     for (const step of all('stop')) await this.#stop(step)
-    for (const step of all('swap')) if (!(await this.#swap(step))) return 'failed'
+    for (const step of all('stage-stopped')) if (!(await this.#stageStopped(step))) return 'failed'
+    for (const step of all('swap')) await this.#swap(step)
     const [last] = all('switch')
     return last && (await this.#switch(last))
   }
@@ -186,6 +197,13 @@ export class Deployment implements World, Disposable {
 
   [Symbol.dispose](): void {
     this.#session[Symbol.dispose]()
+  }
+
+  #mayReceive(intent: Intent | undefined, host: string, secret: Secret): boolean {
+    const hasBalancerKey = this.#facts.hosts.some(
+      each => each.label === host && isRunningBalancer(each),
+    )
+    return intent !== undefined && mayReceive(intent, host, secret, hasBalancerKey)
   }
 
   /** All builds of a plan have the same databases. */
@@ -236,7 +254,13 @@ export class Deployment implements World, Disposable {
   /** Never fails. Only the other application's own deploy could repair a fault, and this one must go on. */
   async #copy({ host, application, input }: StepOf<'copy'>): Promise<void> {
     const { hosts, neighbours } = this.#facts
-    const work = { ...this.#work, application }
+    // As in a rollback, the secrets come from the other hosts, and this muster.yaml says nothing about them.
+    const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
+    const work: Work = {
+      ...this.#work,
+      application,
+      mayReceive: (to, secret) => this.#mayReceive(intent, to, secret),
+    }
     assert(input !== undefined, 'a copy comes after the set-up')
     const { packages, delivery, offer } = input
     try {
@@ -275,24 +299,17 @@ export class Deployment implements World, Disposable {
     await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
     if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete')
       throw new Error(`${this.#work.application} has not stopped on all hosts`)
-    this.#stopNumber = input.offer.number
   }
 
-  /** @returns false if it has failed while all volumes were still as before */
-  async #swap({ transfers, fences, input }: StepOf<'swap'>): Promise<boolean> {
+  /** @returns false if it failed. All volumes are then as before */
+  async #stageStopped({ transfers, input }: StepOf<'stage-stopped'>): Promise<boolean> {
     const work = this.#work
-    const settle = (host: string) =>
-      call(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
-        work.output.say(`warning: the next deploy will clean up: ${messageOf(failure)}`, host),
-      )
-    const hosts = labelsOf(input.hosts)
     try {
-      const late = transfers.filter(each => needsStop(each, fences))
-      for (const transfer of late) work.output.say(transferText(transfer))
-      await stageAll(late, input, work)
+      for (const transfer of transfers) work.output.say(transferText(transfer))
+      await stageAll(transfers, input, work)
+      return true
     } catch (failure) {
-      await Promise.all(hosts.map(settle))
-      // The former release can't start without its written files, so the application stays stopped.
+      await this.#settleVolumes()
       if (transfers.some(({ source }) => source.kind === 'written'))
         throw new Error(
           `${messageOf(failure)}\nNo file is lost. To go on WITHOUT the written files, take their path out of muster.yaml again, and deploy`,
@@ -301,6 +318,9 @@ export class Deployment implements World, Disposable {
       work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))
       return false
     }
+  }
+
+  async #swap({ transfers, input }: StepOf<'swap'>): Promise<void> {
     this.ignoreInterrupt()
     for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
       const volumes = own.map(({ volume, source, replacedGeneration: generation }) => ({
@@ -308,20 +328,28 @@ export class Deployment implements World, Disposable {
         generation,
         reason: source.kind === 'copy' ? ('image-change' as const) : ('replaced' as const),
       }))
-      const request = { volumes, release: input.release, stop: this.#stopNumber }
-      await onEach([host], () => call(work, host, 'commit', request))
+      const request = { volumes, release: input.release, stop: input.stop }
+      await onEach([host], () => call(this.#work, host, 'commit', request))
     }
     await this.#switchToStop(input)
-    const settled = new Map(
-      await Promise.all(hosts.map(async host => [host, await settle(host)] as const)),
-    )
+    const settled = await this.#settleVolumes()
     for (const transfer of transfers) {
       const replaced = settled
         .get(transfer.to)
         ?.replaced.find(({ volume }) => volume === transfer.volume)
       this.swapped.push({ ...transfer, replacedId: replaced?.id })
     }
-    return true
+  }
+
+  /** Never rejects. @returns the responses by host */
+  async #settleVolumes() {
+    const work = this.#work
+    const settle = (host: string) =>
+      call(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
+        work.output.say(`warning: the next deploy will clean up: ${messageOf(failure)}`, host),
+      )
+    const hosts = labelsOf(membersOf(this.#facts.hosts))
+    return new Map(await Promise.all(hosts.map(async host => [host, await settle(host)] as const)))
   }
 
   /** It also deletes old releases, and names the single points of failure that are new. */

@@ -2,12 +2,12 @@
 import { type ApplicationSpec, type HostSpec, labelOf } from '../../application/index.ts'
 import { PROBE_PATH } from '../../balancer/haproxy/index.ts'
 import { JobQueue, messageOf, splitDomain } from '../../base/tools/index.ts'
-import { BALANCERS_DEFAULT } from '../plan/balancers.ts'
+import { balancersOf, findBalancersToKeep } from '../plan/balancers.ts'
 import { type OutsideFacts, type Visit, withoutIpv6 } from '../plan/outside-view.ts'
 import type { Inspection } from '../protocol/operations.ts'
 import { publicIpsOf } from './observe.ts'
 import { Session } from './session.ts'
-import type { Connection } from './ssh.ts'
+import { Connection } from './ssh.ts'
 import { type PublicBalancer, tryPorts, visit } from './visitor.ts'
 import { pathsOf } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
@@ -69,28 +69,42 @@ export async function inspect(
   }
 }
 
-/** True if a host has or had a release or a volume of this application. @throws if a host cannot tell */
-export async function isDeployed(name: string, destinations: readonly string[]): Promise<boolean> {
+/**
+ * Asks the hosts what a new `muster.yaml` must know: whether they have an application with this name, or its data, and
+ * which `balancers` their cluster needs. @throws if a host can't tell
+ */
+export async function surveyCluster(name: string, destinations: readonly string[]) {
   using session = new Session()
-  const asked = [...(await session.connectAll(destinations))].map(([label, connection]) =>
-    isDeployedOn(connection, name).catch((failure: unknown) => {
-      throw new Error(`${label}: ${messageOf(failure)}\nNo file was written.`)
+  const connections = await session.connectAll(destinations)
+  const found = await Promise.all(
+    destinations.map(async destination => {
+      const label = labelOf(destination)
+      const own = await surveyOn(connections.get(label), name).catch((failure: unknown) => {
+        throw new Error(`${label}: ${messageOf(failure)}\nNo file was written.`)
+      })
+      return { destination, label, ...own }
     }),
   )
-  return (await Promise.all(asked)).includes(true)
+  const members = found.flatMap(({ agent, ...host }) => (agent ? { ...host, agent } : []))
+  return {
+    isDeployed: found.some(({ isDeployed }) => isDeployed),
+    balancers: findBalancersToKeep(found, members),
+  }
 }
 
-async function isDeployedOn(connection: Connection | Error, name: string): Promise<boolean> {
-  if (connection instanceof Error) throw connection
+async function surveyOn(connection: Connection | Error | undefined, name: string) {
+  if (!(connection instanceof Connection)) throw connection
   const survey = connection.call(name, 'survey', {}, { signal: AbortSignal.timeout(INSPECT_MS) })
   const { agent } = (await survey.catch(() => undefined)) ?? {}
-  if (agent !== undefined) return agent.application.complete.length + agent.volumes.volumes.length > 0
+  if (agent !== undefined)
+    return { agent, isDeployed: agent.application.complete.length + agent.volumes.volumes.length > 0 }
   // The host may be new. But its agent may also be down, or of another version.
   const script =
     '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
   const { folder } = pathsOf(NEW_STATE_DIR, name)
   const failure = `its agent does not say whether it has an application ${name}.`
-  return (await connection.run(['sh', '-c', script, folder], { failure })).includes(folder)
+  const output = await connection.run(['sh', '-c', script, folder], { failure })
+  return { agent, isDeployed: output.includes(folder) }
 }
 
 /** Asks the likely balancers first. Their newest release names the real ones. */
@@ -117,8 +131,7 @@ async function askBalancers(application: ApplicationSpec, withChecks: boolean) {
       if (typeof got === 'string') problems.set(label, got.replace(/\.?\s*\n\s*/g, '. '))
       else hosts.set(label, got)
   }
-  const likely =
-    application.balancers?.map(labelOf) ?? labelsOf(application.hosts.slice(0, BALANCERS_DEFAULT))
+  const likely = balancersOf(application).map(labelOf)
   await ask(likely)
   if (![...hosts.values()].some(({ isBalancer }) => isBalancer)) await ask(labelsOf(application.hosts))
   const [newest] = [...hosts.values()]

@@ -42,7 +42,11 @@ export class StoredData implements Disposable {
       result instanceof Connection ? host : [],
     )
     const connectionTo = (host: string) => connections.get(host) as Connection
-    const data = new StoredData(session, { application, output, signal, connectionTo }, hosts)
+    const data = new StoredData(
+      session,
+      { application, output, signal, connectionTo, mayReceive: () => false },
+      hosts,
+    )
     if (hosts.length > 0) return data
     data[Symbol.dispose]()
     throw new ConnectionError('no host answers')

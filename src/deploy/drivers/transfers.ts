@@ -1,37 +1,29 @@
 /** Stages and verifies the new contents of volumes. Between two hosts, data travels through this machine, so a partition between them doesn't matter. */
-import { formatBytes, groupBy, messageOf, shell } from '../../base/tools/index.ts'
+import { formatBytes, messageOf, shell } from '../../base/tools/index.ts'
 import { isDumped } from '../../host/volumes/index.ts'
 import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
-import type { StepOf, Transfer } from '../plan/steps.ts'
+import type { Staging, StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { LAST_PIECE, type Piece, toPieces } from '../protocol/pieces.ts'
 import { openLocalArchive } from './local-archives.ts'
 import { ConnectionError } from './ssh.ts'
 import { call, type Caller, onEach, type Work } from './work.ts'
 
-interface StageInput {
-  readonly release: string
-}
-
 /** Does everything that doesn't need the application to stop. @throws if it fails. The fenced hosts then run again */
 export async function stageEarly(
   { transfers, fences, input }: StepOf<'stage'>,
   work: Work,
 ): Promise<void> {
-  const { release, stateDir } = input
+  const { early, release, stateDir } = input
+  const hosts = [...new Set(transfers.map(({ to }) => to))]
   const fence = (isFenced: boolean) =>
     onEach(fences, host => call(work, host, 'fence', { stateDir, isFenced }, { signal: undefined }))
-  for (const host of new Set(transfers.map(({ to }) => to)))
-    await call(work, host, 'pullImages', { release })
+  for (const host of hosts) await call(work, host, 'pullImages', { release })
   for (const { volume, to, source } of transfers)
     if (source.kind === 'in-place') await call(work, to, 'backUp', { volume })
   try {
     await fence(true)
-    await stageAll(
-      transfers.filter(transfer => !needsStop(transfer, fences)),
-      input,
-      work,
-    )
+    await stageAll(early, input, work, hosts)
   } catch (failure) {
     await fence(false).catch(problem =>
       work.output.say(`its writers stay stopped: ${messageOf(problem)}`),
@@ -40,33 +32,36 @@ export async function stageEarly(
   }
 }
 
-/** True if the source is live data, whose writers must stop first. */
-export function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
-  if (source.kind === 'snapshot' || source.kind === 'archive') return false
-  return !('from' in source && fences.includes(source.from))
-}
-
-/** It changes no volume, except for an `in-place` transfer. @throws an error that names the volume */
+/**
+ * Stages and verifies new contents. It changes no volume, except for an `in-place` transfer.
+ * @param hosts those that report `input.id` afterwards
+ * @throws an error that names the volume
+ */
 export async function stageAll(
   transfers: readonly Transfer[],
-  input: StageInput,
+  input: Staging,
   work: Work,
+  hosts = [...new Set(transfers.map(({ to }) => to))],
 ): Promise<void> {
   for (const transfer of transfers)
     await stage(transfer, input, work).catch((cause: unknown) => {
       const { volume, to } = transfer
       throw new Error(`cannot prepare the volume ${volume} on ${to}: ${messageOf(cause)}`, { cause })
     })
-  for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
+  for (const host of hosts) {
+    const own = transfers.filter(({ to }) => to === host)
     const volumes = own.map(({ volume }) => volume)
-    work.output.progress(`loading and checking the volume ${volumes.join(', ')}`, host)
-    await call(work, host, 'verify', { volumes, release: input.release }).catch((cause: unknown) => {
-      const advice =
-        work.signal.aborted || cause instanceof ConnectionError
-          ? []
-          : own.flatMap(each => adviceAfter(each, work))
-      throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
-    })
+    if (own.length > 0)
+      work.output.progress(`loading and checking the volume ${volumes.join(', ')}`, host)
+    await call(work, host, 'verify', { volumes, id: input.id, release: input.release }).catch(
+      (cause: unknown) => {
+        const advice =
+          work.signal.aborted || cause instanceof ConnectionError
+            ? []
+            : own.flatMap(each => adviceAfter(each, work))
+        throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
+      },
+    )
   }
 }
 
@@ -110,7 +105,7 @@ export async function* withProgress(
 
 async function stage(
   { volume, to, source }: Transfer,
-  { release }: StageInput,
+  { release }: Staging,
   work: Work,
 ): Promise<void> {
   const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {

@@ -2,6 +2,7 @@
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { groupBy, messageOf } from '../../base/tools/index.ts'
+import { findSecrets, type Request, type Secret } from '../plan/secrets.ts'
 import type { Remark, Wording } from '../plan/sentences.ts'
 import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.ts'
 import type { CallOptions } from './receiver.ts'
@@ -26,23 +27,32 @@ export interface Work {
   /** A temporary folder. */
   readonly folder: string
   readonly connectionTo: (host: string) => Connection
+  readonly mayReceive: (host: string, secret: Secret) => boolean
 }
 
 /** The part of `Work` that only asks `muster receive`. */
-export interface Caller extends Pick<Work, 'application' | 'output' | 'signal'> {
+export interface Caller extends Pick<Work, 'application' | 'output' | 'signal' | 'mayReceive'> {
   readonly connectionTo: (host: string) => Pick<Connection, 'call'>
 }
 
-/** Runs an operation on a host. By default, Ctrl-C ends it. @throws the errors of `Connection.call` */
-export function call<Name extends Operation>(
-  { connectionTo, application, signal, output }: Caller,
+/**
+ * Runs an operation on a host. By default, Ctrl-C ends it.
+ * @throws the errors of `Connection.call`, or if the request has a secret that this host must not get. Nothing is sent then
+ */
+export async function call<Name extends Operation>(
+  { connectionTo, application, signal, output, mayReceive }: Caller,
   host: string,
   name: Name,
   request: RequestFor<Name>,
   options: CallOptions = {},
 ): Promise<ResponseFor<Name>> {
+  for (const secret of findSecrets(...([name, request] as Request)))
+    if (!mayReceive(host, secret))
+      throw new Error(
+        `muster.yaml doesn't give this host the secrets of ${secret}, so they were not sent`,
+      )
   const onLine = (line: string) => output.say(line, host)
-  return connectionTo(host).call(application, name, request, { signal, onLine, ...options })
+  return await connectionTo(host).call(application, name, request, { signal, onLine, ...options })
 }
 
 /** Works on all hosts, and waits for all. @throws an error that names each host that has failed */

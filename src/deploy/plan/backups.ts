@@ -64,7 +64,10 @@ export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
       )
     )
       yield { code: 'keep-backup-password' }
-    yield { kind: 'backups', host, checks, input: settings }
+    const input = mayUpload
+      ? { settings }
+      : { settings: { ...settings, offsite: undefined }, keepsOffsite: true }
+    yield { kind: 'backups', host, checks, input }
   }
 }
 

@@ -1,66 +1,82 @@
-/** Decides which hosts of an application are balancers, and whose word counts. Pure. */
-import type { ApplicationSpec } from '../../application/index.ts'
+/** Decides which hosts of an application are load balancers, and whose reports count. Pure. */
+import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { type HostFacts, ipsOf, type Member, membersOf } from './facts.ts'
+import type { History } from './history.ts'
 import type { Findings } from './steps.ts'
 
-/** With two, one can die. More would only spread the TLS keys. */
-export const BALANCERS_DEFAULT = 2
+/** With two, one can fail. More would only spread the TLS keys. */
+const BALANCERS_DEFAULT = 2
 
-/**
- * Checks the hosts that say that they are balancers. Any host can say that, and would then get secrets. So a
- * balancer must be named, or have the key of one that is. Without `balancers`, the first one counts as named if it is
- * among the first hosts of the file, which become the balancers by default.
- */
-export function* checkBalancerClaims(
-  found: readonly HostFacts[],
-  { balancers, hosts: inFile }: ApplicationSpec,
-): Findings {
-  const members = membersOf(found)
-  const claimants = members.filter(isRunningBalancer)
-  const defaults = inFile.slice(0, BALANCERS_DEFAULT).map(({ destination }) => destination)
-  const named = balancers
-    ? members.filter(({ destination }) => balancers.includes(destination))
-    : claimants.filter(({ destination }) => defaults.includes(destination)).slice(0, 1)
-  for (const {
-    label: host,
-    agent: { balancerKey },
-  } of claimants) {
-    const vouches = ({ label, agent }: Member) =>
-      label === host ||
-      (balancerKey !== undefined && agent.balancerKey === balancerKey) ||
-      // The file moves the balancer to a host that was a plain one beside it. A host can claim any address, but no label.
-      (balancers !== undefined &&
-        agent.applications.some(({ hosts, balancers: ips }) => ips.includes(hosts[host] ?? '')))
-    if (!named.some(vouches))
-      yield { code: 'false-balancer', host, trusted: balancers ? undefined : named[0]?.label }
-  }
+/** Returns the destinations of the hosts that `muster.yaml` wants as load balancers: `balancers`, or else the first two. */
+export function balancersOf({
+  balancers,
+  hosts,
+}: Pick<ApplicationSpec, 'balancers' | 'hosts'>): readonly string[] {
+  return balancers ?? hosts.slice(0, BALANCERS_DEFAULT).map(({ destination }) => destination)
+}
+
+/** Returns the destinations of the hosts that the last release wanted as load balancers. Undefined if no load balancer has one. */
+export function findFormerBalancers(
+  history: History,
+  members: readonly Member[],
+  { hosts }: ApplicationSpec,
+): string[] | undefined {
+  const [last] = history.releases
+  if (!last?.isTrusted) return undefined
+  const ipOf = (label: string) =>
+    last.ips[label] ?? members.find(member => member.label === label)?.agent.ip ?? ''
+  return hosts
+    .map(({ destination }) => destination)
+    .filter(destination => last.balancers.includes(ipOf(labelOf(destination))))
 }
 
 /**
- * Returns the destinations of the hosts that the application wants as balancers. By default, those are the present
- * ones, and then the first hosts until the cluster has two.
- * @param isSkipping true if a balancer that is down may come back
+ * Checks the hosts that say that they are load balancers. Any host can say that, and would then get secrets. So
+ * `muster.yaml` must name it, or a named host must vouch for it.
  */
-export function chooseBalancers(
+export function* checkBalancerClaims(
   found: readonly HostFacts[],
-  { balancers }: ApplicationSpec,
-  isSkipping: boolean,
-): readonly string[] {
-  if (balancers !== undefined) return balancers
-  const present = found.filter(isRunningBalancer)
-  const others = otherBalancersOf(found)
-  const isAlive = ({ status }: (typeof others)[number]) => status === 'alive'
-  // A new balancer needs the key of the others.
-  const lacksKey = present.length > 0 ? !present[0]?.muster?.agent?.balancerKey : others.some(isAlive)
-  const count = present.length + others.filter(other => isSkipping || isAlive(other)).length
-  const missing = lacksKey ? 0 : Math.max(BALANCERS_DEFAULT - count, present.length === 0 ? 1 : 0)
-  const plain = found.filter(host => !present.includes(host))
-  const able = plain.filter(
-    host => !webServerOn(host) && (!host.muster?.agent || host.system.has.includes('configuration')),
+  application: ApplicationSpec,
+): Findings {
+  const members = membersOf(found)
+  const named = members.filter(({ destination }) => balancersOf(application).includes(destination))
+  for (const claimant of members.filter(isRunningBalancer))
+    if (!named.some(other => vouchesFor(other, claimant)))
+      yield { code: 'false-balancer', host: claimant.label }
+}
+
+/** True if a host has the same balancer key as another, or has a release in which that one is a load balancer. */
+export function vouchesFor(
+  { label, agent }: Pick<Member, 'label' | 'agent'>,
+  claimant: Pick<Member, 'label' | 'agent'>,
+): boolean {
+  const { balancerKey } = claimant.agent
+  return (
+    label === claimant.label ||
+    (balancerKey !== undefined && agent.balancerKey === balancerKey) ||
+    // A host can claim any address, but no label.
+    agent.applications.some(({ hosts, balancers }) => balancers.includes(hosts[claimant.label] ?? ''))
   )
-  // If no host can be one, the first says why.
-  const added = able.length + present.length === 0 ? plain.slice(0, 1) : able
-  return [...present, ...added.slice(0, missing)].map(({ destination }) => destination)
+}
+
+/** Returns the value of `balancers` that a new `muster.yaml` needs to keep the load balancers of a running cluster, if it needs one. */
+export function findBalancersToKeep(
+  hosts: ApplicationSpec['hosts'],
+  members: readonly Pick<Member, 'destination' | 'label' | 'agent'>[],
+): string[] | undefined {
+  const defaults = balancersOf({ hosts, balancers: undefined })
+  const trusted = members.filter(({ destination }) => defaults.includes(destination))
+  const running = members
+    .filter(member => member.agent.isBalancer && trusted.some(other => vouchesFor(other, member)))
+    .map(({ destination }) => destination)
+  const known = trusted.find(({ agent }) => agent.isBalancer)?.agent.members ?? []
+  const count = known.filter(({ isBalancer, status }) => isBalancer && status === 'alive').length
+  // A new host may become the second load balancer, but no running host changes its role unasked.
+  const changesRole = (host: string) =>
+    !running.includes(host) &&
+    (count >= BALANCERS_DEFAULT || members.some(({ destination }) => destination === host))
+  const isDefault = !defaults.some(changesRole) && running.every(host => defaults.includes(host))
+  return isDefault || running.length === 0 ? undefined : running
 }
 
 /** Returns the members that are balancers, and that this deploy does not reach. */
@@ -79,11 +95,6 @@ export function otherBalancersOf(found: readonly HostFacts[]) {
   )
 }
 
-/** Returns the program that has a port of HTTP or HTTPS on a host. */
-export function webServerOn({ system }: HostFacts) {
-  return [80, 443].flatMap(wanted => system.listeners.filter(({ port }) => port === wanted))[0]
-}
-
-export function isRunningBalancer({ muster }: HostFacts): boolean {
+export function isRunningBalancer({ muster }: Pick<HostFacts, 'muster'>): boolean {
   return muster?.agent?.isBalancer === true
 }

@@ -4,7 +4,6 @@ import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { writable } from '../../host/volumes/index.ts'
 import { isSameVolume, serviceOfReplica, writableMountsOf } from '../../replicas/applications/index.ts'
 import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
-import { aboutVolume } from './consent.ts'
 import type { Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { BuildDatabases } from './steps.ts'
@@ -50,9 +49,6 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
         node: host.agent.node,
         newVolumes,
       },
-      confirms: known
-        .filter(old => newVolumes.includes(old.name))
-        .map(old => aboutVolume(site, 'volume-older', old).token),
     }
   })
 }

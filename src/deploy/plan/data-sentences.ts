@@ -174,6 +174,8 @@ export const DATA_REFUSALS = {
     `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If this is a staging copy, it would change production's data, so give it another path, or add :ro\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
     `--from: no volume is known on ${from}. That option takes the names in "hosts", and the data is on ${joinNames(hosts)}`,
+  'data-changed': (_fields: object) =>
+    'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
     `this deploy would move written files into the volume ${volume}, and also replace it. Add the new path in a deploy of its own`,
   'volume-host-skipped': (named: Named) =>

@@ -32,8 +32,14 @@ export function findDiverged(
     )
     return mayBeNewer && others.length > 0 && !wasKnown
   }
+  const isInLatest = (copy: KnownVolume) =>
+    members
+      .flatMap(({ agent }) => agent.volumes.volumes)
+      .some(({ name, ip, deploy }) => name === copy.name && ip === copy.ip && deploy === newest)
   return [...groupBy(volumes, ({ name }) => name).values()].flatMap(same => {
-    const [current, ...moreCurrent] = same.filter(({ isCurrent }) => isCurrent)
+    // If the latest deploy reached no load balancer, the copy that the load balancers know counts as current, too.
+    const currents = same.filter(({ isCurrent }) => isCurrent)
+    const [current, ...moreCurrent] = currents.length > 1 ? currents.filter(isInLatest) : currents
     if (current === undefined || moreCurrent.length > 0) return []
     const rivals = same.filter(copy => copy !== current && isUnknown(copy, current))
     return rivals.length > 0 ? [[current, ...rivals]] : []

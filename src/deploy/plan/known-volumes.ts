@@ -31,11 +31,17 @@ export function knownVolumesOf(members: readonly Member[], { hosts }: Applicatio
       (!isSkipped && members.find(({ agent }) => agent.ip === ip)?.label) || (isOther && ip) || host
     )
   }
+  // A host that is cut off during a swap undoes it, although the others have recorded it.
+  const hasUndone = (volume: Volume) => {
+    const own = members.find(({ label }) => label === labelFor(volume))?.agent.volumes.volumes
+    return own?.every(({ name, filledBy }) => name !== volume.name || filledBy !== volume.filledBy)
+  }
   const known = all
     .sort((a, b) => b.deploy - a.deploy)
     .map(({ deploy, ...volume }) => ({
       ...volume,
       host: labelFor(volume),
+      filledBy: hasUndone(volume) ? undefined : volume.filledBy,
       isCurrent: deploy >= newest,
     }))
   return [...groupBy(known, ({ name, host }) => `${name} ${host}`).values()].flatMap(

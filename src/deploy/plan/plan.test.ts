@@ -231,11 +231,11 @@ const ROWS: Record<string, Row> = {
     change: site => (site.host('c').survey.agent = undefined),
     refusals: ['agent-down c'],
   },
-  'nginx on the host that DNS leads to is refused': {
+  'nginx on one of the first two hosts is refused, with the line that chooses others': {
     before: [],
-    change: both(system('a', NGINX), dnsTo('10.0.5.1')),
+    change: system('a', NGINX),
     refusals: ['port-taken a'],
-    says: 'shop.example.org leads here, but nginx has the port 80',
+    says: 'balancers: ["b", "c"]',
   },
   'nginx on a named balancer is refused before anything is installed': {
     before: [],
@@ -243,11 +243,32 @@ const ROWS: Record<string, Row> = {
     command: ONE_BALANCER,
     refusals: ['port-taken a'],
   },
-  'nginx on another host is named, if it costs the second balancer': {
-    networks: ['lan', 'lan'],
-    before: [],
-    change: both(system('a', NGINX), dnsTo('10.0.5.2')),
-    notes: ['no-balancer-here a'],
+  'nginx on a later host is no obstacle': { before: [], change: system('c', NGINX), notes: [] },
+  'reordering the hosts does not move the load balancers unasked': {
+    command: file({ hosts: ['c', 'b', 'a'] }),
+    refusals: ['balancers-change'],
+    says: 'add this line: balancers: ["b", "a"]',
+  },
+  'nor does it while the one that would lose its role is skipped': {
+    command: { ...file({ hosts: ['c', 'b', 'a'] }), skipped: ['a'] },
+    refusals: ['balancers-change'],
+  },
+  "nor does a neighbour's first deploy add a load balancer": {
+    command: blog({ hosts: ['c', 'b', 'a'] }),
+    refusals: ['balancers-change'],
+  },
+  'the operator can move the load balancers by reordering': {
+    command: { ...file({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') },
+    steps: 'install c, promote c, store c b a, switch, demote a',
+  },
+  'a host that stays a load balancer for a neighbour is not asked about again': {
+    before: [{}, { ...blog({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') }],
+    command: blog({ hosts: ['c', 'b', 'a'] }),
+    steps: '',
+  },
+  'a rollback keeps the load balancers, whatever the order is': {
+    before: [{}, V2, { ...file({ hosts: ['c', 'b', 'a'] }), ...ROLLBACK }],
+    steps: '',
   },
   'a balancer that nobody names becomes a plain host': {
     command: ONE_BALANCER,
@@ -431,7 +452,6 @@ const ROWS: Record<string, Row> = {
   'a host cannot call itself a balancer': {
     change: lie('c', { isBalancer: true }),
     refusals: ['false-balancer c'],
-    says: 'another balancer key than a',
   },
   'nor can it while the real ones are left out (S54)': {
     change: lie('c', { isBalancer: true }),
@@ -451,7 +471,7 @@ const ROWS: Record<string, Row> = {
   },
   'a new balancer takes no key from a late host in the list': {
     before: [file({ hosts: ['c'] })],
-    refusals: ['false-balancer c', 'balancer-key-unconfirmed'],
+    refusals: ['false-balancer c', 'balancers-change'],
   },
   'a host of another cluster is refused': {
     change: lie('c', { clusterKey: 'AAAA' }),
@@ -580,12 +600,15 @@ const ROWS: Record<string, Row> = {
   'nor does it change the host with the backups': {
     before: [web({ data: true })],
     command: web({ data: true }, { hosts: ['a', 'c', 'b'] }),
-    refusals: ['backup-host-changes'],
+    refusals: ['balancers-change', 'backup-host-changes'],
     says: 'backup: { host: "b" }',
   },
   'the lines that those refusals print keep everything as it is': {
     before: [web({ data: true })],
-    command: web({ data: true, hosts: 'a' }, { hosts: ['c', 'b', 'a'], backup: { host: 'b' } }),
+    command: web(
+      { data: true, hosts: 'a' },
+      { hosts: ['c', 'b', 'a'], balancers: ['a', 'b'], backup: { host: 'b' } },
+    ),
     steps: '',
   },
   'a renamed service keeps the data that is there': {

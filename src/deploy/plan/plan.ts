@@ -16,14 +16,39 @@ import { isLater, isRefusal, type Later, type Note, type Refusal } from './sente
 import { planSetup } from './setup.ts'
 import { type Site, siteOf } from './site.ts'
 import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
-import type { Findings, Goal, Plan, Step } from './steps.ts'
+import { stepText } from './step-text.ts'
+import { comesLast, type Findings, type Goal, type Plan, type Step, withoutInput } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './transfers.ts'
 
-export function planFor(intent: Intent, facts: Facts): Plan {
-  const [steps, refusals, notes, later]: [Step[], Refusal[], Note[], Later[]] = [[], [], [], []]
-  const findings = applyRules(siteOf(intent, facts))
+/** The inputs of later steps need the results of these. */
+const NEEDED_LATER: readonly Step['kind'][] = [
+  'tunnel-key',
+  'promote',
+  'first-balancer',
+  'join',
+  'build',
+  'build-image',
+  'take-site',
+]
+/** Another deploy or a lost connection can undo these, so they run whenever the hosts lack their result. */
+const REPEATABLE: readonly Step['kind'][] = [
+  'store',
+  'stage',
+  'stop',
+  'stage-stopped',
+  'swap',
+  'switch',
+]
+
+/** @param done the steps that this command has completed */
+export function planFor(intent: Intent, facts: Facts, done: readonly Step[] = []): Plan {
+  const steps: Step[] = []
+  const refusals: Refusal[] = []
+  const notes: Note[] = []
+  const later: Later[] = []
+  const findings = applyRules(siteOf(intent, facts, done))
   let next = findings.next()
   for (; !next.done; next = findings.next()) {
     const found = next.value
@@ -32,8 +57,24 @@ export function planFor(intent: Intent, facts: Facts): Plan {
     else if (isLater(found)) later.push(found)
     else notes.push(found)
   }
+  const goal = next.value
+  const identities = new Set(done.map(identityOf))
+  const repeated = steps.filter(
+    step => !REPEATABLE.includes(step.kind) && identities.has(identityOf(step)),
+  )
+  const stuck = repeated.find(({ kind }) => goal === undefined || NEEDED_LATER.includes(kind))
+  if (stuck && refusals.length === 0)
+    refusals.push({ code: 'no-effect', on: 'host' in stuck ? stuck.host : '', step: stepText(stuck) })
   if (refusals.length > 0) return { steps: [], refusals, notes: [], later: [], goal: undefined }
-  return { steps, refusals, notes, later, goal: next.value }
+  const open = steps.filter(step => !repeated.includes(step))
+  const ordered = open.toSorted((a, b) => Number(comesLast(a)) - Number(comesLast(b)))
+  return { steps: ordered, refusals, notes, later, goal }
+}
+
+function identityOf(step: Step): string {
+  if (step.kind === 'build') return step.input.build.prefix
+  const isBuild = step.kind === 'take-site' || step.kind === 'build-image'
+  return isBuild ? step.input.prefix : JSON.stringify(withoutInput(step))
 }
 
 /** A refusal ends the planning only if the later rules would work with wrong facts. */

@@ -4,27 +4,20 @@ import { applicationFrom, hasAddress } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
 import { isServerMount } from '../../host/volumes/index.ts'
-import {
-  isSameVolume,
-  namedPathsOf,
-  PROCESSES,
-  touchedDatabases,
-  withDatabases,
-} from '../../replicas/applications/index.ts'
-import { type Release, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
+import { PROCESSES, touchedDatabases, withDatabases } from '../../replicas/applications/index.ts'
+import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { planBackups } from './backups.ts'
 import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
 import { changesOf } from './changes.ts'
 import { isAccepted, tokenFor } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { publicNamesOf } from './roles.ts'
-import { usualStateDirOf } from './setup.ts'
 import { droppedIpsOf, placedOf, type Site } from './site.ts'
 import { snapshotsToPin } from './snapshots.ts'
-import type { Entrance, Findings, Goal, Stop, Switch, Transfer } from './steps.ts'
+import type { Entrance, Findings, Goal, Switch } from './steps.ts'
+import { checkTransfersUnchanged, planStop } from './stop.ts'
 import { activeDeployOn, switchFor } from './switch.ts'
-import { domainsIn, stoppedTarget, type Target } from './targets.ts'
-import { nextServerOf } from './transfers.ts'
+import { domainsIn, type Target } from './targets.ts'
 import { findLeftovers, isBrought, transferOf } from './volumes.ts'
 import { checkWrittenFiles } from './written-files.ts'
 
@@ -35,6 +28,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const input = switchOf(site, target, keepsDatabases)
   const hosts = labelsOf(input?.hosts ?? [])
   const lacking = members.filter(({ label }) => hosts.includes(label))
+  yield* checkTransfersUnchanged(site)
   yield* checkWrittenFiles(site, target, lacking)
   if (intent.kind === 'deploy') yield* checkRestarts(site, target, lacking)
   yield* checkAbsentHosts(site, target)
@@ -43,6 +37,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   for (const host of lacking) {
     const changes = changesOf(host.agent.running, runningAfter(target, host, keepsDatabases))
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
+    if (host.agent.stored.includes(target.id)) continue
     // A rollback to the time before a clean start does not bring the former salt back.
     const salt = keepsDatabases ? undefined : target.origin?.salt
     yield {
@@ -133,107 +128,6 @@ function dataInputOf(site: Site, { volumes }: Target, member: Member) {
       to === label && source.kind === 'written' && source.replica === PROCESSES ? source.paths : [],
     ),
   }
-}
-
-/** A volume is replaced only while nobody writes. And an intruder could reach the new release before the old one has stopped. */
-function* planStop(site: Site, next: Target, isClean: boolean): Findings {
-  const { transfers, members, application, facts, intent } = site
-  const stop = stopOf(site, undefined, isClean)
-  const absent = [
-    ...new Set(transfers.filter(isBrought).flatMap(({ formerHost }) => formerHost ?? intent.skipped)),
-  ].filter(host => !labelsOf(members).includes(host))
-  const fences = absent.filter(
-    host => facts.skipped?.[host] && transfers.some(({ formerHost }) => formerHost === host),
-  )
-  if (transfers.length > 0) {
-    const input = {
-      release: next.id,
-      stateDir: usualStateDirOf(site),
-    }
-    yield {
-      kind: 'stage',
-      transfers,
-      fences,
-      input,
-    }
-  }
-  if (stop !== undefined)
-    yield {
-      kind: 'stop',
-      hosts: labelsOf(members),
-      isClean,
-      moving: transfers.flatMap(({ to, source }) => (source.kind === 'written' ? to : [])),
-      input: { ...stop, named: namedPathsOf(application.services) },
-    }
-  if (isClean) yield { code: 'clean-keeps-data' }
-  const swapped = [
-    ...currentVolumesOf(site, next).filter(
-      old =>
-        !transferOf(site, old) &&
-        !transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host),
-    ),
-    ...next.volumes.flatMap(volume => {
-      const transfer = transferOf(site, volume)
-      return transfer ? { ...volume, filledBy: transfer.token } : []
-    }),
-  ]
-  const swap = transfers.length > 0 && stopOf(site, swapped, false)
-  if (!swap) return
-  const databases = transfers.some(transfer => needsNextImage(site, next, transfer))
-    ? next.id
-    : undefined
-  yield {
-    kind: 'swap',
-    transfers,
-    fences,
-    input: { ...swap, offer: { ...swap.offer, databases }, release: next.id },
-  }
-}
-
-/** Returns the volumes that have the newest data. One that only a plain host knows counts only if the next release has it too. */
-function currentVolumesOf({ volumes }: Site, next: Target): Volume[] {
-  return volumes
-    .filter(({ isCurrent }) => isCurrent)
-    .flatMap(known =>
-      known.isTrusted ? known : next.volumes.filter(volume => isSameVolume(volume, known)),
-    )
-    .map(({ name, host, ip, generation, users }) => ({ name, host, ip, generation, users }))
-}
-
-/** True if the former image may not read a volume's new contents, or lacks the volume. A rollback must then keep the next release's databases. */
-function needsNextImage(site: Site, next: Target, transfer: Transfer): boolean {
-  const { volume: name, to: host, source } = transfer
-  const hasServer = nextServerOf(site, { name, host }) !== undefined
-  const users = next.volumes.flatMap(volume =>
-    transferOf(site, volume) === transfer ? volume.users : [],
-  )
-  switch (source.kind) {
-    case 'files':
-      return (
-        hasServer &&
-        site.members.some(({ label, agent }) => label === source.from && agent.found[name]?.newImage)
-      )
-    case 'copy':
-    case 'in-place':
-      return hasServer // no other image has run yet
-    case 'written':
-      return users.some(({ isDatabase }) => isDatabase)
-    default:
-      return true
-  }
-}
-
-function stopOf(site: Site, volumes: Volume[] | undefined, isClean: boolean): Stop | undefined {
-  const target = stoppedTarget(site, volumes)
-  const stop = switchOf(site, target, true)
-  const deliveries = site.members.map(host => ({
-    host: host.label,
-    id: target.id,
-    ...target.partOf(host),
-    keepsDatabases: true,
-    isClean,
-  }))
-  return stop && { ...stop, deliveries }
 }
 
 /** The rules about the hosts that this command does not reach. */

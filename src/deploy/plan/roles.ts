@@ -2,14 +2,16 @@
 import type { ApplicationSpec } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { DEFAULTS } from '../../init/index.ts'
-import { BALANCERS_DEFAULT, isRunningBalancer, otherBalancersOf, webServerOn } from './balancers.ts'
+import { findFormerBalancers, isRunningBalancer, otherBalancersOf } from './balancers.ts'
+import { isAccepted, tokenFor } from './consent.ts'
 import type { HostFacts, Member } from './facts.ts'
-import { formerIpsOf, placedOf, type Site, willBalance } from './site.ts'
+import { formerIpsOf, placedOf, type Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
 export function* checkRoles(site: Site): Findings {
   const { hosts, witnesses } = site
-  for (const host of hosts.filter(each => !isRunningBalancer(each))) yield* checkPorts(site, host)
+  yield* checkDefaultBalancers(site)
+  yield* checkPorts(site)
   // A balancer that another deploy has given this application's routes would keep them, also without a new password.
   const known = [...placedOf(site).map(({ ip }) => ip), ...formerIpsOf(site)]
   for (const { name, status, ip } of otherBalancersOf(hosts))
@@ -17,22 +19,27 @@ export function* checkRoles(site: Site): Findings {
       yield { code: 'balancer-left-out', node: name }
 }
 
-/** A host on which another program has a port of the web cannot become a balancer. */
-function* checkPorts(site: Site, found: HostFacts): Findings {
-  const { application, named, history } = site
-  const { label: host, system } = found
+/** DNS resolves to the load balancers and they have the TLS keys, so reordering `hosts` must not change them unasked. */
+function* checkDefaultBalancers(site: Site): Findings {
+  const { application, history, members, named: to } = site
+  const running = members.filter(isRunningBalancer).map(({ destination }) => destination)
+  const from = findFormerBalancers(history, members, application) ?? running
+  if (application.balancers !== undefined || from.every(host => to.includes(host))) return
+  const token = tokenFor(site, 'balancers-change', to)
+  if (!isAccepted(site, token)) yield { code: 'balancers-change', from, to, token }
+}
+
+/** A host can't become a load balancer while another program listens on its port. */
+function* checkPorts({ application, hosts, named }: Site): Findings {
   const port = Number(/(\d+)(?: |$)/.exec(listenOf(application))?.[1])
-  if (willBalance(site, found)) {
-    const holder = system.listeners.find(listener => listener.port === port)
-    if (holder !== undefined) yield { code: 'port-taken', host, ...holder, domain: undefined }
-    return
+  const holderOn = (host: HostFacts) =>
+    isRunningBalancer(host) ? undefined : host.system.listeners.find(each => each.port === port)
+  const free = hosts.filter(host => !holderOn(host)).map(({ destination }) => destination)
+  for (const host of hosts.filter(({ destination }) => named.includes(destination))) {
+    const holder = holderOn(host)
+    if (holder)
+      yield { code: 'port-taken', host: host.label, ...holder, free: free.slice(0, named.length) }
   }
-  const holder = webServerOn(found)
-  if (holder === undefined || application.balancers !== undefined) return
-  const domain = publicNamesOf(application).find(name => leadsTo(site, name, found))
-  if (domain !== undefined && port === 80) yield { code: 'port-taken', host, ...holder, domain }
-  else if (named.length < BALANCERS_DEFAULT && (!history.running || !found.muster?.agent))
-    yield { code: 'no-balancer-here', host, ...holder }
 }
 
 /** Makes each balancer a plain host that no application names any more. */
@@ -55,9 +62,7 @@ export function* planDemotions(site: Site): Findings {
 }
 
 export function domainsToResolve(site: Site): string[] {
-  const hasTakenPort = site.hosts.some(host => !isRunningBalancer(host) && webServerOn(host))
-  const own = hasTakenPort ? publicNamesOf(site.application) : []
-  return [...new Set([...own, ...unnamedBalancersOf(site).flatMap(fixedDomainsOf)])]
+  return [...new Set(unnamedBalancersOf(site).flatMap(fixedDomainsOf))]
 }
 
 export function publicNamesOf({ services }: ApplicationSpec): string[] {

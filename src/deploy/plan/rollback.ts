@@ -13,8 +13,10 @@ import { planVolumes } from './volumes.ts'
 
 /** @param wanted see `History.target` */
 export function* planRollback(site: Site, wanted: string | undefined): Findings<Target | undefined> {
-  const { history, members } = site
-  const past = yield* history.target(wanted)
+  const { history, members, done } = site
+  // If another rollback comes first, this one must not go further back than it has said.
+  const stored = done.find(step => step.kind === 'store')?.input.id
+  const past = yield* history.target(stored ? releaseNameOf(stored) : wanted)
   // A plain host must not choose what another one mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
   const origin = past && (yield* history.originToday(past, today))

@@ -2,11 +2,86 @@
  * Says which hosts get which of an application's secrets. It reads only `muster.yaml` and the command line, so nothing
  * that a host reports can get it a secret (docs/decisions/0080). All hosts are labels.
  */
-import { type ApplicationSpec, labelOf } from '../../application/index.ts'
+import {
+  type ApplicationSpec,
+  BALANCER_SECTIONS,
+  labelOf,
+  secretsPartOf,
+} from '../../application/index.ts'
+import { shortNameOf } from '../../cluster/tags/tags.ts'
 import { isDatabase, usesOf } from '../../replicas/applications/index.ts'
 import { isBackedUp } from '../../replicas/backups/index.ts'
+import type { Release } from '../../replicas/applications/schema.ts'
+import type { Operation, RequestFor } from '../protocol/operations.ts'
+import { balancersOf } from './balancers.ts'
+import type { Intent } from './facts.ts'
 
 type Service = ApplicationSpec['services'][number]
+
+/** A group of secrets that a host gets either completely or not at all. */
+export type Secret = `the service ${string}` | 'the build' | 'backup.repository' | 'the load balancers'
+
+/** A request with its operation, so that the operation narrows its type. */
+export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operation]
+
+/**
+ * True if a host may receive a secret. A rollback, a restore and a removal have no secrets from the operator, and only
+ * pass on the services that the hosts already have.
+ * @param hasBalancerKey true if `checkBalancerClaims` believes that the host is a load balancer. It then has the TLS keys
+ * anyway, and would answer this application's requests with errors if it lacked the routes
+ */
+export function mayReceive(
+  { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
+  host: string,
+  secret: Secret,
+  hasBalancerKey: boolean,
+): boolean {
+  if (secret === 'the load balancers')
+    return hasBalancerKey || (kind === 'deploy' && balancersOf(application).map(labelOf).includes(host))
+  if (kind !== 'deploy') return secret.startsWith('the service ')
+  if (secret === 'the build') return buildHostsOf(application, skipped).includes(host)
+  if (secret === 'backup.repository') return offsiteHostsOf(application).includes(host)
+  return withStandbys(application).services.some(
+    ({ name, hosts }) => secret === `the service ${name}` && hosts.map(labelOf).includes(host),
+  )
+}
+
+/** Lists the secrets that a request contains. */
+export function findSecrets(...[name, request]: Request): Secret[] {
+  const ifAny = (secret: Secret, value: unknown) => (value ? [secret] : [])
+  switch (name) {
+    case 'store':
+      return findSecretsIn(request.release)
+    case 'build':
+      return ifAny('the build', request.commands.length > 0)
+    case 'setBackups':
+      return ifAny('backup.repository', request.settings.offsite)
+    case 'listOffsite':
+      return ifAny('backup.repository', request.offsite)
+    case 'init':
+    case 'promote':
+      return ifAny('the load balancers', request.balancerKey)
+    case 'beginTree': {
+      const [part = ''] = request.tree.split('.')
+      if (part.startsWith('settings-')) return [`the service ${part.slice('settings-'.length)}`]
+      return ifAny('the load balancers', part === secretsPartOf('balancer'))
+    }
+    default:
+      return []
+  }
+}
+
+function findSecretsIn({ settings, origin }: Release): Secret[] {
+  const described = (origin?.services ?? []).flatMap(({ name, written }) =>
+    written.settings.env || written.secrets ? name : [],
+  )
+  const services = new Set([...Object.keys(settings.services).map(shortNameOf), ...described])
+  const hasRoutes = BALANCER_SECTIONS.some(key => settings[key] ?? origin?.sections[key])
+  return [
+    ...[...services].map(name => `the service ${name}` as const),
+    ...(hasRoutes ? (['the load balancers'] as const) : []),
+  ]
+}
 
 /** Returns the host that keeps the backups of a host's volumes: `backup.host`, or else the first other host. */
 export function backupHostOf({ hosts, backup }: ApplicationSpec, dataHost: string): string | undefined {

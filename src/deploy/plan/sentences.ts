@@ -6,6 +6,7 @@ import { type Declaration, type Requirement, VARIABLES_FILE } from '../../applic
 import { MusterError, shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
 import { IN_CLEAR } from '../../init/sentences.ts'
+import { yamlList } from '../../replicas/applications/index.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
 import { DATA_NOTES, DATA_REFUSALS, toRestore } from './data-sentences.ts'
@@ -64,6 +65,8 @@ const REFUSALS = {
     unfit.language === 'php'
       ? `${contradictionText(unfit)} (${manual}/frameworks/dockerfile.md). With one, delete muster.yaml, and run: muster deploy --from dockerfile`
       : contradictionText(unfit),
+  'no-effect': ({ on, step }: { on: string; step: string }) =>
+    `this step had no effect${on && ` on ${on}`}: ${step}`,
 
   // The cluster
   'two-clusters': ({ hosts }: { hosts: Names }) =>
@@ -90,16 +93,20 @@ const REFUSALS = {
     `${service} has no address yet, so its host cannot be skipped`,
 
   // The balancers
-  'false-balancer': ({ host, trusted }: On<{ trusted: string | undefined }>) =>
-    `it says that it is a balancer, but ${trusted === undefined ? '"balancers" does not name it' : `it has another balancer key than ${trusted}`}. A balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, somebody may have broken in there. ${toSkip(host)}`,
+  'balancers-change': ({ from, to, token }: { from: Names; to: Names; token: string }) =>
+    [
+      `the load balancers run on ${joinNames(from)}, but muster.yaml chooses ${joinNames(to)}, because the default is the first two hosts`,
+      `To keep them where they are, add this line: balancers: ${yamlList(from)}`,
+      `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new ones`,
+    ].join('\n'),
+  'false-balancer': ({ host }: On) =>
+    `it says that it is a load balancer, but muster.yaml doesn't make it one, and no host that muster.yaml does make one confirms that. A load balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, somebody may have broken in there. ${toSkip(host)}`,
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
     `a new balancer needs the key of the balancer ${node}. Add that host to "hosts"`,
-  'balancer-key-unconfirmed': ({ holder }: { holder: string }) =>
-    `a new balancer needs the balancer key. If ${holder} is your balancer, name both in "balancers"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
     `the balancer ${node} has the routes of ${application}, and would keep the old ones. Add it to "hosts"`,
-  'port-taken': (holder: Listener & { domain: string | undefined }) =>
-    `${ifKnown`${holder.domain} leads here, but `}${holderText(holder)}. Stop and disable that program. Or name other hosts in "balancers", and let DNS lead to one of them`,
+  'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
+    `${program} listens on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
 
   // The code and the secrets
   'submodule-empty': ({ path }: { path: string }) =>
@@ -249,7 +256,6 @@ const NOTES = {
   },
   'hosts-dropped': ({ ips }: { ips: Names }) =>
     `note: ${joinNames(ips)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
-  'no-balancer-here': (holder: Listener) => `note: ${holderText(holder)}`,
   'balancer-without-routes': ({ nodes }: { nodes: Names }) =>
     `note: ${joinNames(nodes)} is a balancer of this cluster, but gets no routes, because it is skipped or not in "hosts"`,
   'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>
@@ -304,6 +310,14 @@ export function isLater(remark: Remark): remark is Later {
   return remark.code in LATER
 }
 
+/** A command prints one note for each topic, although it plans many times. */
+export function topicOf(note: Note): string {
+  const keys = ['code', 'host', 'application', 'volume', 'replica', 'service', 'language', 'release']
+  return Object.entries(note)
+    .filter(([key]) => keys.includes(key))
+    .join()
+}
+
 export function remarkText(remark: Remark, wording: Wording): string {
   const row = { ...REFUSALS, ...NOTES, ...LATER }[remark.code] as (
     fields: Remark,
@@ -352,10 +366,6 @@ function contradictionText({ from, language, range, wanted, found, written }: Co
       ? 'A Dockerfile can have any version'
       : `Write: runtimes: { ${language}: "${wanted}" }`
   return `${from} asks for ${language} ${range}, but ${actual}. ${advice}`
-}
-
-function holderText({ program = 'another program', port }: Listener): string {
-  return `${program} has the port ${port}, so this host cannot be a balancer`
 }
 
 function nameInUse({ application, file }: Wording): string {

@@ -5,7 +5,7 @@ import { GOSSIP_PORT } from '../../init/index.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { backupPackagesFor } from './backups.ts'
 import { siteBuilderOf } from './builds.ts'
-import { BALANCERS_DEFAULT, isRunningBalancer, otherBalancersOf, webServerOn } from './balancers.ts'
+import { otherBalancersOf } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
 import { missingPackages, needsMuster, planInstall } from './hosts.ts'
 import { planNetwork } from './network.ts'
@@ -79,6 +79,8 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
     written: [],
     backups: { snapshots: [] },
     trees: [],
+    stored: [],
+    staged: [],
     applications: [],
     releases: [],
     joinList: [],
@@ -113,23 +115,12 @@ function* planPromotions(site: Site): Findings<string | undefined> {
 }
 
 /** @returns undefined if no balancer is left, so that a new key is needed */
-function* findBalancerKey({ hosts, members, named, application }: Site): Findings<string | undefined> {
+function* findBalancerKey({ hosts, members, named }: Site): Findings<string | undefined> {
   const holders = members.filter(({ agent }) => agent.isBalancer && agent.balancerKey)
   const holder = holders.find(({ destination }) => named.includes(destination)) ?? holders[0]
   const other = otherBalancersOf(hosts).find(({ status }) => status === 'alive')
   if (holder === undefined && other !== undefined)
     yield { code: 'balancer-key-elsewhere', node: other.name }
-  // Any host can claim to be a balancer. With a key of its choice, it could read the new balancer's TLS keys.
-  const unable = hosts.filter(host => !isRunningBalancer(host) && webServerOn(host))
-  const first = application.hosts
-    .filter(({ destination }) => !unable.some(host => host.destination === destination))
-    .slice(0, BALANCERS_DEFAULT)
-  if (
-    holder &&
-    !application.balancers &&
-    !first.some(({ destination }) => destination === holder.destination)
-  )
-    yield { code: 'balancer-key-unconfirmed', holder: holder.label }
   return holder?.agent.balancerKey
 }
 

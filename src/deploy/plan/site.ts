@@ -1,10 +1,10 @@
 /** The facts that all rules of one plan share. */
 import { type ApplicationSpec, labelOf, type PlacedHost } from '../../application/index.ts'
-import { chooseBalancers, isRunningBalancer } from './balancers.ts'
+import { balancersOf, findFormerBalancers, isRunningBalancer } from './balancers.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'
 import { History } from './history.ts'
 import { type KnownVolume, knownVolumesOf } from './known-volumes.ts'
-import type { Transfer } from './steps.ts'
+import type { Step, Transfer } from './steps.ts'
 
 export interface Site {
   readonly intent: Intent
@@ -18,11 +18,13 @@ export interface Site {
   readonly named: readonly string[]
   readonly history: History
   readonly volumes: readonly KnownVolume[]
+  /** The steps that this command has completed. */
+  readonly done: readonly Step[]
   /** Empty until `findTransfers` has run. */
   readonly transfers: readonly Transfer[]
 }
 
-export function siteOf(intent: Intent, facts: Facts): Site {
+export function siteOf(intent: Intent, facts: Facts, done: readonly Step[] = []): Site {
   const { application } = intent
   const { hosts } = facts
   // A rollback and a restore have nothing to do on a host that no deploy has reached.
@@ -32,7 +34,11 @@ export function siteOf(intent: Intent, facts: Facts): Site {
   )
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.applications.length > 0)
   const witnesses = balancers.length > 0 ? balancers : members
-  const named = chooseBalancers(hosts, application, intent.skipped.length > 0)
+  const history = new History(members, application)
+  // Only a deploy changes the roles, and it asks first if the order of `hosts` has changed them.
+  const keepsRoles = intent.kind !== 'deploy' && application.balancers === undefined
+  const former = keepsRoles ? findFormerBalancers(history, members, application) : undefined
+  const named = former ?? balancersOf(application)
   return {
     intent,
     facts,
@@ -41,8 +47,9 @@ export function siteOf(intent: Intent, facts: Facts): Site {
     members,
     witnesses,
     named,
-    history: new History(members, application),
+    history,
     volumes: knownVolumesOf(membersOf(hosts), application),
+    done,
     transfers: [],
   }
 }
@@ -70,8 +77,7 @@ export function releasedIpsOf({ witnesses, application }: Site, label: string): 
 
 /** Returns all hosts of the file. A skipped one keeps its address, so that its pools still allow it when it comes back. */
 export function placedOf(site: Site): PlacedHost[] {
-  const { application, members, witnesses, named } = site
-  const before = witnesses.flatMap(({ agent }) => agent.releases[0]?.balancers ?? [])
+  const { application, members, named } = site
   return application.hosts.map(({ destination }) => {
     const { agent, publicIps = [] } = members.find(member => member.destination === destination) ?? {}
     const {
@@ -79,13 +85,12 @@ export function placedOf(site: Site): PlacedHost[] {
       stateDir = '',
       isBalancer = false,
     } = agent ?? {}
-    const wasNamed = agent === undefined && !application.balancers && before.includes(ip ?? '')
     return {
       destination,
       ip,
       stateDir,
       isBalancer,
-      isNamed: named.includes(destination) || wasNamed,
+      isNamed: named.includes(destination),
       publicIps,
     }
   })

@@ -10,6 +10,7 @@ import {
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
 import type { Step } from './steps.ts'
@@ -56,10 +57,12 @@ export function stepText(step: Step): string {
         ...step.fences.map(host => `stop the application on ${host}, which SSH still reaches`),
         ...step.transfers.map(each => transferText(each)),
       ].join('\n')
+    case 'stage-stopped':
+      return `read ${joinNames(step.transfers.map(({ volume }) => volume))} while nothing writes there`
     case 'swap':
       return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the old contents as a snapshot. The application is down until the switch`
     case 'stop':
-      return `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}`
+      return `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}${step.startsAgain ? `. If the new release fails, release ${releaseNameOf(step.startsAgain.release)} starts again` : ''}`
     case 'switch':
       return `switch ${joinNames(step.hosts)}`
     case 'demote':

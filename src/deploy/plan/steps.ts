@@ -20,6 +20,13 @@ export interface Plan {
   readonly goal: Goal | undefined
 }
 
+/** The steps of one command so far. The hosts can't report that a step has failed, or that it had no effect. */
+export interface Journal {
+  readonly done: Step[]
+  /** The steps that are running, or that threw an error. */
+  unfinished: readonly Step[]
+}
+
 /** Each rule of the planner yields what it finds. */
 export type Findings<Result = void> = Generator<Step | Refusal | Note | Later, Result>
 
@@ -69,13 +76,13 @@ export type Step =
     }
   | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
   /** With `checks`, it tries `backup.repository`. */
-  | { kind: 'backups'; host: string; checks: boolean; input: BackupSettings }
-  /** Prepares the transfers while the application runs. `fences` has the skipped hosts whose writers it stops. */
+  | { kind: 'backups'; host: string; checks: boolean; input: Omit<RequestFor<'setBackups'>, 'checks'> }
+  /** Prepares the transfers while the application runs, and stages the `early` ones. `fences` has the skipped hosts whose writers it stops. */
   | {
       kind: 'stage'
       transfers: readonly Transfer[]
       fences: readonly string[]
-      input: { release: string; stateDir: string }
+      input: Staging & { early: readonly Transfer[]; stateDir: string }
     }
   /** Stops the application, and sets its written files aside, except on the hosts in `moving`, where some go into a volume. */
   | {
@@ -83,14 +90,17 @@ export type Step =
       hosts: string[]
       isClean: boolean
       moving: readonly string[]
+      /** The deploy that starts again if a later step fails. */
+      startsAgain: Deploy | undefined
       input: Stop & Pick<RequestFor<'vacate'>, 'named'>
     }
-  /** Completes the transfers of the stopped application. Its input is a second stop, which records the new generations. */
+  /** Stages the transfers whose source is live data. */
+  | { kind: 'stage-stopped'; transfers: readonly Transfer[]; input: Staging }
+  /** Commits the staged contents. Its input is a second stop, which records the new generations. */
   | {
       kind: 'swap'
       transfers: readonly Transfer[]
-      fences: readonly string[]
-      input: Stop & { release: string }
+      input: Stop & Pick<RequestFor<'commit'>, 'release' | 'stop'>
     }
   | { kind: 'switch'; hosts: string[]; input: Switch }
   /** These come last, once all hosts have the release. `revoke` takes the credentials of `backup.repository` away. */
@@ -100,6 +110,8 @@ export type Step =
   | { kind: 'keep-copy'; host: string; volume: string; generation: number }
 export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
 
+export type Staging = Pick<RequestFor<'verify'>, 'id' | 'release'>
+
 export type Build = RequestFor<'build'> & RequestFor<'prepare'>
 
 /** The databases that one host runs during a build. */
@@ -108,8 +120,6 @@ export interface BuildDatabases {
   readonly services: readonly string[]
   readonly delivery: Delivery
   readonly request: RequestFor<'startDatabases'>
-  /** The consents for former volumes that are empty. After the build, their files would pass for older data. */
-  readonly confirms: readonly string[]
 }
 
 /** One host's part of a release. It gets the trees that it lacks. */
@@ -155,6 +165,11 @@ export interface Entrance {
   readonly areDomainsNew: boolean
   /** True if the hook must first move a name. */
   readonly awaitsDns: boolean
+}
+
+/** True if a step runs only once all hosts have the release. */
+export function comesLast({ kind }: Step): boolean {
+  return kind === 'demote' || kind === 'revoke' || kind === 'keep-copy'
 }
 
 /** Returns the part of a step that may be printed. */

@@ -13,7 +13,6 @@ import {
   withVolumes,
 } from '../../application/index.ts'
 import { memoize } from '../../base/tools/index.ts'
-import { withoutServices } from '../../replicas/applications/index.ts'
 import {
   type Deploy,
   EMPTY_RELEASE,
@@ -133,22 +132,6 @@ export function emptyTarget(): Target {
     id: EMPTY_RELEASE,
     volumes: [],
     partOf: () => ({ release: { databases: [], settings: { services: {} } }, assets: [] }),
-  }
-}
-
-/** Returns a release without services that keeps the running routes. */
-export function stoppedTarget({ facts }: Site, volumes: Volume[] | undefined): Target {
-  const partOf = ({ agent }: Member) => {
-    const { hosts, settings } = agent.releases[0] ?? {}
-    return {
-      release: { ...(hosts && { hosts }), volumes, databases: [], settings: withoutServices(settings) },
-      assets: [],
-    }
-  }
-  return {
-    id: EMPTY_RELEASE + saltedHash(facts.fresh.salt, ['stop', volumes]).slice(0, 8),
-    volumes: volumes ?? [],
-    partOf,
   }
 }
 

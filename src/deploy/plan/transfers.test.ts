@@ -330,6 +330,16 @@ test('a host that the data has left loses the keys of the bucket, and never gets
   expect(site.host('b').application('shop').backups.settings?.offsite).toBeUndefined()
 })
 
+test("a plain host that invents a volume doesn't get the keys of the bucket (S54)", async () => {
+  const site = await deployed(OFFSITE)
+  const invented = { name: 'invented', host: 'c', ip: '10.0.5.3', generation: 1, deploy: 1, users: [] }
+  site.host('c').lie = { volumes: { deploy: 1, domains: [], volumes: [invented] } }
+  const { steps } = site.plan({ ...db({}, OFFSITE), version: 2 })
+  const sent = steps.filter(step => 'host' in step && step.host === 'c')
+  expect(sent).not.toEqual([])
+  expect(JSON.stringify(sent)).not.toContain('key-of-s3')
+})
+
 test('whatever a plain host reports, it gets no secret that muster.yaml keeps from it (S54, S55)', async () => {
   const variables = {
     A: 'secret-of-web',
@@ -452,4 +462,16 @@ test("a diverged copy stops a deploy even if its host's Docker does not answer (
   await site.run({ ...db(), skipped: ['a', 'c'], version: 2 })
   site.host('a').lie = { found: {} }
   expect(resultOf(site, { ...db(), version: 2 })).toBe('copies-diverged')
+})
+
+test('copies diverge even if the deploy in between reached no load balancer (V28)', async () => {
+  const site = new ModelSite('lan', 'lan')
+  const command = db({}, { balancers: ['a'] })
+  await site.run(command)
+  site.host('a').application('shop').backups.snapshots = [snapshot('new', 20)]
+  await site.run({ ...FROM_B, ...command })
+  site.host('a').volumes.set('shop_data', [1, 2])
+  site.host('b').volumes.set('shop_data', [1, 3])
+  await site.run({ ...command, skipped: ['a'], version: 2 })
+  expect(resultOf(site, { ...command, version: 2 })).toBe('copies-diverged')
 })

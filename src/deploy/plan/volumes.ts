@@ -258,7 +258,7 @@ function* checkTaken(
   if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
-  if (known && (agent?.found[name]?.hasFiles ?? true))
+  if (known && (agent?.found[name]?.hasFiles ?? true) && !isFilledByBuild(site, use))
     yield { ...aboutVolume(site, 'volume-older', known) }
   else if (only && others.length === 0) yield { ...aboutVolume(site, 'volume-split', only), to: host }
   else if (
@@ -271,6 +271,13 @@ function* checkTaken(
       ...aboutVolume(site, 'volume-split', { name, host: holders[0], generation: 0 }),
       to: host,
     }
+}
+
+/** True if a volume was empty until this command started its database for a build. Its files are then not older data. */
+function isFilledByBuild({ done }: Site, { name, host }: VolumeUse): boolean {
+  return done
+    .flatMap(step => (step.kind === 'build' ? step.input.databases : []))
+    .some(databases => databases.host === host && databases.request.newVolumes.includes(name))
 }
 
 /** An application that takes the domain of another one is that one, under another name. */

@@ -185,8 +185,8 @@ export const OPERATIONS = {
    * With `keepsFiles`, some of those files are still to be staged, so the commit sets the others aside.
    */
   vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
-  /** With `checks`, it first tries `backup.repository`, and makes it if needed. */
-  setBackups: operation({ settings: BackupSettings, checks: flag }, {}),
+  /** With `checks`, it first tries `backup.repository`, and creates it if needed. `keepsOffsite` keeps the host's present one. */
+  setBackups: operation({ settings: BackupSettings, checks: flag, keepsOffsite: flag.optional() }, {}),
   /** Default: the repository in this host's own settings. */
   listOffsite: operation({ offsite: Location.optional() }, { snapshots: z.array(Snapshot) }),
   /** Lists the volumes whose files are here. These two need no agent, and `stateDir` counts if none answers. */
@@ -234,8 +234,8 @@ export const OPERATIONS = {
   /** Stages the archive that `writeArchive` sends. With `importFor`, its files go to the user of that release's container. */
   beginWrite: operation({ volume, format, importFor: Id.optional() }, {}),
   writeArchive: operation(piece, {}),
-  /** Starts the release's database servers on these volumes: on their staged contents. */
-  verify: operation({ volumes: z.array(volume).readonly(), release: Id }, {}),
+  /** Starts the release's database servers on the staged contents of these volumes. The survey then has `id` in `staged`. */
+  verify: operation({ id: text, volumes: z.array(volume).readonly(), release: Id }, {}),
   /** `stop` is the number of the deploy that stopped the application. `reason` and `generation` describe the replaced contents. */
   commit: operation(
     {

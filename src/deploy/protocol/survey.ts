@@ -137,6 +137,10 @@ const Agent = ApplicationHost.extend({
   publicIps: PublicIps.optional(),
   salt: z.hex().length(64).optional(),
   trees: z.array(TreeName),
+  /** The releases that this connection has stored, and that are still ready to start. */
+  stored: texts,
+  /** The IDs under which this connection has staged and verified contents. They are deleted when it ends. */
+  staged: texts,
   /** True if any application has a database here. */
   hasDatabase: z.boolean(),
   applications: z.array(Summary),

@@ -9,7 +9,7 @@ export const APPLICATION_NAME = /^[a-z](?:[a-z0-9-]{0,22}[a-z0-9])?$/
  * The first 12 digits name a release. They are a hash with a secret salt, so nobody can test guesses of
  * secrets with it. The other digits stand for its hosts and for the files that were built.
  */
-export const Id = z.string().regex(/^[0-9a-f]{12,20}$/)
+export const Id = z.string().regex(/^[0-9a-f]{12,28}$/)
 /** The name of a tree: a folder that is never changed. It begins with its part, and ends with its digest. */
 export const TreeName = z.string().regex(/^[\w-]{1,64}(\.[0-9a-f]{1,32}){0,2}\.[0-9a-f]{32}$/)
 

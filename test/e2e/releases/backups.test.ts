@@ -138,13 +138,12 @@ test('copies that have diverged raise an alert, and stop a deploy until one is c
   await fleet.machines.cutPower(1)
   await fleet.boot(2, true)
   fleet.commit('wiki', 'v2')
-  // Its only load balancer is off, so the site doesn't answer after this deploy.
-  await fleet.muster('wiki', ['deploy', '--watch-for', '0', '--skip', fleet.tier.ip(1)])
+  await deploy('--skip', fleet.tier.ip(1))
   write(2, 'returned')
   await fleet.boot(1)
   await eventually(
     () => fleet.agent(1).status(),
-    ({ alerts = [] }) => alerts.some(({ code }) => code === 'copies-differ'),
+    ({ alerts = [] }) => alerts.some(({ summary }) => summary.startsWith('host-1 has another copy')),
   )
   const refusal = await muster(2, 'deploy')
   const [, token = ''] =

@@ -158,6 +158,18 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
 })
 
+test('data outside a volume raises an alert without any command (V19)', { tags: 'slow' }, async () => {
+  const { deploy, ask, domains } = application('diary')
+  cpSync(folderWith({ 'server.js': NODE }), fleet.folderOf('diary'), { recursive: true })
+  fleet.commit('diary', 'v1')
+  await deploy({ web: { command: 'node server.js', domains, ...onSecond() } })
+  ask('+extra.db')
+  await eventually(
+    () => fleet.agent(2).status(),
+    ({ alerts = [] }) => alerts.some(({ code }) => code === 'data-outside-volume'),
+  )
+})
+
 test('a container keeps its files over a crash and a restart, and a deploy moves them into volumes', async () => {
   const { deploy, muster, ask, kept, domains } = application('notes')
   const web = { image: 'notes:1', port: 80, ready: { tcp: true }, domains, ...onSecond() }

@@ -19,11 +19,13 @@ import type { Agent } from '../../protocol/survey.ts'
  * Looks at the volumes in the table, and at those of the next release. If Docker doesn't answer, its volumes are left out.
  * @param next maps each volume of the next release to the pulled images that will run on it
  * @param measured the volumes whose size is needed
+ * @param copied the volumes whose copy is already staged
  */
 export async function findVolumes(
   place: DataPlace,
   next: Readonly<Record<string, readonly string[]>>,
   measured: readonly string[] = [],
+  copied: readonly string[] = [],
 ): Promise<Agent['found']> {
   const { stateDir, application, volumes } = place
   volumes.readRecords() // a damaged file must stop the deploy, instead of hiding the volumes
@@ -42,7 +44,8 @@ export async function findVolumes(
       isLost: state.isLost || !exists,
       obstacle: await volumes.findObstacle(state).catch(() => undefined),
       newImage,
-      lacksBytes: newImage && (await volumes.measureMissingRoom(state, 'staging')),
+      lacksBytes:
+        newImage && (copied.includes(name) ? 0 : await volumes.measureMissingRoom(state, 'staging')),
       sharedWith: findSharers(place, name),
       credentials: record?.credentials,
       bytes: Number.isFinite(bytes) ? bytes : undefined,

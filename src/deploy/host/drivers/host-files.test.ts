@@ -1,9 +1,11 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, mkdirSync, readdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
+import { readTree } from '../../../../test/support/volume-host.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 import { killAll } from './build.ts'
 import { HostFiles } from './host-files.ts'
@@ -112,4 +114,24 @@ test('pruning sets aside what an old release has written, also with a strange na
     '\uFFFD',
   ])
   expect(filesOf('scratch').sort()).toEqual([`${EARLIER}.log`])
+})
+
+test("files that don't stop a deploy are still kept when their release is replaced (V18)", {
+  tags: 'root',
+}, async () => {
+  const { files, paths } = setUp()
+  const written = [
+    'files/uploads/cache/a.jpg',
+    'files/uploads/log/a.jpg',
+    'files/uploads/b.tmp',
+    'files/orders.log',
+    'current/tmp/orders.json',
+  ]
+  for (const path of written) {
+    mkdirSync(dirname(`${paths.layer(EARLIER)}/${path}`), { recursive: true })
+    writeFileSync(`${paths.layer(EARLIER)}/${path}`, path)
+  }
+  await files.prune()
+  const kept = Object.values(readTree(`${paths.folder}/volumes/snapshots`))
+  expect(kept).toEqual(expect.arrayContaining(written))
 })

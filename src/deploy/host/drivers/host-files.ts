@@ -221,6 +221,15 @@ export class HostFiles {
     if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
   }
 
+  /** True if a release still has its file, its trees and its writable layer. */
+  isReady(id: string): boolean {
+    const release = this.#read(id)
+    if (release === undefined) return false
+    const { trees = [], writableLayer } = release
+    const layers = writableLayer === undefined ? [] : [this.paths.layer(writableLayer)]
+    return [...trees.map(this.paths.tree), ...layers].every(path => existsSync(path))
+  }
+
   /** Kills what is left of the application's processes. Its services must have stopped. */
   async killProcesses(): Promise<void> {
     await killAll(this.#application, this.#user())

@@ -94,6 +94,8 @@ export interface OperationContext {
 export class HostState {
   listening = new AbortController()
   buildLease: BuildLease | undefined
+  /** Maps each release that was stored, and not yet offered, to the last deploy that had changed the volumes by then. */
+  readonly stored = new Map<string, number>()
   readonly #application: string
   readonly #socket: string
   #files: HostFiles | undefined
@@ -180,8 +182,10 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   buildProgress: async (body, { application, socket }) =>
     void (await apiRequest(socket, 'POST /internal/build-progress', { application, body })),
   store,
-  offer: async (request, { application, socket }) =>
-    void (await apiRequest(socket, 'POST /internal/offer', { ...request, application })),
+  async offer(request, { application, socket, host }) {
+    host.stored.delete(request.release) // another attempt needs a fresh writable layer
+    await apiRequest(socket, 'POST /internal/offer', { ...request, application })
+  },
   begin: (request, { application, socket }) =>
     apiRequest(socket, 'POST /internal/application-deploy', { body: { ...request, application } }),
   follow,
@@ -193,7 +197,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     return { outcomes: await Promise.all(waits) }
   },
   vacate,
-  async setBackups({ settings, checks }, { host, application, signal, onLine }) {
+  async setBackups({ settings, checks, keepsOffsite }, { host, application, signal, onLine }) {
     if (checks && settings.offsite) {
       await checkOffsite(settings.offsite, signal).catch((cause: unknown) => {
         throw new Error(
@@ -203,7 +207,9 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       })
       onLine('backup.repository has passed its check')
     }
-    await new Repository((await host.files()).data.stateDir, application).writeSettings(settings)
+    const repository = new Repository((await host.files()).data.stateDir, application)
+    const { offsite } = (keepsOffsite ? repository.readSettings() : settings) ?? {}
+    await repository.writeSettings({ ...settings, offsite })
   },
   async listOffsite({ offsite: given }, { host, application, signal }) {
     const offsite =
@@ -300,12 +306,18 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
   await repository.list(context.signal).catch(() => undefined)
   const snapshots = repository.listAll(files.data.volumes, host.ip)
   const counted = next?.backedUp.filter(name => snapshots.every(({ volume }) => volume !== name))
+  const volumes = readVolumes(stateDir, application)
   const agent = {
     ...host,
     wallMs: Date.now(),
     publicIps: readPublicIps(stateDir),
     salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
     trees: files.trees.names(),
+    // The end of another deploy may have deleted a release, and swapped contents may lack a path that it needs.
+    stored: [...context.host.stored].flatMap(([id, deploy]) =>
+      deploy === volumes.deploy && files.isReady(id) ? id : [],
+    ),
+    staged: files.transfers.verified,
     hasDatabase: applicationsIn(stateDir).some(name => readRunning(stateDir, name)?.databases.length),
     applications: applicationsIn(stateDir).flatMap(name => readSummary(name, stateDir)),
     releases: releases.map(release => release ?? null),
@@ -315,9 +327,9 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
       application,
       readSaved(stateDir, application).databases ?? '',
     ),
-    volumes: readVolumes(stateDir, application),
+    volumes,
     otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
-    found: next ? await findVolumes(files.data, next.volumes, counted) : {},
+    found: next ? await findVolumes(files.data, next.volumes, counted, files.transfers.copied) : {},
     written: next ? await findWrittenFiles(files.data, next.named) : [],
     backups: {
       password: repository.password,
@@ -386,6 +398,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     name === undefined ? undefined : readReleaseIfAny(host.stateDir, application, name)
   const [stored, running] = [read(id), read(host.application.complete[0]?.release)]
   const isReplaced = isPartial(stored, host.isBalancer)
+  const { deploy } = readVolumes(host.stateDir, application)
   if (stored === undefined || isReplaced) await write(release)
   const offer = { application, release: id, keepsDatabases }
   try {
@@ -400,6 +413,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   await files.createVolumes(request, context.onLine)
   await files.activate(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
+  context.host.stored.set(id, deploy)
 }
 
 async function vacate(

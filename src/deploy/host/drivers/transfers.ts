@@ -51,6 +51,8 @@ export class Transfers {
   readonly #moved = new Map<string, MovedFiles>()
   /** Maps each staged volume to a path on its disk. */
   readonly #disks = new Map<string, string>()
+  /** The IDs of the verifications whose contents are still staged. */
+  readonly verified: string[] = []
   #lock: FileLock | undefined
   #reading: { pieces: AsyncGenerator<Piece>; stop: AbortController } | undefined
   #writing: { stream: PassThrough; stop: AbortController; staged: Promise<void> } | undefined
@@ -64,6 +66,11 @@ export class Transfers {
   /** The commit that is neither final nor undone, if there is one. */
   get pending(): PendingCommit | undefined {
     return this.#stores.volumes.readRecords().commit
+  }
+
+  /** The volumes that have a staged directory, and so need no more room. */
+  get copied(): string[] {
+    return [...this.#disks.keys()]
   }
 
   /**
@@ -136,9 +143,10 @@ export class Transfers {
     await Promise.race([staged, consumed])
   }
 
-  async verify({ volumes, release: id }: RequestFor<'verify'>, work: Work): Promise<void> {
-    await this.#takeLock(work)
-    const release = this.#read(id)
+  async verify({ id, volumes, release: releaseId }: RequestFor<'verify'>, work: Work): Promise<void> {
+    if (volumes.length > 0) await this.#takeLock(work)
+    for (const volume of volumes) this.#replacement.findStaged(volume)
+    const release = this.#read(releaseId)
     for (const own of groupBy(volumes, volume => serverOn(volume, release)?.name).values()) {
       const [first = ''] = own
       const found = serverOn(first, release)
@@ -148,6 +156,7 @@ export class Transfers {
       const disk = this.#disks.get(first)
       await (disk ? new Disk(disk, 'the data').watch(work.signal, verify) : verify(work.signal))
     }
+    this.verified.push(id)
   }
 
   async commit({ volumes, release: id, stop }: RequestFor<'commit'>, work: Work): Promise<void> {
@@ -169,6 +178,7 @@ export class Transfers {
   /** Makes a commit final if a deploy has recorded it, and undoes it otherwise. @returns the snapshots with the replaced contents */
   async settle(onLine: Work['onLine']) {
     await this.#endStreams()
+    this.verified.length = 0
     if (this.#lock === undefined) return []
     try {
       const { pending } = this

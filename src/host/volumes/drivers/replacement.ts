@@ -87,7 +87,7 @@ export class Replacement {
   async verify(server: PrivateServer, volumes: readonly string[], signal: AbortSignal): Promise<void> {
     const files: ServerFiles[] = []
     for (const volume of volumes) {
-      const path = this.#findStaged(volume)
+      const path = this.findStaged(volume)
       if (path === undefined) {
         const { directory } = await this.#volumes.open(volume)
         await this.#volumes.assertNoWriter(volume)
@@ -137,6 +137,18 @@ export class Replacement {
     return this.#volumes.readRecords().commit !== undefined || (await this.#findStaging()).size > 0
   }
 
+  /**
+   * Returns the path of a staged volume's present directory, or undefined if it is staged in place.
+   * @throws if this process didn't stage it, because one that replaces a killed process must not take old contents for new ones
+   */
+  findStaged(volume: string): string | undefined {
+    if (!this.#staged.has(volume))
+      throw new Error(
+        `the new contents of ${volume} are gone, because the connection was lost in the meantime`,
+      )
+    return this.#staged.get(volume)
+  }
+
   async #prepareCommit({
     volume,
     images,
@@ -146,7 +158,7 @@ export class Replacement {
     const sequence = await this.#volumes.takeSequenceNumber(volume)
     const { record } = await this.#volumes.inspect(volume)
     assert(record !== undefined, 'a volume is recorded before it is committed')
-    const path = this.#findStaged(volume)
+    const path = this.findStaged(volume)
     if (path === undefined) return { next: { ...record, images: [...images] } }
     if ((await this.#findReplaceable(volume)) !== path)
       throw new Error(`the volume ${volume} has moved`)
@@ -163,15 +175,6 @@ export class Replacement {
     assert(identity !== undefined, 'staged files exist')
     const hadData = images.some(({ isServer }) => isServer) && (await hasFiles(files))
     return { path, next: { name: volume, identity, hadData, images: [...images], sequence } }
-  }
-
-  /** A process that replaces a killed one knows nothing of what that one staged, and must not take the old contents for the new ones. */
-  #findStaged(volume: string): string | undefined {
-    if (!this.#staged.has(volume))
-      throw new Error(
-        `the new contents of ${volume} are gone, because the connection was lost in the meantime`,
-      )
-    return this.#staged.get(volume)
   }
 
   async #findReplaceable(volume: string): Promise<string> {

@@ -178,6 +178,20 @@ test('only the last two copies from image changes are kept, and they displace no
   expect(readSnapshots()).toEqual(['17.3', '17.2', 'original'])
 })
 
+test('caches and logs are kept for a week, and written data for good (V18)', async () => {
+  const { volumes, readSnapshots } = await makeHost()
+  for (const reason of ['scratch', 'set-aside'] as const)
+    await volumes.snapshots.create(
+      { volume: 'written:processes', generation: 0, sequence: 0, reason },
+      async files => writeFiles(revealPath(files), { page: reason }),
+    )
+  const dayMs = 86_400_000
+  await volumes.snapshots.deleteExpired(Date.now() + 6 * dayMs)
+  expect(new Set(readSnapshots())).toEqual(new Set(['scratch', 'set-aside']))
+  await volumes.snapshots.deleteExpired(Date.now() + 8 * dayMs)
+  expect(readSnapshots()).toEqual(['set-aside'])
+})
+
 test('a written database does not get the log of the database that it overwrites', async () => {
   const { root, volumes, replace } = await makeHost()
   writeFiles(`${root}/data`, { 'db/a': 'old', 'db/a-wal': 'old', 'db/b-wal': 'other' })

@@ -18,7 +18,7 @@ const AWKWARD_FILES = String.raw`
   sqlite3 x 'CREATE TABLE rows AS SELECT 1'
   for name in x-shm x-wal x-journal; do echo upload >$name; done
   for name in $'a\tb' $'a\nb' 'a*' '$HOME' 'c ' $'d\r' '[e]' 'f\g' '?' '**' -h $'\xff' é; do cp x "./$name"; done
-  for name in a b ab 'a b' a_b c d e fg $'\xfe'; do echo neighbour >"$name"; done
+  for name in a b ab 'a b' $'a\vb' a_b c d e fg $'\xfe'; do echo neighbour >"$name"; done
   { cat x; echo trailer; } >trailing-bytes
   { cat x; head -c 512 /dev/urandom; } >trailing-block
   cp x y; mkdir y-wal; cp x y-wal/inner; ln -s a y-journal

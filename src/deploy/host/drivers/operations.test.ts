@@ -1,0 +1,37 @@
+/**
+ * The operations of a deploy, against a stand-in for the agent. A late response takes 10 seconds.
+ * @module-tag system
+ */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { expect, onTestFinished, test } from 'vitest'
+import { folderWith } from '../../../../test/support/folder-with.ts'
+import { HANDLERS, HostState } from './operations.ts'
+
+test('a restore continues if the agent answers the first status request too late (V30)', async () => {
+  const stateDir = folderWith({})
+  const socket = `${stateDir}/agent.sock`
+  let statusRequests = 0
+  const agent = createServer(({ url }, response) => {
+    if (url !== '/v1/status') response.end(JSON.stringify({ stateDir }))
+    else if (statusRequests++ > 0) response.end(JSON.stringify({ services: [] }))
+  })
+  await once(agent.listen(socket), 'listening')
+  onTestFinished(() => agent.close().closeAllConnections())
+
+  const host = new HostState('shop', socket)
+  // The application has no user on this machine, and so no processes.
+  Object.assign(await host.files(), { async killProcesses() {} })
+  const vacated = HANDLERS.vacate(
+    { isClean: false, named: {}, keepsFiles: true },
+    {
+      application: 'shop',
+      socket,
+      host,
+      signal: new AbortController().signal,
+      onLine() {},
+      onReport() {},
+    },
+  )
+  await expect(vacated).resolves.toBeUndefined()
+})
