@@ -9,7 +9,9 @@ import type { HostFacts, Member } from './facts.ts'
 import { releasedIpsOf, type Site, willBalance } from './site.ts'
 import type { Findings } from './steps.ts'
 
-export function* checkAddresses(site: Site): Findings {
+export function* checkAddresses(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): Findings {
   const balancers = site.members.filter(isRunningBalancer)
   const seen = balancers
     .flatMap(({ agent }) => agent.members)
@@ -24,7 +26,11 @@ export function* checkAddresses(site: Site): Findings {
 }
 
 /** The operator confirms a new address by `cluster.bind`. */
-export function* checkAddress(site: Site, { label: host, bind }: HostFacts, ip: string): Findings {
+export function* checkAddress(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  { label: host, bind }: HostFacts,
+  ip: string,
+): Findings {
   const labels = site.application.hosts.map(({ destination }) => labelOf(destination))
   const recorded = recordedIpsOf(site, host)
   if (bind === ip || labels.length === 1 || recorded.includes(ip)) return
@@ -44,7 +50,10 @@ export function* checkAddress(site: Site, { label: host, bind }: HostFacts, ip: 
 }
 
 /** True if only the host itself says where it is. `checkAddress` has nothing to compare then. */
-export function isUnrecorded(site: Site, { agent, bind, label }: Member): boolean {
+export function isUnrecorded(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  { agent, bind, label }: Member,
+): boolean {
   const others = site.witnesses.filter(host => host.label !== label)
   const released = others
     .flatMap(host => host.agent.applications)
@@ -57,7 +66,10 @@ export function isUnrecorded(site: Site, { agent, bind, label }: Member): boolea
  * Returns the hosts of the tunnel, as the balancers have them. Without a balancer, only ranges that Muster would choose count.
  * @param about the host in question. A plain host does not vouch for itself
  */
-export function recordedPeersOf(site: Site, about?: string): Peer[] {
+export function recordedPeersOf(
+  site: Pick<Site, 'hosts' | 'members' | 'named'>,
+  about?: string,
+): Peer[] {
   const { hosts, members } = site
   const balancers = hosts.filter(isRunningBalancer)
   if (balancers.length > 0) return peersKnownTo(balancers)
@@ -76,7 +88,10 @@ export function routesOf(hosts: readonly HostFacts[]): string[] {
   return hosts.flatMap(({ muster }) => muster?.network.routes ?? [])
 }
 
-function recordedIpsOf(site: Site, label: string): string[] {
+function recordedIpsOf(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  label: string,
+): string[] {
   const peers = recordedPeersOf(site, label).filter(peer => peer.label === label)
   return [...releasedIpsOf(site, label), ...peers.map(({ ip }) => ip)]
 }

@@ -13,7 +13,10 @@ import type { Findings } from './steps.ts'
 import { nextServerOf } from './transfers.ts'
 
 /** @param volumes those of the next release. The former ones count, too, because that release may fail */
-export function* planBackups(site: Site, volumes: readonly Volume[]): Findings {
+export function* planBackups(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
+  volumes: readonly Volume[],
+): Findings {
   const { members, application } = site
   const { interval, exclude, include } = application.backup
   const holders = [...volumes, ...site.volumes].filter(({ name }) =>
@@ -87,7 +90,12 @@ export function backedUpVolumesOf({ services, backup }: ApplicationSpec): string
 }
 
 /** Returns the host that lists the snapshots in `backup.repository`, if the plan needs them, and a host can do that yet. */
-export function hostToListOffsite({ intent, application, members, volumes }: Site): string | undefined {
+export function hostToListOffsite({
+  intent,
+  application,
+  members,
+  volumes,
+}: Pick<Site, 'intent' | 'application' | 'members' | 'volumes'>): string | undefined {
   // A restore has no credentials to send, so the host must have its own.
   if (intent.kind === 'restore')
     return members.find(
@@ -105,7 +113,12 @@ export function hostToListOffsite({ intent, application, members, volumes }: Sit
   return isNeeded ? offsiteHostsOf(application).find(host => labelsOf(able).includes(host)) : undefined
 }
 
-function* announce(site: Site, { agent }: Member, volume: Volume, settings: BackupSettings): Findings {
+function* announce(
+  site: Pick<Site, 'application' | 'members' | 'volumes'>,
+  { agent }: Member,
+  volume: Volume,
+  settings: BackupSettings,
+): Findings {
   const { volumes, members } = site
   const { name, host: on } = volume
   const { settings: before } = agent.backups
@@ -128,7 +141,11 @@ function* announce(site: Site, { agent }: Member, volume: Volume, settings: Back
 }
 
 /** A backup host can read the data and gets its services' secrets, so reordering `hosts` must not change it unasked. */
-function* checkBackupHost(site: Site, { label, agent }: Member, to: string | undefined): Findings {
+function* checkBackupHost(
+  site: Pick<Site, 'intent' | 'application' | 'history'>,
+  { label, agent }: Member,
+  to: string | undefined,
+): Findings {
   const from = agent.backups.settings?.copyHost
   const isInFile = site.application.hosts.some(({ destination }) => labelOf(destination) === from)
   if (from === undefined || to === undefined || from === to || !isInFile) return
@@ -136,6 +153,6 @@ function* checkBackupHost(site: Site, { label, agent }: Member, to: string | und
   if (!isAccepted(site, token)) yield { code: 'backup-host-changes', on: label, from, to, token }
 }
 
-function passwordOf({ facts }: Site, { label, agent }: Member): string {
+function passwordOf({ facts }: Pick<Site, 'facts'>, { label, agent }: Member): string {
   return agent.backups.password ?? saltedHash(facts.fresh.backupSeed, label)
 }

@@ -55,7 +55,7 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
 
 /** A database waits for the switch if its volume is in use, gets other data, or needs the operator's consent. */
 function mayStart(
-  site: Site,
+  site: Pick<Site, 'application' | 'volumes' | 'transfers'>,
   { destination, agent }: Member,
   service: Service,
   next: readonly Volume[],

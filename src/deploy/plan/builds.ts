@@ -119,7 +119,10 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
 }
 
 /** A build runs before any data moves, so it gets the addresses at which the databases still are. */
-function withPresentAddresses(site: Site, ports: Origin['ports']): ApplicationSpec {
+function withPresentAddresses(
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'transfers'>,
+  ports: Origin['ports'],
+): ApplicationSpec {
   const { application, members } = site
   const services = application.services.map(service => {
     const { formerHost } = usesIn([service]).flatMap(use => transferOf(site, use) ?? [])[0] ?? {}
@@ -136,7 +139,7 @@ function withPresentAddresses(site: Site, ports: Origin['ports']): ApplicationSp
 
 /** A renamed database keeps its port, so that the running release still reaches it. */
 function runningPortsOf(
-  { application, history, volumes: known }: Site,
+  { application, history, volumes: known }: Pick<Site, 'application' | 'history' | 'volumes'>,
   volumes: readonly Volume[],
 ): Record<string, number> {
   const ports = { ...history.releases[0]?.origin.ports }
@@ -225,7 +228,12 @@ function prefixOf(part: string, salt: string, recipe: unknown): string {
   return `${part}.${saltedHash(salt, recipe).slice(0, 12)}`
 }
 
-function unlessKnown(site: Site, hosts: readonly Member[], prefix: string, step: Step): PlannedTree {
+function unlessKnown(
+  site: Pick<Site, 'facts' | 'members' | 'history'>,
+  hosts: readonly Member[],
+  prefix: string,
+  step: Step,
+): PlannedTree {
   // A balancer may have missed the deploy. The host that would build decides the result anyway.
   const vouched = site.history.trees(hosts).filter(name => hasTree(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
@@ -234,7 +242,7 @@ function unlessKnown(site: Site, hosts: readonly Member[], prefix: string, step:
 
 /** Chooses the host that builds the static sites: one that needs the whole build anyway, if there is any. Undefined if nothing is built. */
 export function siteBuilderOf<Host extends HostFacts>(
-  site: Site,
+  site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],
 ): Host | undefined {
   const { application } = site
@@ -249,7 +257,10 @@ export function siteBuilderOf<Host extends HostFacts>(
 }
 
 /** If no host that needs a part may build it, another host of the same kind does. */
-function chooseBuilder(site: Site, { part, kind, hosts }: Need): Member | undefined {
+function chooseBuilder(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'named'>,
+  { part, kind, hosts }: Need,
+): Member | undefined {
   const own = builderFor(site, hosts)
   if (buildHostsOf(site.application, site.intent.skipped).includes(own?.label ?? '')) return own
   const other = siteBuilderOf(site, site.members)
@@ -257,7 +268,10 @@ function chooseBuilder(site: Site, { part, kind, hosts }: Need): Member | undefi
 }
 
 /** Chooses the host that builds. A build can starve a database, and its host should have its secrets anyway. */
-function builderFor<Host extends HostFacts>(site: Site, hosts: readonly Host[]): Host | undefined {
+function builderFor<Host extends HostFacts>(
+  site: Pick<Site, 'intent' | 'application' | 'named'>,
+  hosts: readonly Host[],
+): Host | undefined {
   const { services } = site.application
   const built = services.filter(({ build }) => typeof build === 'string')
   const databases = services.filter(isDatabase)

@@ -15,7 +15,12 @@ const VERSIONS_MIN: Readonly<Record<string, number>> = { debian: 12, ubuntu: 24 
 /** The free space that an installation needs. */
 const FREE_MIB_MIN = 400
 
-export function* checkHosts({ facts, hosts, application, volumes }: Site): Findings {
+export function* checkHosts({
+  facts,
+  hosts,
+  application,
+  volumes,
+}: Pick<Site, 'facts' | 'application' | 'hosts' | 'volumes'>): Findings {
   for (const { host, problem, isInvalid } of facts.failures)
     yield {
       code: isInvalid ? 'invalid-response' : 'unreachable',
@@ -50,7 +55,7 @@ function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
 }
 
 /** Replaces each Muster that cannot answer. @returns true if there is one. Nothing else can be planned then */
-export function* planProtocolUpgrades(site: Site): Findings<boolean> {
+export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): Findings<boolean> {
   const old = site.hosts.filter(isUnreadable)
   for (const host of old) yield* planInstall(site, host, [], true)
   if (old.length > 0) yield { code: 'after-upgrade', hosts: labelsOf(old) }
@@ -58,7 +63,7 @@ export function* planProtocolUpgrades(site: Site): Findings<boolean> {
 }
 
 export function* planInstall(
-  { facts }: Site,
+  { facts }: Pick<Site, 'facts'>,
   found: HostFacts,
   packages: string[],
   withMuster: boolean,
@@ -80,7 +85,7 @@ export function* planInstall(
   }
 }
 
-export function needsMuster({ facts }: Site, { muster, system }: HostFacts): boolean {
+export function needsMuster({ facts }: Pick<Site, 'facts'>, { muster, system }: HostFacts): boolean {
   return muster?.digest !== facts.muster.digest || system.muster?.isBroken === true
 }
 

@@ -40,7 +40,10 @@ export function languagesToAsk(application: ApplicationSpec): string[] {
 }
 
 /** @returns the application with the packages and the downloads that its `runtimes` need */
-export function* planLanguages(site: Site, { source }: DeployIntent): Findings<ApplicationSpec> {
+export function* planLanguages(
+  site: Pick<Site, 'application' | 'hosts' | 'history'>,
+  { source }: DeployIntent,
+): Findings<ApplicationSpec> {
   const { application, history } = site
   const running = history.releases[0]?.origin
   yield* checkDeclarations(site, source.declarations)
@@ -68,7 +71,10 @@ export function* planLanguages(site: Site, { source }: DeployIntent): Findings<A
 }
 
 /** Names the first contradiction of each language. */
-function* checkDeclarations(site: Site, declarations: readonly Declaration[]): Findings {
+function* checkDeclarations(
+  site: Pick<Site, 'application' | 'hosts'>,
+  declarations: readonly Declaration[],
+): Findings {
   for (const language of new Set(declarations.map(each => each.language))) {
     const own = declarations.filter(each => each.language === language)
     const wanted = intersection(own.map(({ range }) => range)) ?? ''
@@ -108,7 +114,10 @@ function isByPackages(name: LanguageName, { runtimes, packages }: ApplicationSpe
 }
 
 /** Asks only the hosts that run a process. `found` is empty if apt has no such language. */
-function versionsInApt({ hosts, application }: Site, language: LanguageName) {
+function versionsInApt(
+  { hosts, application }: Pick<Site, 'application' | 'hosts'>,
+  language: LanguageName,
+) {
   const used = application.services.flatMap(service => (isContainer(service) ? [] : service.hosts))
   return hosts
     .filter(({ destination }) => used.includes(destination))

@@ -15,7 +15,9 @@ import { ipsWithStatus, type Site, siteOf, willBalance } from './site.ts'
 import type { Copy, Findings } from './steps.ts'
 import { hasTree, keyOf, needsOf, targetOf } from './targets.ts'
 
-export function* planNeighbours(site: Site): Findings {
+export function* planNeighbours(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'witnesses'>,
+): Findings {
   for (const { summary, lacking, isRouted } of neighboursOf(site)) {
     const { name: application } = summary
     const lacks = site.members.flatMap(host =>
@@ -29,7 +31,9 @@ export function* planNeighbours(site: Site): Findings {
 }
 
 /** Returns the applications that a host lacks, when the set-up is complete. */
-export function neighboursToAsk(site: Site): string[] {
+export function neighboursToAsk(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): string[] {
   const isSetUp = site.hosts.every(host => host.muster?.agent?.isBalancer === willBalance(site, host))
   const wanted = isSetUp
     ? neighboursOf(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
@@ -38,7 +42,7 @@ export function neighboursToAsk(site: Site): string[] {
 }
 
 /** A plain host could invent an application, and so claim names. So its applications are named, but never copied. */
-function neighboursOf(site: Site) {
+function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>) {
   const { members, application } = site
   const routed = members
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
@@ -56,7 +60,11 @@ function neighboursOf(site: Site) {
 }
 
 /** True if a host lacks an application that belongs there, or is a balancer without its routes. */
-function isLacking(site: Site, host: Member, summary: ApplicationSummary): boolean {
+function isLacking(
+  site: Pick<Site, 'members' | 'witnesses'>,
+  host: Member,
+  summary: ApplicationSummary,
+): boolean {
   const { witnesses, members } = site
   const { isBalancer, applications } = host.agent
   const own = copyOn(host, summary.name)
@@ -75,7 +83,7 @@ function isLacking(site: Site, host: Member, summary: ApplicationSummary): boole
 
 /** @returns what the hosts will still lack */
 function* planCopies(
-  own: Site,
+  own: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],
 ): Findings<string[]> {
@@ -97,7 +105,11 @@ function* planCopies(
 }
 
 /** The other application's file can have other names for the hosts. Its balancers are those that this one has checked. */
-function siteOfNeighbour(site: Site, summary: ApplicationSummary, lacking: readonly Member[]): Site {
+function siteOfNeighbour(
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
+  summary: ApplicationSummary,
+  lacking: readonly Member[],
+): Site {
   const { intent, facts, members } = site
   const { name } = summary
   const hosts = members.flatMap(host => {
@@ -122,7 +134,11 @@ function siteOfNeighbour(site: Site, summary: ApplicationSummary, lacking: reado
 }
 
 /** The host gets no service whose settings or files are lost, and none with volumes. */
-function copyFor(site: Site, past: PastRelease, host: Member): Copy | undefined {
+function copyFor(
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
+  past: PastRelease,
+  host: Member,
+): Copy | undefined {
   const { history } = site
   const { label, agent } = host
   const services = past.origin.services.map(service => ({
@@ -175,7 +191,7 @@ function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined
 
 /** Returns the name of a host in an application's file. Undefined if it is none of its hosts. */
 function labelIn(
-  site: Site,
+  site: Pick<Site, 'witnesses'>,
   { hosts }: ApplicationSummary,
   { label, agent }: Member,
 ): string | undefined {

@@ -16,7 +16,9 @@ const INSIDE = 'tunnel'
 type Addresses = Map<HostFacts, string | undefined>
 
 /** Sets the tunnel up where it is needed, and gives each host its peers. */
-export function* planNetwork(site: Site): Findings<Addresses> {
+export function* planNetwork(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): Findings<Addresses> {
   const ips = yield* chooseNetworks(site)
   const taken: Pick<Peer, 'ip' | 'isInside'>[] = [
     ...recordedPeersOf(site),
@@ -40,7 +42,9 @@ export function* planNetwork(site: Site): Findings<Addresses> {
 }
 
 /** Two clouds can give out the same private addresses. So only a connection shows that two hosts share a network. */
-export function hostsToDial(site: Site): { from: HostFacts | undefined; to: HostFacts[] } {
+export function hostsToDial(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): { from: HostFacts | undefined; to: HostFacts[] } {
   const ips = knownAddressesOf(site)
   const candidates = site.hosts.filter(
     host => !ips.has(host) && !site.application.wireguard && ipsOf(host).some(isPrivate),
@@ -51,7 +55,9 @@ export function hostsToDial(site: Site): { from: HostFacts | undefined; to: Host
   return { from, to: from === undefined ? [] : candidates.filter(host => host !== from) }
 }
 
-function* chooseNetworks(site: Site): Findings<Addresses> {
+function* chooseNetworks(
+  site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): Findings<Addresses> {
   const { hosts, facts } = site
   const ips = knownAddressesOf(site)
   const { from, to } = hostsToDial(site)
@@ -65,13 +71,18 @@ function* chooseNetworks(site: Site): Findings<Addresses> {
 }
 
 /** A reinstalled host cannot be dialed before it has Muster. But its addresses show whether it has moved. */
-function expectedIpOf(site: Site, host: HostFacts): string | undefined {
+function expectedIpOf(
+  site: Pick<Site, 'application' | 'witnesses'>,
+  host: HostFacts,
+): string | undefined {
   const [recorded] = releasedIpsOf(site, host.label)
   return recorded && (ipsOf(host).includes(recorded) ? recorded : ipsOf(host).find(isPrivate))
 }
 
 /** Returns the addresses that need no choice. A reinstalled host gets its former one, because the releases have that. */
-function knownAddressesOf(site: Site): Addresses {
+function knownAddressesOf(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): Addresses {
   const { hosts, members, application } = site
   const choosesItself =
     application.wireguard === false || members.some(({ agent }) => isPublic(agent.ip))
@@ -90,7 +101,11 @@ function knownAddressesOf(site: Site): Addresses {
   return ips
 }
 
-function* planTunnel(site: Site, ips: Addresses, subnet: string): Findings {
+function* planTunnel(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  ips: Addresses,
+  subnet: string,
+): Findings {
   // A public address cannot be both ends of the tunnel.
   const joined = site.hosts.filter(host => isPrivate(ips.get(host) ?? ''))
   const own = new Map(joined.map(host => [host, peerOf(site, host, ips.get(host) ?? '', subnet)]))
@@ -132,7 +147,10 @@ function* planTunnel(site: Site, ips: Addresses, subnet: string): Findings {
  * The load balancers no longer know any host inside the tunnel, but an interrupted deploy may have updated only them.
  * Without this rule, a removed host would keep its tunnel to the remaining hosts.
  */
-function* planLeftoverPeers(site: Site, ips: Addresses): Findings {
+function* planLeftoverPeers(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  ips: Addresses,
+): Findings {
   const isKept = keptPeersOf(site)
   const reachedIps = [...ips.values()]
   for (const { label, muster } of site.hosts) {
@@ -144,7 +162,12 @@ function* planLeftoverPeers(site: Site, ips: Addresses): Findings {
 }
 
 /** Only the key and the endpoint are the host's own word. Until it has a key, its label stands for that. */
-function peerOf(site: Site, { label, muster, publicIps }: HostFacts, ip: string, subnet: string): Peer {
+function peerOf(
+  site: Pick<Site, 'hosts' | 'members' | 'named'>,
+  { label, muster, publicIps }: HostFacts,
+  ip: string,
+  subnet: string,
+): Peer {
   const { publicKey = label, port = 0 } = muster?.network.tunnelKey ?? {}
   const recorded = recordedPeersOf(site).find(peer => peer.ip === ip && peer.publicKey === publicKey)
   return {
@@ -158,7 +181,12 @@ function peerOf(site: Site, { label, muster, publicIps }: HostFacts, ip: string,
 }
 
 /** Returns another host that has the address or the key of this one. */
-function holderOf(site: Site, host: HostFacts, self: Peer, reached: readonly Peer[]): Peer | undefined {
+function holderOf(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  host: HostFacts,
+  self: Peer,
+  reached: readonly Peer[],
+): Peer | undefined {
   const clashes = (peer: Peer) =>
     peer !== self && (peer.ip === self.ip || peer.publicKey === self.publicKey)
   const recorded = recordedPeersOf(site).filter(clashes)
@@ -170,14 +198,20 @@ function holderOf(site: Site, host: HostFacts, self: Peer, reached: readonly Pee
 }
 
 /** Another application's file can have another name for a host. But any host can claim a public address. */
-function isFormerOf(site: Site, host: HostFacts, peer: Peer): boolean {
+function isFormerOf(
+  site: Pick<Site, 'application' | 'witnesses'>,
+  host: HostFacts,
+  peer: Peer,
+): boolean {
   const isInFile = site.application.hosts.some(({ destination }) => labelOf(destination) === peer.label)
   const isVacant = !isInFile && !ipsWithStatus(site, 'alive').includes(peer.ip)
   return peer.label === host.label || (isVacant && ipsOf(host).includes(peer.publicIps[0] ?? ''))
 }
 
 /** A host loses its place when no application has it. One that still runs needs it, also to leave the cluster. */
-function keptPeersOf(site: Site): (peer: Peer) => boolean {
+function keptPeersOf(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): (peer: Peer) => boolean {
   const { witnesses, application, intent } = site
   const dropped = droppedIpsOf(site)
   const kept = [

@@ -20,7 +20,10 @@ export function chosenIps(
     : found
 }
 
-export function* planPublicIps({ members, application }: Site): Findings {
+export function* planPublicIps({
+  members,
+  application,
+}: Pick<Site, 'application' | 'members'>): Findings {
   const hasHook =
     application.sections.balancer?.failover?.hook || members.some(({ agent }) => agent.hasFailoverHook)
   for (const { label: host, agent, publicIp, publicIps } of members) {

@@ -77,7 +77,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
 }
 
 function switchOf(
-  { members, intent }: Site,
+  { members, intent }: Pick<Site, 'intent' | 'members'>,
   target: Target,
   keepsDatabases: boolean,
 ): Switch | undefined {
@@ -93,7 +93,11 @@ function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: 
 }
 
 /** Only a database server asks, because its clients fail while it restarts. */
-function* checkRestarts(site: Site, target: Target, lacking: readonly Member[]): Findings {
+function* checkRestarts(
+  site: Pick<Site, 'intent' | 'application' | 'history' | 'transfers'>,
+  target: Target,
+  lacking: readonly Member[],
+): Findings {
   // The operator has already agreed to replace data, and that stops everything.
   if (site.transfers.some(({ token, source, to }) => token || ('from' in source && source.from !== to)))
     return
@@ -114,7 +118,11 @@ function* checkRestarts(site: Site, target: Target, lacking: readonly Member[]):
 }
 
 /** `planVolumes` has refused each lost volume with data, unless the operator has accepted that, or new contents are on their way. */
-function dataInputOf(site: Site, { volumes }: Target, member: Member) {
+function dataInputOf(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,
+  { volumes }: Target,
+  member: Member,
+) {
   const { label, agent } = member
   const own = volumes.filter(({ host }) => host === label)
   const lost = own.filter(
@@ -131,7 +139,10 @@ function dataInputOf(site: Site, { volumes }: Target, member: Member) {
 }
 
 /** The rules about the hosts that this command does not reach. */
-function* checkAbsentHosts(site: Site, { id, origin, volumes }: Target): Findings {
+function* checkAbsentHosts(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  { id, origin, volumes }: Target,
+): Findings {
   const { hosts, members, intent } = site
   const placed = placedOf(site)
   for (const service of origin
@@ -159,7 +170,10 @@ function* checkAbsentHosts(site: Site, { id, origin, volumes }: Target): Finding
 }
 
 /** The hook takes the visitors from wherever they go now, also from a site that runs elsewhere. @returns true if it will */
-function* checkHook({ members, application }: Site): Findings<boolean> {
+function* checkHook({
+  members,
+  application,
+}: Pick<Site, 'application' | 'members'>): Findings<boolean> {
   const balancers = members.flatMap(({ agent }) => (agent.isBalancer ? agent : []))
   const hadHook = balancers.some(({ hasFailoverHook }) => hasFailoverHook)
   if (!hadHook && !application.sections.balancer?.failover?.hook) return false
@@ -178,7 +192,7 @@ function* checkHook({ members, application }: Site): Findings<boolean> {
 }
 
 function entranceOf(
-  { members, named }: Site,
+  { members, named }: Pick<Site, 'members' | 'named'>,
   target: Target,
   awaitsDns: boolean,
 ): Entrance | undefined {

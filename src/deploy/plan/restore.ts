@@ -51,7 +51,7 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
 
 /** A rollback and a failed deploy leave the databases of another release running, and those must load the data. */
 function withRunningDatabases(
-  { history }: Site,
+  { history }: Pick<Site, 'history'>,
   past: PastRelease,
   current: readonly KnownVolume[],
 ): PastRelease {
@@ -84,7 +84,13 @@ function withRunningDatabases(
 
 /** Maps each lost host to the one that takes its services over. Only a host that has their settings already can do that. */
 function* findStandbys(
-  { application, members, history, intent, volumes }: Site,
+  {
+    application,
+    members,
+    history,
+    intent,
+    volumes,
+  }: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
   past: PastRelease,
   current: readonly KnownVolume[],
   { from }: Restore,
@@ -128,7 +134,7 @@ function withImagesOf(transfers: readonly Transfer[], origin: Origin): Origin {
 
 /** Says what the operator must still do, because the restore changes neither `muster.yaml` nor the database's schema. */
 function* describeConsequences(
-  { application: file, history }: Site,
+  { application: file, history }: Pick<Site, 'application' | 'history'>,
   { application, transfers }: Site,
 ): Findings {
   const times = transfers.flatMap(({ source }) => (source.kind === 'snapshot' ? source.atMs : []))

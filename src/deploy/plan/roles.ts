@@ -8,7 +8,9 @@ import type { HostFacts, Member } from './facts.ts'
 import { formerIpsOf, placedOf, type Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
-export function* checkRoles(site: Site): Findings {
+export function* checkRoles(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named' | 'history'>,
+): Findings {
   const { hosts, witnesses } = site
   yield* checkDefaultBalancers(site)
   yield* checkPorts(site)
@@ -20,7 +22,9 @@ export function* checkRoles(site: Site): Findings {
 }
 
 /** DNS resolves to the load balancers and they have the TLS keys, so reordering `hosts` must not change them unasked. */
-function* checkDefaultBalancers(site: Site): Findings {
+function* checkDefaultBalancers(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'named' | 'history'>,
+): Findings {
   const { application, history, members, named: to } = site
   const running = members.filter(isRunningBalancer).map(({ destination }) => destination)
   const from = findFormerBalancers(history, members, application) ?? running
@@ -30,7 +34,11 @@ function* checkDefaultBalancers(site: Site): Findings {
 }
 
 /** A host can't become a load balancer while another program listens on its port. */
-function* checkPorts({ application, hosts, named }: Site): Findings {
+function* checkPorts({
+  application,
+  hosts,
+  named,
+}: Pick<Site, 'application' | 'hosts' | 'named'>): Findings {
   const port = Number(/(\d+)(?: |$)/.exec(listenOf(application))?.[1])
   const holderOn = (host: HostFacts) =>
     isRunningBalancer(host) ? undefined : host.system.listeners.find(each => each.port === port)
@@ -43,7 +51,9 @@ function* checkPorts({ application, hosts, named }: Site): Findings {
 }
 
 /** Makes each balancer a plain host that no application names any more. */
-export function* planDemotions(site: Site): Findings {
+export function* planDemotions(
+  site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
+): Findings {
   const { hosts, members, named, application } = site
   const others = members
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
@@ -61,7 +71,7 @@ export function* planDemotions(site: Site): Findings {
   }
 }
 
-export function domainsToResolve(site: Site): string[] {
+export function domainsToResolve(site: Pick<Site, 'members' | 'named'>): string[] {
   return [...new Set(unnamedBalancersOf(site).flatMap(fixedDomainsOf))]
 }
 
@@ -74,7 +84,7 @@ export function listenOf({ sections }: ApplicationSpec): string {
   return [sections.balancer?.frontends?.http?.bind ?? []].flat().map(String)[0] ?? DEFAULTS.listen
 }
 
-function unnamedBalancersOf({ members, named }: Site): Member[] {
+function unnamedBalancersOf({ members, named }: Pick<Site, 'members' | 'named'>): Member[] {
   return members.filter(({ agent, destination }) => agent.isBalancer && !named.includes(destination))
 }
 
@@ -83,6 +93,6 @@ function fixedDomainsOf({ agent }: Member): string[] {
   return agent.hasFailoverHook ? [] : agent.applications.flatMap(({ domains }) => domains)
 }
 
-function leadsTo({ facts }: Site, domain: string, { publicIps }: HostFacts): boolean {
+function leadsTo({ facts }: Pick<Site, 'facts'>, domain: string, { publicIps }: HostFacts): boolean {
   return facts.dns[domain]?.some(ip => publicIps.includes(ip)) === true
 }

@@ -42,7 +42,7 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
 
 /** Returns the trees with which today's hosts can run an earlier release. */
 export function* findTrees(
-  site: Site,
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
   past: PastRelease,
   origin: Origin,
   application: ApplicationSpec,
@@ -57,7 +57,10 @@ export function* findTrees(
 }
 
 /** A rollback can open a private site, or restore a secret that has leaked. */
-function* checkEarlierValues({ members, intent }: Site, { id, partOf }: Target): Findings {
+function* checkEarlierValues(
+  { members, intent }: Pick<Site, 'intent' | 'members'>,
+  { id, partOf }: Target,
+): Findings {
   const changes = <T>(find: (running: Release, earlier: Release) => T[]) =>
     members.flatMap(host => {
       const [running] = host.agent.releases

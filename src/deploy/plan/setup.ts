@@ -58,7 +58,7 @@ export function* planSetup(site: Site): Findings<Member[]> {
 }
 
 /** Returns the folder that a host probably has if its agent cannot say so. */
-export function usualStateDirOf({ witnesses }: Site): string {
+export function usualStateDirOf({ witnesses }: Pick<Site, 'witnesses'>): string {
   return witnesses[0]?.agent.stateDir ?? NEW_STATE_DIR
 }
 
@@ -90,7 +90,9 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
 }
 
 /** Replaces each join list that has only lost hosts. Its agent would wait for them after each start, and call itself alone. */
-function* planJoinLists(site: Site): Findings {
+function* planJoinLists(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): Findings {
   const lost = droppedIpsOf(site).filter(ip => !ipsWithStatus(site, 'alive').includes(ip))
   for (const { label: host, agent } of site.members)
     if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
@@ -98,7 +100,9 @@ function* planJoinLists(site: Site): Findings {
 }
 
 /** Makes the running hosts balancers that should be, and gives all of them one key. @returns that key, if it is needed */
-function* planPromotions(site: Site): Findings<string | undefined> {
+function* planPromotions(
+  site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
+): Findings<string | undefined> {
   const { members, facts, application } = site
   const wanted = members.filter(host => willBalance(site, host))
   const agree = wanted.every(
@@ -115,7 +119,11 @@ function* planPromotions(site: Site): Findings<string | undefined> {
 }
 
 /** @returns undefined if no balancer is left, so that a new key is needed */
-function* findBalancerKey({ hosts, members, named }: Site): Findings<string | undefined> {
+function* findBalancerKey({
+  hosts,
+  members,
+  named,
+}: Pick<Site, 'hosts' | 'members' | 'named'>): Findings<string | undefined> {
   const holders = members.filter(({ agent }) => agent.isBalancer && agent.balancerKey)
   const holder = holders.find(({ destination }) => named.includes(destination)) ?? holders[0]
   const other = otherBalancersOf(hosts).find(({ status }) => status === 'alive')
@@ -126,7 +134,7 @@ function* findBalancerKey({ hosts, members, named }: Site): Findings<string | un
 
 /** The keys pass from a member through this process's memory. @returns the name of each new member */
 function* planJoins(
-  site: Site,
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   ips: ReadonlyMap<HostFacts, string | undefined>,
   balancerKey: string | undefined,
 ): Findings<Map<HostFacts, string>> {
@@ -160,7 +168,7 @@ function* planJoins(
 }
 
 /** The balancers come first, so that one of them sees a new host at once. */
-function joinListFor({ members }: Site, host: string): string[] {
+function joinListFor({ members }: Pick<Site, 'members'>, host: string): string[] {
   return members
     .filter(({ label }) => label !== host)
     .sort((a, b) => Number(b.agent.isBalancer) - Number(a.agent.isBalancer))
@@ -170,7 +178,7 @@ function joinListFor({ members }: Site, host: string): string[] {
 
 /** A reinstalled host keeps its name. @param given the names of the other new hosts */
 function nameFor(
-  site: Site,
+  site: Pick<Site, 'application' | 'members' | 'witnesses'>,
   host: HostFacts,
   bind: string | undefined,
   given: readonly string[],

@@ -55,16 +55,19 @@ export function siteOf(intent: Intent, facts: Facts, done: readonly Step[] = [])
 }
 
 /** A host that is a balancer always gets the pools. Otherwise it would answer the application's requests with errors. */
-export function willBalance({ named }: Site, host: HostFacts): boolean {
+export function willBalance({ named }: Pick<Site, 'named'>, host: HostFacts): boolean {
   return isRunningBalancer(host) || named.includes(host.destination)
 }
 
-export function newHostsOf({ hosts }: Site): HostFacts[] {
+export function newHostsOf({ hosts }: Pick<Site, 'hosts'>): HostFacts[] {
   return hosts.filter(({ muster }) => muster?.agent === undefined)
 }
 
 /** Returns the addresses that the active release has for a host, or else those of the other applications. */
-export function releasedIpsOf({ witnesses, application }: Site, label: string): string[] {
+export function releasedIpsOf(
+  { witnesses, application }: Pick<Site, 'application' | 'witnesses'>,
+  label: string,
+): string[] {
   const agents = witnesses
     .filter(host => host.agent.isBalancer || host.label !== label)
     .map(({ agent }) => agent)
@@ -76,7 +79,9 @@ export function releasedIpsOf({ witnesses, application }: Site, label: string): 
 }
 
 /** Returns all hosts of the file. A skipped one keeps its address, so that its pools still allow it when it comes back. */
-export function placedOf(site: Site): PlacedHost[] {
+export function placedOf(
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
+): PlacedHost[] {
   const { application, members, named } = site
   return application.hosts.map(({ destination }) => {
     const { agent, publicIps = [] } = members.find(member => member.destination === destination) ?? {}
@@ -97,17 +102,22 @@ export function placedOf(site: Site): PlacedHost[] {
 }
 
 /** Returns the addresses of the hosts of the active release. */
-export function formerIpsOf({ witnesses }: Site): string[] {
+export function formerIpsOf({ witnesses }: Pick<Site, 'witnesses'>): string[] {
   return [...new Set(witnesses.flatMap(({ agent }) => Object.values(agent.releases[0]?.hosts ?? {})))]
 }
 
 /** Returns the addresses of the hosts that the active release has, and the file has not. */
-export function droppedIpsOf(site: Site): string[] {
+export function droppedIpsOf(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+): string[] {
   const inFile = [...placedOf(site).map(({ ip }) => ip), ...site.hosts.flatMap(ipsOf)]
   return site.intent.skipped.length > 0 ? [] : formerIpsOf(site).filter(ip => !inFile.includes(ip))
 }
 
-export function ipsWithStatus({ witnesses }: Site, wanted: 'alive' | 'failed'): string[] {
+export function ipsWithStatus(
+  { witnesses }: Pick<Site, 'witnesses'>,
+  wanted: 'alive' | 'failed',
+): string[] {
   const all = witnesses.flatMap(({ agent }) => agent.members)
   return all.filter(({ status }) => status === wanted).map(({ ip }) => ip)
 }

@@ -27,7 +27,10 @@ export interface Place {
 const CANDIDATES_MAX = 500
 
 /** Returns the snapshots that `--snapshot` names. An ID that fits none, or several, gives nothing. */
-export function namedSnapshotsOf(site: Site, { snapshots }: Restore): ListedSnapshot[] {
+export function namedSnapshotsOf(
+  site: Pick<Site, 'facts' | 'members'>,
+  { snapshots }: Restore,
+): ListedSnapshot[] {
   return snapshots
     .map(prefix => matchesOf(site, prefix))
     .flatMap(matches => (matches.length === 1 ? matches : []))
@@ -35,7 +38,7 @@ export function namedSnapshotsOf(site: Site, { snapshots }: Restore): ListedSnap
 
 /** @param next the volumes of the next release */
 export function* checkNamedSnapshots(
-  site: Site,
+  site: Pick<Site, 'facts' | 'members'>,
   restore: Restore,
   next: readonly VolumeUse[],
 ): Findings {
@@ -62,7 +65,7 @@ export function* checkNamedSnapshots(
 
 /** Returns the token with which the operator agrees to replace a volume's contents. @param source a snapshot's ID, or a kind of source */
 export function replacementToken(
-  site: Site,
+  site: Pick<Site, 'intent' | 'history'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
   source: string,
@@ -76,7 +79,7 @@ export function replacementToken(
  * because whoever can write to the bucket can plant a snapshot there, and nothing is left that could tell it from the real ones.
  */
 export function* offerSnapshots(
-  site: Site,
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
   place: Place,
 ): Findings<ListedSnapshot | undefined> {
@@ -107,7 +110,7 @@ export function* offerSnapshots(
 
 /** Returns the snapshot that the operator has named or accepted for a volume, or else its latest one. */
 export function chooseSnapshot(
-  site: Site,
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   restore: Restore,
   use: VolumeUse,
   place: Place,
@@ -131,7 +134,10 @@ export function chooseSnapshot(
 }
 
 /** Returns the last snapshot of each volume whose present generation ends by a loss, a restore, an import or an abandonment. */
-export function snapshotsToPin(site: Site, next: readonly Volume[]): string[] {
+export function snapshotsToPin(
+  site: Pick<Site, 'facts' | 'members' | 'volumes' | 'transfers'>,
+  next: readonly Volume[],
+): string[] {
   const goesOn = (known: KnownVolume) => {
     const { source } =
       site.transfers.find(
@@ -154,12 +160,16 @@ export function snapshotsToPin(site: Site, next: readonly Volume[]): string[] {
   return [...new Set(latest.map(idOf))]
 }
 
-export function nowOf({ members }: Site): number {
+export function nowOf({ members }: Pick<Site, 'members'>): number {
   return Math.max(...members.map(({ agent }) => agent.wallMs))
 }
 
 /** A plain host could invent a snapshot, or claim the ID of a real one. So its word counts only for what no other place has. */
-function listOwn(site: Site, use: VolumeUse, { former, isShared }: Place) {
+function listOwn(
+  site: Pick<Site, 'intent' | 'facts' | 'members'>,
+  use: VolumeUse,
+  { former, isShared }: Place,
+) {
   const entitled = [use.host, former?.host, ...offsiteHostsOf(site.intent.application)]
   const listOn = (members: readonly Member[]) =>
     listAll(site, members, use.host).filter(
@@ -172,12 +182,16 @@ function listOwn(site: Site, use: VolumeUse, { former, isShared }: Place) {
   return { trusted, all: [...trusted, ...others].sort(byNewest) }
 }
 
-function matchesOf(site: Site, prefix: string): ListedSnapshot[] {
+function matchesOf(site: Pick<Site, 'facts' | 'members'>, prefix: string): ListedSnapshot[] {
   return listAll(site, site.members, '').filter(({ id }) => id.startsWith(prefix))
 }
 
 /** @param preferred the host that gets the data. Its own copies need no transfer, and it reads the bucket */
-function listAll({ facts }: Site, members: readonly Member[], preferred: string): ListedSnapshot[] {
+function listAll(
+  { facts }: Pick<Site, 'facts'>,
+  members: readonly Member[],
+  preferred: string,
+): ListedSnapshot[] {
   const rankOf = ({ label, agent }: Member) =>
     2 * Number(label === preferred) + Number(agent.isBalancer)
   const places = members
@@ -205,7 +219,11 @@ function withoutPlanted(
 }
 
 /** A snapshot counts for `--time` only if no earlier one is from after that time, so a false date can't move it back. */
-function latestBefore(site: Site, all: readonly ListedSnapshot[], timeMs: number | undefined) {
+function latestBefore(
+  site: Pick<Site, 'members'>,
+  all: readonly ListedSnapshot[],
+  timeMs: number | undefined,
+) {
   if (timeMs === undefined) return all[0]
   const dated = all.filter(({ atMs }) => atMs <= nowOf(site) + SKEW_MS_MAX)
   return dated.find((snapshot, index) =>

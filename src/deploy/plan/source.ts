@@ -13,7 +13,7 @@ import { domainsIn } from './targets.ts'
 
 /** Needs no host. */
 export function* checkSource(
-  { application, members }: Site,
+  { application, members }: Pick<Site, 'application' | 'members'>,
   { source, unset }: DeployIntent,
 ): Findings {
   if (source.uncommitted.length > 0) yield { code: 'uncommitted', paths: source.uncommitted }
@@ -56,7 +56,7 @@ function runningValueOf(members: readonly Member[], setting: readonly string[]) 
 
 /** Stops a deploy that would replace another repository's application, undo a teammate's commit, or undo a rollback. */
 export function* checkRunningCode(
-  { members, application, facts, history }: Site,
+  { members, application, facts, history }: Pick<Site, 'facts' | 'application' | 'members' | 'history'>,
   intent: DeployIntent,
 ): Findings {
   const { commit, user } = activeDeployOn(members) ?? {}
@@ -81,7 +81,11 @@ export function* checkRunningCode(
 }
 
 /** An old `.env.muster` would put a secret back that a teammate has changed. */
-export function* checkSecrets({ application, history, intent }: Site): Findings {
+export function* checkSecrets({
+  application,
+  history,
+  intent,
+}: Pick<Site, 'intent' | 'application' | 'history'>): Findings {
   const { running } = history
   if (running === undefined) return
   const valuesOf = (sections: Sections, services: readonly (DeclaredService | undefined)[]) =>

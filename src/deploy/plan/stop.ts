@@ -15,7 +15,14 @@ import type { Target } from './targets.ts'
 import { nextServerOf } from './transfers.ts'
 import { isBrought, transferOf } from './volumes.ts'
 
-export function* planStop(site: Site, next: Target, isClean: boolean): Findings {
+export function* planStop(
+  site: Pick<
+    Site,
+    'intent' | 'facts' | 'application' | 'members' | 'witnesses' | 'volumes' | 'transfers'
+  >,
+  next: Target,
+  isClean: boolean,
+): Findings {
   const { transfers, members, application, facts } = site
   const active = activeDeployOn(members)
   const isStopped = members.every(({ agent }) => isOwnStop(facts, agent.application.complete[0]))
@@ -56,7 +63,10 @@ export function* planStop(site: Site, next: Target, isClean: boolean): Findings 
 }
 
 /** A command finishes the transfers that it has begun, and no others. Otherwise a new image could get a volume without its copy. */
-export function* checkTransfersUnchanged({ transfers, done }: Site): Findings {
+export function* checkTransfersUnchanged({
+  transfers,
+  done,
+}: Pick<Site, 'done' | 'transfers'>): Findings {
   const begun = done.find(step => step.kind === 'stage')?.transfers
   const expected = done.some(({ kind }) => kind === 'swap') ? [] : begun
   if (expected && stagingIdOf(expected, 'early') !== stagingIdOf(transfers, 'early'))
@@ -87,7 +97,11 @@ function stagingIdOf(transfers: readonly Transfer[], when: 'early' | number): st
 }
 
 /** Returns the skipped hosts that SSH still reaches, and whose data is about to be replaced elsewhere. */
-function findFences({ transfers, members, facts }: Site): string[] {
+function findFences({
+  transfers,
+  members,
+  facts,
+}: Pick<Site, 'facts' | 'members' | 'transfers'>): string[] {
   const formerHosts = transfers.filter(isBrought).flatMap(({ formerHost }) => formerHost ?? [])
   return [...new Set(formerHosts)].filter(
     host => !labelsOf(members).includes(host) && facts.skipped?.[host],
@@ -100,7 +114,7 @@ function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
   return !('from' in source && fences.includes(source.from))
 }
 
-function volumesAfterSwap(site: Site, next: Target): Volume[] {
+function volumesAfterSwap(site: Pick<Site, 'volumes' | 'transfers'>, next: Target): Volume[] {
   const isMoved = (old: Volume) =>
     site.transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host)
   return [
@@ -113,7 +127,7 @@ function volumesAfterSwap(site: Site, next: Target): Volume[] {
 }
 
 /** Returns the volumes that have the newest data. One that only a plain host knows counts only if the next release has it too. */
-function currentVolumesOf({ volumes }: Site, next: Target): Volume[] {
+function currentVolumesOf({ volumes }: Pick<Site, 'volumes'>, next: Target): Volume[] {
   return volumes
     .filter(({ isCurrent }) => isCurrent)
     .flatMap(known =>
@@ -123,7 +137,11 @@ function currentVolumesOf({ volumes }: Site, next: Target): Volume[] {
 }
 
 /** True if the former image may not read a volume's new contents, or lacks the volume. A rollback must then keep the next release's databases. */
-function needsNextImage(site: Site, next: Target, transfer: Transfer): boolean {
+function needsNextImage(
+  site: Pick<Site, 'application' | 'members' | 'transfers'>,
+  next: Target,
+  transfer: Transfer,
+): boolean {
   const { volume: name, to: host, source } = transfer
   const hasServer = nextServerOf(site, { name, host }) !== undefined
   const users = next.volumes.flatMap(volume =>
@@ -147,7 +165,7 @@ function needsNextImage(site: Site, next: Target, transfer: Transfer): boolean {
 
 /** Returns the switch to a release without services that keeps the running routes. @param volumes for a swap, which records them */
 function stopOf(
-  { members, facts, intent }: Site,
+  { members, facts, intent }: Pick<Site, 'intent' | 'facts' | 'members'>,
   volumes: Volume[] | undefined,
   isClean: boolean,
 ): Stop {

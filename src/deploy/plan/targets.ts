@@ -51,7 +51,7 @@ const OTHER_PART: Readonly<Record<string, string>> = { app: 'site', site: 'app' 
 
 /** @param lacks the services that are left out */
 export function targetOf(
-  site: Site,
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
   name: string,
   { commit, subject, keepsDatabases }: Pick<Deploy, 'commit' | 'subject' | 'keepsDatabases'>,
   origin: Origin,
@@ -135,7 +135,10 @@ export function emptyTarget(): Target {
   }
 }
 
-export function needsOf(site: Site, application: ApplicationSpec): Need[] {
+export function needsOf(
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
+  application: ApplicationSpec,
+): Need[] {
   const placed = placedOf(site)
   const needs = new Map<string, Need>()
   for (const host of site.members)
@@ -151,13 +154,13 @@ export function keyOf({ part, kind }: Pick<Need, 'part' | 'kind'>): string {
   return `${part} ${kind}`.trim()
 }
 
-export function hasTree({ members }: Site, tree: string | undefined): boolean {
+export function hasTree({ members }: Pick<Site, 'members'>, tree: string | undefined): boolean {
   return members.some(({ agent }) => agent.trees.includes(tree ?? ''))
 }
 
 /** `planRelease` refuses a service whose address nobody knows. */
 export function withSiteAddresses(
-  site: Site,
+  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
   application: ApplicationSpec,
   ports: Origin['ports'] = {},
 ): ApplicationSpec {

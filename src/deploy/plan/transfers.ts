@@ -22,7 +22,9 @@ import { findWrittenSource } from './written-files.ts'
 
 type Foreign = Pick<Transfer, 'source' | 'token'>
 
-export function* findTransfers(site: Site): Findings<Transfer[]> {
+export function* findTransfers(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
+): Findings<Transfer[]> {
   const { application, members, volumes, intent } = site
   const next = usesIn(application.services)
   const uses = next.filter(({ host }) => labelsOf(members).includes(host))
@@ -61,7 +63,10 @@ export function* findTransfers(site: Site): Findings<Transfer[]> {
 }
 
 /** Returns the service that is a volume's database server in the next release, and its engine. */
-export function nextServerOf({ application }: Site, { name, host }: Pick<VolumeUse, 'name' | 'host'>) {
+export function nextServerOf(
+  { application }: Pick<Site, 'application'>,
+  { name, host }: Pick<VolumeUse, 'name' | 'host'>,
+) {
   for (const service of application.services.filter(({ hosts }) => hosts.map(labelOf).includes(host)))
     for (const mount of writableMountsOf(service))
       if (mount.volume === name && isServerMount(mount)) return { service, engine: mount.engine }
@@ -70,7 +75,7 @@ export function nextServerOf({ application }: Site, { name, host }: Pick<VolumeU
 
 /** Returns the contents that come from elsewhere, and the consent for them. */
 function* findForeignSource(
-  site: Site,
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
   next: readonly VolumeUse[],
@@ -114,14 +119,18 @@ function* findForeignSource(
   return { source, token }
 }
 
-function isAbandoned(site: Site, former: KnownVolume): boolean {
+function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
   return ['volume-left', 'volume-lost'].some(code =>
     isAccepted(site, aboutVolume(site, code, former).token),
   )
 }
 
 /** The data never moves unasked, because reordering `hosts` is enough to change a service's default host. */
-function* findMove(site: Site, use: VolumeUse, former: KnownVolume): Findings<Foreign | undefined> {
+function* findMove(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
+  use: VolumeUse,
+  former: KnownVolume,
+): Findings<Foreign | undefined> {
   const source = moveSourceOf(site, use, former)
   if (source === undefined || former.host === use.host) return source && { source }
   const about = aboutVolume(site, 'volume-moves', former, use.host)
@@ -132,7 +141,7 @@ function* findMove(site: Site, use: VolumeUse, former: KnownVolume): Findings<Fo
 
 /** Says what a restore leaves out, and refuses one that would do nothing. */
 function* checkRestore(
-  site: Site,
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'volumes'>,
   restore: Restore,
   next: readonly VolumeUse[],
   transfers: readonly Transfer[],
@@ -166,7 +175,7 @@ function* checkRestore(
 }
 
 function isChosen(
-  site: Site,
+  site: Pick<Site, 'facts' | 'members' | 'volumes'>,
   restore: Restore,
   name: string,
   former: KnownVolume | undefined,
@@ -180,12 +189,12 @@ function isChosen(
   return isNamed && (from === undefined || (former?.host ?? from) === from)
 }
 
-function foundOf({ members }: Site, { name, host }: Pick<VolumeUse, 'name' | 'host'>) {
+function foundOf({ members }: Pick<Site, 'members'>, { name, host }: Pick<VolumeUse, 'name' | 'host'>) {
   return members.find(({ label }) => label === host)?.agent.found[name]
 }
 
 function* findImageSource(
-  site: Site,
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   known: KnownVolume | undefined,
 ): Findings<TransferSource | undefined> {
@@ -227,7 +236,7 @@ function formerOf(
 }
 
 function moveSourceOf(
-  site: Site,
+  site: Pick<Site, 'application' | 'members'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
 ): TransferSource | undefined {
@@ -250,7 +259,7 @@ function moveSourceOf(
 }
 
 function findRestoreSource(
-  site: Site,
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   restore: Restore,
   use: VolumeUse,
   place: Place,

@@ -96,7 +96,10 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
   })
 }
 
-export function transferOf({ transfers }: Site, { name, host }: VolumeUse): Transfer | undefined {
+export function transferOf(
+  { transfers }: Pick<Site, 'transfers'>,
+  { name, host }: VolumeUse,
+): Transfer | undefined {
   return transfers.find(({ volume, to }) => volume === name && to === host)
 }
 
@@ -115,7 +118,10 @@ function isLoaded({ source }: Transfer): boolean {
 }
 
 /** Returns the known volumes as if their data had arrived. A database that has loaded a dump finds it at any path. */
-function afterTransfers(site: Site, next: readonly VolumeUse[]): KnownVolume[] {
+function afterTransfers(
+  site: Pick<Site, 'volumes' | 'transfers'>,
+  next: readonly VolumeUse[],
+): KnownVolume[] {
   return site.volumes.flatMap(known => {
     const transfer = site.transfers.find(
       ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
@@ -128,7 +134,9 @@ function afterTransfers(site: Site, next: readonly VolumeUse[]): KnownVolume[] {
 }
 
 /** A fenced host calls its data current if the host with the newer generation is not asked. */
-function* checkFenced(site: Site): Generator<Doubt> {
+function* checkFenced(
+  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
+): Generator<Doubt> {
   const { members, volumes, intent } = site
   for (const { label, agent } of members.filter(member => member.agent.application.isFenced))
     if (
@@ -141,7 +149,7 @@ function* checkFenced(site: Site): Generator<Doubt> {
 
 /** Each service must find its data where it has written it. If the service is gone, another one may take its place. */
 function* checkLeft(
-  site: Site,
+  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
   next: readonly VolumeUse[],
   services: readonly Service[],
 ): Generator<Doubt> {
@@ -225,7 +233,7 @@ function* checkLeft(
 
 /** Checks that a volume of the next release has the newest data. @param left these name what comes in their place already */
 function* checkTaken(
-  site: Site,
+  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
   next: readonly VolumeUse[],
   left: readonly Doubt[],
@@ -274,14 +282,17 @@ function* checkTaken(
 }
 
 /** True if a volume was empty until this command started its database for a build. Its files are then not older data. */
-function isFilledByBuild({ done }: Site, { name, host }: VolumeUse): boolean {
+function isFilledByBuild({ done }: Pick<Site, 'done'>, { name, host }: VolumeUse): boolean {
   return done
     .flatMap(step => (step.kind === 'build' ? step.input.databases : []))
     .some(databases => databases.host === host && databases.request.newVolumes.includes(name))
 }
 
 /** An application that takes the domain of another one is that one, under another name. */
-function* checkOtherName(site: Site, next: readonly VolumeUse[]): Generator<Doubt> {
+function* checkOtherName(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
+  next: readonly VolumeUse[],
+): Generator<Doubt> {
   const { application, members } = site
   const domains = domainNamesOf(application.services)
   const own = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
@@ -314,7 +325,10 @@ function* checkOtherName(site: Site, next: readonly VolumeUse[]): Generator<Doub
 }
 
 /** Two applications that write to the same directory overwrite each other's files, and staging then changes production. */
-function* checkShared(site: Site, use: VolumeUse): Generator<Doubt> {
+function* checkShared(
+  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
+  use: VolumeUse,
+): Generator<Doubt> {
   const { members, volumes } = site
   const known = volumes.find(old => isSameVolume(old, use))
   const { sharedWith = [] } =
@@ -327,7 +341,11 @@ function* checkShared(site: Site, use: VolumeUse): Generator<Doubt> {
 }
 
 /** Adds the commands that carry the data over to the last refusal about a volume that is left behind. */
-function withCarryOver(site: Site, next: readonly VolumeUse[], doubts: readonly Doubt[]): Doubt[] {
+function withCarryOver(
+  site: Pick<Site, 'application' | 'members' | 'volumes'>,
+  next: readonly VolumeUse[],
+  doubts: readonly Doubt[],
+): Doubt[] {
   const { application, volumes, members } = site
   const others = members.flatMap(({ agent }) => agent.otherVolumes)
   const leaving = doubts.filter(
@@ -356,7 +374,10 @@ function withCarryOver(site: Site, next: readonly VolumeUse[], doubts: readonly 
   return doubts.map(doubt => (doubt === last ? { ...last, carryOver } : doubt))
 }
 
-function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
+function* checkDatabase(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
+  service: Service,
+): Generator<Doubt> {
   const { members, volumes } = site
   const { name, settings } = service
   for (const use of usesIn([service])) {
@@ -391,7 +412,12 @@ function* checkDatabase(site: Site, service: Service): Generator<Doubt> {
 
 /** Returns the volumes on a host whose database a first deploy created with other credentials, and then never completed. */
 export function findLeftovers(
-  { intent, application, volumes, transfers }: Site,
+  {
+    intent,
+    application,
+    volumes,
+    transfers,
+  }: Pick<Site, 'intent' | 'application' | 'volumes' | 'transfers'>,
   { label, agent }: Member,
 ): string[] {
   return (intent.kind === 'deploy' ? application.services : []).flatMap(service =>
@@ -412,7 +438,10 @@ export function findLeftovers(
 }
 
 /** A rollback leaves the databases as they are. */
-function withRunningDatabases({ volumes }: Site, services: readonly Service[]): VolumeUse[] {
+function withRunningDatabases(
+  { volumes }: Pick<Site, 'volumes'>,
+  services: readonly Service[],
+): VolumeUse[] {
   const running = volumes
     .map(volume => ({ ...volume, users: volume.users.filter(user => user.isDatabase) }))
     .filter(({ isCurrent, isTrusted, users }) => isCurrent && isTrusted && users.length > 0)
@@ -426,7 +455,7 @@ function withRunningDatabases({ volumes }: Site, services: readonly Service[]): 
 }
 
 /** A restore must name all of these, because nothing starts while one of them is lost. */
-function lostVolumesOf({ volumes, members }: Site): string[] {
+function lostVolumesOf({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
   const lost = volumes.filter(
     volume =>
       volume.isCurrent && isLostOn(members.find(({ label }) => label === volume.host)?.agent, volume),

@@ -26,7 +26,10 @@ import type { Findings, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
 /** Returns the written files that go into a volume, because the operator has just added their path to `data` or `volumes`. */
-export function* findWrittenSource(site: Site, use: VolumeUse): Findings<TransferSource | undefined> {
+export function* findWrittenSource(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
+  use: VolumeUse,
+): Findings<TransferSource | undefined> {
   const { members, volumes } = site
   const { name: volume, host } = use
   const agent = members.find(({ label }) => label === host)?.agent
@@ -56,7 +59,11 @@ export function* findWrittenSource(site: Site, use: VolumeUse): Findings<Transfe
 }
 
 /** Stops a command that would leave written data behind. @param lacking the hosts that get the release */
-export function* checkWrittenFiles(site: Site, target: Target, lacking: readonly Member[]): Findings {
+export function* checkWrittenFiles(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
+  target: Target,
+  lacking: readonly Member[],
+): Findings {
   const { intent, application } = site
   const isClean = intent.kind === 'deploy' && intent.isClean
   const stopsAll = isClean || site.transfers.length > 0
@@ -117,7 +124,11 @@ export function keepsPath(target: string, { path, kind }: WrittenPath): boolean 
 }
 
 /** Returns the paths of a volume that have written files, and that are new. Muster moves nothing that the operator didn't ask for. */
-function requestedPathsOf(site: Site, use: VolumeUse, { replica, paths }: WrittenFiles): string[] {
+function requestedPathsOf(
+  site: Pick<Site, 'application' | 'volumes'>,
+  use: VolumeUse,
+  { replica, paths }: WrittenFiles,
+): string[] {
   const isOfProcesses = replica === PROCESSES
   if (isOfProcesses !== (use.name === DATA_DIR)) return []
   const service = serviceOfReplica(replica)
@@ -143,7 +154,7 @@ function requestedPathsOf(site: Site, use: VolumeUse, { replica, paths }: Writte
 }
 
 /** True if a path of the processes is a symlink into `DATA_DIR` already. Files there mean that the application replaced the link. */
-function isKept({ volumes }: Site, path: string): boolean {
+function isKept({ volumes }: Pick<Site, 'volumes'>, path: string): boolean {
   const users = volumes.flatMap(({ name, isCurrent, users: own }) =>
     name === DATA_DIR && isCurrent ? own : [],
   )
@@ -151,7 +162,7 @@ function isKept({ volumes }: Site, path: string): boolean {
 }
 
 function isReplaced(
-  { intent, application }: Site,
+  { intent, application }: Pick<Site, 'intent' | 'application'>,
   target: Target,
   host: Member,
   replica: string,
