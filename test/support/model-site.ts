@@ -167,7 +167,7 @@ export class ModelSite {
   /** The steps that have run. */
   readonly ran: Step[] = []
   /** The facts that come from DNS, from git, and for a restore. */
-  others: Pick<Facts, 'dns' | 'runningCommit' | 'offsite' | 'skipped'> = {
+  others: Pick<Facts, 'dns' | 'runningCommit'> & Partial<Facts> = {
     dns: {},
     runningCommit: 'included',
   }
@@ -213,9 +213,9 @@ export class ModelSite {
   }
 
   /** Returns the plan of a dry run. */
-  plan(command: ModelCommand = {}): Plan {
+  plan(command: ModelCommand = {}, done: readonly Step[] = []): Plan {
     const intent = this.#intentOf(this.withTokens(command))
-    return planFor(intent, this.#factsOf(this.#sessionFor(intent)))
+    return planFor(intent, this.#factsOf(this.#sessionFor(intent)), done)
   }
 
   /** Replaces `accepts` with the tokens that those refusals have now. */

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { labelsOf } from '../plan/facts.ts'
-import { withoutInput } from '../plan/steps.ts'
+import { type Step, withoutInput } from '../plan/steps.ts'
 
 const EVENTS = [
   'first',
@@ -121,4 +121,73 @@ test.for(EVENTS)('%s: the steps of the dry run are the steps that run', async ev
     expect(site.ran.map(withoutInput)).toEqual(steps.map(withoutInput))
   })
   await fc.assert(property, RUNS)
+})
+
+const WITH_DATA = { file: { services: { web: { ...WEB, data: ['uploads'], hosts: 'a' } } } }
+
+/** @returns the commit that runs after a command whose step has failed, if any does */
+async function failAt(kind: Step['kind'], site: ModelSite, command: ModelCommand) {
+  let hasFailed = false
+  site.beforeStep = step => {
+    if (step.kind !== kind || hasFailed) return undefined
+    hasFailed = true
+    return 'fails'
+  }
+  await site.run(command).catch(() => undefined)
+  expect(hasFailed).toBe(true)
+  return site.host('a').running('shop')?.origin?.commit
+}
+
+test.for<[string, Step['kind'], ModelCommand, string | undefined]>([
+  ['a failed import starts the former release again', 'switch', { imports: { DATA_DIR: 'x' } }, 'c1'],
+  [
+    'a failed swap starts nothing, because some hosts may have swapped',
+    'swap',
+    { imports: { DATA_DIR: 'x' } },
+    undefined,
+  ],
+  [
+    'a failed clean start does not bring the compromised release back',
+    'switch',
+    { isClean: true },
+    undefined,
+  ],
+])('%s', async ([, kind, command, commit]) => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run(WITH_DATA)
+  expect(
+    await failAt(kind, site, { ...WITH_DATA, ...command, version: 2, accepts: ['volume-replaced'] }),
+  ).toBe(commit)
+})
+
+test('a failed import does not start an application that was removed', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run(WITH_DATA)
+  await site.run({ ...WITH_DATA, kind: 'remove' })
+  const command = { ...WITH_DATA, imports: { DATA_DIR: 'x' }, accepts: ['volume-replaced'] }
+  expect(await failAt('switch', site, command)).toBeUndefined()
+})
+
+test('the former release does not start without the written files that were on their way into a volume', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run()
+  const paths = [{ path: 'uploads', example: 'uploads/a', kind: 'folder' as const }]
+  site.host('a').application('shop').written = [{ replica: '', paths }]
+  expect(await failAt('stage-stopped', site, WITH_DATA)).toBeUndefined()
+})
+
+test('a failure after a complete switch does not bring the former release back', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run(WITH_DATA)
+  const file = { ...WITH_DATA.file, balancers: ['a'] }
+  const command = { file, version: 2, imports: { DATA_DIR: 'x' }, accepts: ['volume-replaced'] }
+  expect(await failAt('demote', site, command)).toBe('c2')
+})
+
+test('a rollback that another one overtakes does not go further back than it has said', async () => {
+  const site = new ModelSite('lan', 'lan')
+  for (const version of [1, 2, 3]) await site.run({ version })
+  const done = site.plan({ kind: 'rollback' }).steps.filter(({ kind }) => kind === 'store')
+  await site.run({ kind: 'rollback' })
+  expect(site.plan({ kind: 'rollback' }, done)).toMatchObject({ steps: [], goal: { commit: 'c2' } })
 })

@@ -45,6 +45,18 @@ function expectOutsideUnchanged(): void {
   expect(readFileSync('../outside/file', 'utf8')).toBe('kept\n')
 }
 
+test.for([
+  ['include-missing', 'include: [dist]', ':'],
+  [
+    'submodule-empty',
+    '',
+    `mkdir lib && git update-index --add --cacheinfo 160000,${'1'.repeat(40)},lib`,
+  ],
+] as const)('code with a missing part is refused: %s', async ([code, yaml, script]) => {
+  sh(`${script} && ${COMMIT}`)
+  await expect(collect(yaml)).rejects.toMatchObject({ refusals: [{ code }] })
+})
+
 test('a repository cannot write outside of the copy, with links that lead elsewhere there', async () => {
   sh(`mkdir -p d/d outside && touch d/d/f outside/marker && ln -s d/d b && ln -s b/../../outside a
     echo 'b export-ignore' >.gitattributes && ${COMMIT}`)

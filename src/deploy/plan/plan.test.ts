@@ -4,6 +4,7 @@ import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/mod
 import type { LanguageName } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import type { Agent, System } from '../protocol/survey.ts'
+import { findBalancersToKeep } from './balancers.ts'
 import type { Facts } from './facts.ts'
 import { type Remark, remarkText } from './sentences.ts'
 import { stepText } from './step-text.ts'
@@ -217,6 +218,64 @@ const ROWS: Record<string, Row> = {
     before: [file(python('3.13')), V2],
     command: ROLLBACK,
     steps: ALL,
+  },
+  'an unknown CPU is refused': {
+    before: [],
+    change: system('b', { cpu: 'riscv64' }),
+    refusals: ['wrong-cpu b'],
+  },
+  'a Muster that apt did not install is not replaced': {
+    change: both(system('b', { muster: undefined }), site => (site.host('b').survey.digest = 'other')),
+    refusals: ['foreign-muster b'],
+  },
+  'a host with an invalid response may have been broken into': {
+    change: site =>
+      Object.assign(site.others, { failures: [{ host: 'c', problem: 'invalid', isInvalid: true }] }),
+    refusals: ['invalid-response c'],
+  },
+  'two names for one member are refused': {
+    change: lie('c', { node: 'b' }),
+    refusals: ['same-member'],
+  },
+  'a tunnel without a free address range is refused': {
+    networks: PUBLIC,
+    before: [],
+    async change(site) {
+      site.stepsLeft = 3
+      await expect(site.run()).rejects.toThrow()
+      site.host('a').survey.network.routes = [
+        '10.0.0.0/8',
+        '100.64.0.0/10',
+        '172.16.0.0/12',
+        '192.168.0.0/16',
+      ]
+    },
+    refusals: ['tunnel-full a', 'tunnel-full b', 'tunnel-full c'],
+  },
+  'a new load balancer needs a host that has the key': {
+    command: blog({ hosts: ['c'] }),
+    refusals: ['balancer-key-elsewhere'],
+  },
+  'a load balancer with the routes cannot be left out of the file': {
+    before: [blog(), file({ hosts: ['a', 'c'], balancers: ['a'] })],
+    change: lie('a', { withApplication: ['b'] }),
+    command: file({ hosts: ['a', 'c'], balancers: ['a'] }),
+    refusals: ['balancer-left-out'],
+  },
+  'a hook must be executable, and read its action': {
+    command: {
+      source: {
+        hooks: [
+          {
+            setting: 'balancer.failover.hook',
+            path: 'dns.sh',
+            isExecutable: false,
+            readsAction: false,
+          },
+        ],
+      },
+    },
+    refusals: ['hook-not-executable', 'hook-ignores-action'],
   },
   'a newer Muster is not replaced': {
     change: site => (site.host('b').survey.version = '1.10.0'),
@@ -681,6 +740,41 @@ const ROWS: Record<string, Row> = {
     command: web({ data: ['db/shop.db'] }),
     refusals: ['volume-left'],
   },
+  'the consent to drop one path does not cover another': {
+    before: [web({ data: ['db', 'cache', 'uploads'] })],
+    change(site) {
+      const command = site.withTokens({ ...web({ data: ['db', 'uploads'] }), ...accept('volume-left') })
+      expect(site.plan(command).refusals).toEqual([])
+      for (const data of [['uploads'], undefined])
+        expect(site.plan({ ...command, ...web({ data }) }).refusals).toMatchObject([
+          { code: 'volume-left' },
+        ])
+    },
+    command: web({ data: ['db', 'cache', 'uploads'] }),
+  },
+  'written files are not mixed into a volume that has files, unasked': {
+    before: [web({ ...CONTAINER, volumes: ['up:/old'] })],
+    change: lie('a', { ...written('/up', 'web'), found: { up: { hasFiles: true, isLost: false } } }),
+    command: web({ ...CONTAINER, volumes: ['up:/old', 'up:/up'] }),
+    refusals: ['volume-not-empty'],
+  },
+  'written files do not move into a volume that is also imported': {
+    change: lie('c', WRITTEN),
+    command: {
+      ...web({ data: ['uploads'], hosts: 'c' }),
+      imports: { DATA_DIR: 'files' },
+      ...accept('volume-replaced'),
+    },
+    refusals: ['two-changes', 'written-files c'],
+  },
+  "a database's password cannot change in muster.yaml alone": {
+    before: [db()],
+    change: lie('c', {
+      found: { data: { hasFiles: true, isLost: false, credentials: { POSTGRES_PASSWORD: 'old' } } },
+    }),
+    command: { ...db({ env: { POSTGRES_PASSWORD: 'new' } }), ...RESTART },
+    refusals: ['credentials-change'],
+  },
   'a folder keeps the files in it': {
     before: [web({ data: ['db/shop.db'] })],
     command: web({ data: ['db'] }),
@@ -914,6 +1008,12 @@ const ROWS: Record<string, Row> = {
     command: V3,
     notes: ['left-code-returns'],
   },
+  'a rollback says if no host has the built files any more': {
+    before: [{}, V2],
+    change: site => site.hosts.forEach(host => (host.application('shop').trees = [])),
+    command: ROLLBACK,
+    refusals: ['release-lacks-files'],
+  },
   'a rollback does not open a private site': {
     before: [{}, password('first-token')],
     command: ROLLBACK,
@@ -1039,6 +1139,32 @@ test("one host's wrong clock does not become the deploy's number (S61)", async (
   site.host('a').lie = { wallMs: 4e12 }
   await site.run(V2)
   expect(site.host('b').application('shop').complete[0]?.number).toBeLessThan(1e6)
+})
+
+test('a step that later steps need is not repeated if it had no effect', () => {
+  const site = new ModelSite('lan')
+  const { steps } = site.plan()
+  const done = (kind: string) => steps.filter(step => step.kind === kind)
+  expect(site.plan({}, done('first-balancer')).refusals).toMatchObject([{ code: 'no-effect', on: 'a' }])
+  expect(kindsOf(site.plan({}, done('install')))).toBe('first-balancer a, build a, store a, switch')
+})
+
+test.for<[string, string[], string[] | undefined]>([
+  ['the default ones', ['b', 'a', 'c'], undefined],
+  ['a plain host first', ['c', 'a', 'b'], ['a', 'b']],
+  ['only one of them', ['a', 'c'], ['a']],
+  ['a new host that would be the third', ['a', 'new'], ['a']],
+  ['only new hosts first, which can confirm nothing', ['new', 'newer', 'a'], undefined],
+])('a generated muster.yaml keeps the load balancers, with %s', async ([, labels, balancers]) => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  await site.run()
+  site.host('c').lie = { isBalancer: labels.at(-1) === 'c' && labels.length === 3 }
+  const members = labels.flatMap(label => {
+    const agent = label.startsWith('new') ? undefined : site.reportOf(label, 'blog')
+    return agent ? { label, destination: label, agent } : []
+  })
+  const hosts = labels.map(destination => ({ destination }))
+  expect(findBalancersToKeep(hosts, members)).toEqual(balancers)
 })
 
 function codeOf(remark: Remark): string {

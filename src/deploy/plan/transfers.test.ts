@@ -73,6 +73,21 @@ test.for<[string, ModelCommand, string]>([
   ['a restore takes the last snapshot', { ...db(), restore: {} }, 'new to b'],
   ['a restore takes the last one before a time', { ...db(), restore: { timeMs: 19 } }, 'old to b'],
   ['a restore stops if none is that old', { ...db(), restore: { timeMs: 9 } }, 'nothing-to-restore'],
+  [
+    'a restore knows only the volumes of the release',
+    { ...db(), restore: { volumes: ['x'] } },
+    'volume-unknown',
+  ],
+  [
+    'a volume takes only one snapshot',
+    { ...db(), restore: { snapshots: ['new', 'old'] } },
+    'two-snapshots',
+  ],
+  [
+    'a skipped host is not taken for a lost one',
+    { ...db(), skipped: ['b'], restore: {} },
+    'nothing-to-restore',
+  ],
   ['a restore from a silent host goes to the one with the copy', FROM_B, 'new to a'],
   [
     'a restore from a host without data changes nothing',
@@ -474,4 +489,64 @@ test('copies diverge even if the deploy in between reached no load balancer (V28
   site.host('b').volumes.set('shop_data', [1, 3])
   await site.run({ ...command, skipped: ['a'], version: 2 })
   expect(resultOf(site, { ...command, version: 2 })).toBe('copies-diverged')
+})
+
+test('a snapshot of a volume that the release does not use can only be exported', async () => {
+  const site = await deployed()
+  site.host('b').application('shop').backups.snapshots = [{ ...snapshot('gone', 5), volume: 'former' }]
+  expect(resultOf(site, { ...db(), restore: { snapshots: ['gone'] } })).toBe('snapshot-of-other-volume')
+})
+
+test('without a load balancer, no plain host chooses the release that a restore runs on another', async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  const command = db({}, { balancers: ['a'] })
+  await site.run(command)
+  expect(resultOf(site, { ...command, skipped: ['a'], restore: {} })).toBe('restore-unconfirmed')
+})
+
+test('a restore onto the backup host says that the backups now have no copy', async () => {
+  expect((await deployed()).plan(FROM_B).notes).toContainEqual({ code: 'no-backup-host', on: 'a' })
+})
+
+test('a command stops if the volume that it has staged no longer needs new contents', async () => {
+  const site = await deployed()
+  const command = db({ image: 'postgres:15.1' })
+  site.host('b').lie = { found: { data: { hasFiles: true, isLost: false, newImage: 'name' } } }
+  // Its Docker stops answering, so the host can't say that the image is new.
+  site.beforeStep = ({ kind }) => void (kind === 'stage' && (site.host('b').lie = { found: {} }))
+  await expect(site.run(command)).rejects.toMatchObject({ refusals: [{ code: 'data-changed' }] })
+})
+
+test("a repeated restore loads the snapshot again if the data's host has undone the swap", async () => {
+  const site = await deployed()
+  const command = { ...db(), ...site.withTokens({ ...db(), restore: { timeMs: 19 } }) }
+  const { volumes } = site.host('b').application('shop')
+  site.beforeStep = ({ kind }) => (kind === 'swap' ? 'times-out' : undefined)
+  await expect(site.run(command)).rejects.toThrow('timed out')
+  site.host('b').application('shop').volumes = volumes
+  expect(resultOf(site, command)).toBe('old to b')
+})
+
+test('a plain host that claims a diverged copy gets no database by being chosen (S54)', async () => {
+  const site = await deployed()
+  const table = site.host('b').application('shop').volumes
+  const volumes = table.volumes.map(volume => ({
+    ...volume,
+    host: 'c',
+    ip: '10.0.5.3',
+    generation: 9,
+    deploy: 1,
+  }))
+  site.host('c').lie = {
+    volumes: { ...table, deploy: 1, volumes },
+    found: { data: { hasFiles: true, isLost: false } },
+  }
+  const [refusal] = site.plan(db()).refusals
+  const choice =
+    refusal?.code === 'copies-diverged' ? refusal.choices.find(({ on }) => on === 'c') : undefined
+  expect(choice).toBeDefined()
+  const { steps } = site.plan({ ...db(), restore: {}, accepted: [choice?.token ?? ''] })
+  expect(JSON.stringify(steps.filter(step => 'host' in step && step.host === 'c'))).not.toContain(
+    'postgres:15',
+  )
 })

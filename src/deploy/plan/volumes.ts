@@ -213,7 +213,8 @@ function* checkLeft(
         }
       else if (isLeft || dropped.length > 0)
         yield {
-          ...aboutVolume(site, 'volume-left', volume),
+          // Dropping a path is a smaller step than leaving the whole volume, so it has another token.
+          ...aboutVolume(site, 'volume-left', volume, ...(isLeft ? [] : dropped)),
           service,
           paths: [...new Set([...paths, ...dropped])],
           dropped,

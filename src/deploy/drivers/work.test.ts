@@ -1,0 +1,68 @@
+/** The host a has the database, b keeps its backups, both are load balancers, and c only runs jobs. */
+import { expect, test } from 'vitest'
+import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
+import { readApplication } from '../../application/index.ts'
+import { mayReceive, type Request } from '../plan/secrets.ts'
+import { call, type Caller } from './work.ts'
+
+const FILE = {
+  name: 'shop',
+  hosts: ['a', 'b', 'c'],
+  services: { web: { ...WEB, hosts: ['a', 'b'] }, db: DB, jobs: { command: 'work', hosts: 'c' } },
+  backup: { repository: 's3:example.org/shop', password: 'long-enough-here' },
+}
+const OFFSITE = { ...FILE.backup, env: {} }
+const TREE = { payload: Buffer.alloc(0) }
+const DIGEST = '0'.repeat(32)
+
+/** @returns the hosts to which a request is really sent */
+async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request): Promise<string> {
+  const application = readApplication([{ path: 'muster.yaml', text: JSON.stringify(FILE) }], {})
+  const reached: string[] = []
+  const caller = {
+    connectionTo: (host: string) => ({ call: async () => void reached.push(host) }),
+    mayReceive: (host, secret) => mayReceive({ kind, application, skipped: [] }, host, secret, false),
+  } satisfies Pick<Caller, 'mayReceive'> & Record<string, unknown>
+  for (const host of FILE.hosts)
+    await call(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>
+      expect(String(failure)).toContain("muster.yaml doesn't give this host"),
+    )
+  return reached.join('')
+}
+
+test.for<[string, Request, string]>([
+  ['the credentials of the bucket', ['listOffsite', { offsite: OFFSITE }], 'ab'],
+  [
+    'backup settings with those credentials',
+    [
+      'setBackups',
+      {
+        settings: { password: '', exclude: [], include: [], sources: {}, offsite: OFFSITE },
+        checks: false,
+      },
+    ],
+    'ab',
+  ],
+  ['the balancer key', ['promote', { balancerKey: 'key', listen: ':80' }], 'ab'],
+  ["the load balancers' files", ['beginTree', { ...TREE, tree: `balancer-secrets.${DIGEST}` }], 'ab'],
+  ["a database's files", ['beginTree', { ...TREE, tree: `settings-db.${DIGEST}` }], 'ab'],
+  [
+    'a build',
+    ['build', { code: '', prefix: '', commands: [{ command: 'make', cwd: '', env: {} }] }],
+    'ab',
+  ],
+])(
+  'only the hosts that muster.yaml names are sent %s, and none in a restore',
+  async ([, request, hosts]) => {
+    expect(await sendToAll('deploy', ...request)).toBe(hosts)
+    const isOfService = request[0] === 'beginTree' && request[1].tree.startsWith('settings')
+    if (!isOfService) expect(await sendToAll('restore', ...request)).toBe('')
+  },
+)
+
+test("a host is not sent another host's part of a release", async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  const parts = site.plan({ file: FILE }).steps.filter(step => step.kind === 'store')
+  const reached = await Promise.all(parts.map(({ input }) => sendToAll('deploy', 'store', input)))
+  expect(reached).toEqual(['ab', 'ab', 'c'])
+})
