@@ -99,7 +99,7 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
   console.log(head('backups', 'by hand'))
   console.log(row('a backup; s', [backup.seconds], [theirBackup.seconds], 1))
   console.log(row('its pull by the other host; s', [pull.seconds], [], 1))
-  console.log(row('a restore, with its deploy; s', [restore.seconds], [theirRestore.seconds], 1))
+  console.log(row('a restore; s', [restore.seconds], [theirRestore.seconds], 1))
   console.log(head('during the backup', 'at rest'))
   console.log(row("the site's 99th percentile; ms", [backup.p99Ms], [rest.p99Ms], 1))
   console.log(row('the same by hand; ms', [theirBackup.p99Ms], [rest.p99Ms], 1))
