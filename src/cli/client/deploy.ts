@@ -23,6 +23,7 @@ import {
   withoutInput,
 } from '../../deploy/index.ts'
 import { shortIdOf } from '../../replicas/backups/index.ts'
+import { timeText } from '../../replicas/cron/sentences.ts'
 import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
 import {
   type ApplicationSpec,
@@ -268,11 +269,18 @@ function stateText(steps: readonly Step[], { wording: { application } }: Termina
 function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
   for (const { volume, to, source, replacedId } of swapped) {
     if (source.kind === 'in-place') continue
-    const command = replacedId && shell`muster restore --snapshot ${shortIdOf({ id: replacedId })}`
-    const back = command
-      ? `. To go back to its old contents: ${command}${terminal.wording.fileOption}`
-      : ''
-    terminal.say(`the volume ${volume} has its new contents here${back}`, to)
+    const { fileOption } = terminal.wording
+    const id = replacedId && shortIdOf({ id: replacedId })
+    const contents =
+      source.kind === 'snapshot' ? `its data of ${timeText(source.atMs)}` : 'its new contents'
+    const back =
+      id && `. To go back to its old contents: ${shell`muster restore --snapshot ${id}`}${fileOption}`
+    terminal.say(`the volume ${volume} has ${contents} here${back ?? ''}`, to)
+    if (id && source.kind === 'snapshot')
+      terminal.say(
+        `To get at the later writes: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+        to,
+      )
   }
 }
 

@@ -28,7 +28,7 @@ export function countsOf(
 
 /** Says what a deploy has brought: the subject of its commit, or else its release. */
 export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
-  if (/^0+$/.test(release)) return 'No services'
+  if (/^0+$/.test(release)) return subject || 'No services'
   return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
 }
 

@@ -282,7 +282,7 @@ export class Deployment implements World, Disposable {
     const work = this.#work
     const { application, output } = work
     output.say(
-      `stopping ${application} on all hosts; it does not answer until the new release is ready`,
+      `stopping ${application} on all hosts; it does not answer until this command starts it again`,
     )
     await this.#switchToStop(input)
     await onEach(hosts, async host => {

@@ -45,11 +45,16 @@ export const DATA_REFUSALS = {
       nowMs: number
       silent: string | undefined
     },
-    { isAnswered }: Wording,
+    { isAnswered, fileOption }: Wording,
   ) =>
     [
       `this will ${transferText(fields.transfer, fields.nowMs)}`,
-      'The application stops briefly, and the contents that are replaced are kept as a snapshot',
+      'The application stops briefly. If the volume has contents, they are kept as a snapshot',
+      ...(fields.transfer.source.kind === 'snapshot'
+        ? [
+            `If the damage happened before that time, choose an earlier snapshot with --time or --snapshot. ${toList({ fileOption })}`,
+          ]
+        : []),
       ...(fields.silent
         ? [
             `${fields.silent} MUST BE OFF. If it still runs the application, it may take writes that the restored data will lack. Switch it off at your provider first`,
@@ -287,7 +292,7 @@ export const DATA_NOTES = {
   'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
     `note: ${waiting.image} is now another image on ${waiting.on} than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
-    `warning: no other host copies the backups of ${on} until you run: muster deploy${fileOption}`,
+    `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy, which needs the application's secrets: muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
     `note: ${service} will run ${image} again, because that image wrote these files. Put it into muster.yaml too, or the next deploy changes the image again`,
   'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
@@ -296,7 +301,7 @@ export const DATA_NOTES = {
   'volume-not-restored': ({ volume }: { volume: string }) =>
     `warning: the volume ${volume} is NOT restored, because nothing fits it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
-    `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml: hosts: ${yamlList([to])}`,
+    `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml, or the next deploy will ask to move the data: hosts: ${yamlList([to])}`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
     `warning: this release goes on without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-aside': (written: Written) =>
@@ -373,7 +378,7 @@ function tableLines(rows: readonly Names[]): string[] {
   )
 }
 
-function toList({ fileOption }: Wording): string {
+function toList({ fileOption }: Pick<Wording, 'fileOption'>): string {
   return `To list the snapshots: muster backup${fileOption} --list`
 }
 

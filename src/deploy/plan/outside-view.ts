@@ -122,7 +122,7 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
     subject: ({ host }) => host,
     summary: ({ host }) => say`The balancer ${host} does not report`,
     description: ({ host, problem }) => say`the balancer ${host} does not report: ${problem}`,
-    next: 'Check that host. If it has an older Muster, or lacks the application, deploy again',
+    next: 'Check that host. If it is gone for good, replace it in "hosts" and deploy. If it has an older Muster, or lacks the application, deploy again',
   },
   'port-closed': {
     ...WARNING,

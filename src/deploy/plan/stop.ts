@@ -179,7 +179,9 @@ function stopOf(
     const settings = { ...Object.fromEntries(kept), services: {} }
     return { ...(hosts && { hosts }), volumes, databases: [], settings }
   }
-  const stop = switchFor(members, { release: id, user: intent.user, keepsDatabases: true }, partOf)
+  const subject = volumes ? 'Volume contents replaced' : `Stopped for a ${intent.kind}`
+  const offer = { release: id, subject, user: intent.user, keepsDatabases: true }
+  const stop = switchFor(members, offer, partOf)
   assert(stop !== undefined, 'the hosts do not run this stop yet')
   const deliveries = members.map(host => ({
     host: host.label,

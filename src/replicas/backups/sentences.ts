@@ -19,7 +19,12 @@ export type BackupAlert = { readonly application: string } & (
       readonly paths: readonly string[]
       readonly line: string | undefined
     }
-  | { readonly code: 'data-host-silent'; readonly host: string; readonly atMs: number | undefined }
+  | {
+      readonly code: 'data-host-silent'
+      readonly host: string
+      readonly ip?: string | undefined
+      readonly atMs: number | undefined
+    }
 )
 
 export const NO_ROOM =

@@ -1036,3 +1036,26 @@ test('the sentences of the situations stay as they are', async () => {
   })
   await expect(lines.join('')).toMatchFileSnapshot('sentences.snapshot.txt')
 })
+
+test('the alert about a failed host with data names the restore, instead of force-leave', () => {
+  const data = {
+    code: 'data-host-silent',
+    application: 'shop',
+    host: 'db-1',
+    ip: '10.0.0.7',
+    atMs: 1,
+  } as const
+  const { next } = firstAlert({ ...member({ status: 'failed' }), servers: [], raised: [data] })
+  expect(next.command).toBe('muster restore shop --from db-1')
+})
+
+test('a lost volume is reported instead of the crashes that it causes', () => {
+  const facts = withFacts({
+    ...service({ name: 'shop_db', state: 'backoff', restarts: 5 }),
+    searchTerm: undefined,
+    cluster: { ...CLUSTER, applications: ['shop'] },
+    raised: [{ code: 'volume-lost', application: 'shop', volume: 'data' }],
+  })
+  const shown = withCauses(alertsOf(facts)).filter(({ isInhibited }) => !isInhibited)
+  expect(codesOf(shown)).toEqual(['volume-lost warning'])
+})

@@ -9,8 +9,8 @@ import type { ActiveAlert } from './alert.ts'
 interface Inhibition {
   readonly source: readonly string[]
   readonly target: readonly string[]
-  /** Both alerts must have the same subject, or a common pool. Default: they need nothing in common. */
-  readonly equal?: 'subject' | 'pool'
+  /** Both alerts must have the same subject, a common pool, or a common application. Default: they need nothing in common. */
+  readonly equal?: 'subject' | 'pool' | 'application'
   /** The source must have begun at most this long before the target. */
   readonly withinMs?: number
 }
@@ -25,6 +25,11 @@ const INHIBITIONS: readonly Inhibition[] = [
   { source: BLINDING, target: ['member', 'container', 'server', 'pool', 'replicas'] },
   { source: ['name-clash'], target: ['alone', 'no-balancer'] },
   { source: ['balancers-down'], target: ['no-balancer'] },
+  {
+    source: ['volume-lost'],
+    target: ['crashed', 'not-ready', 'ended', 'requests-fail'],
+    equal: 'application',
+  },
   { source: ['key-mismatch'], target: ['member', 'server'], equal: 'subject' },
   {
     source: [...OF_SERVERS, 'server-list', 'crashed', 'no-image', 'info drained'],
@@ -71,8 +76,10 @@ export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
  * and members, so no alert looks at all sources.
  */
 function causeFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
-  const keysOf = ({ labels }: ActiveAlert) =>
-    rule.equal === 'pool' ? labels.pools : [rule.equal && labels.subject]
+  const keysOf = ({ labels }: ActiveAlert): readonly (string | undefined)[] => {
+    if (rule.equal === 'application') return labels.applications
+    return rule.equal === 'pool' ? labels.pools : [rule.equal && labels.subject]
+  }
   const entries = sources.flatMap((source, rank) => keysOf(source).map(key => ({ key, source, rank })))
   const byKey = groupBy(entries, ({ key }) => key)
   return (target: ActiveAlert) =>

@@ -27,6 +27,7 @@ import {
   readRunning,
 } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
+import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { idOf, shortIdOf } from '../listing.ts'
 import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isDue, isLate, SKEW_MS_MAX } from '../rules.ts'
 import { type BackupSettings, Snapshot } from '../schema.ts'
@@ -43,6 +44,7 @@ interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'place'> {
   readonly dockerSocket: string
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
+  readonly supervisor: Pick<Supervisor, 'services'>
   readonly applications: Pick<Applications, 'reports' | 'reportOf'>
 }
 
@@ -243,6 +245,7 @@ export class Backups {
         code: 'data-host-silent',
         application,
         host,
+        ip: own[0]?.volume?.ip,
         atMs: Math.min(...own.map(task => task.untilMs() ?? 0)) || undefined,
       }
   }
@@ -303,10 +306,14 @@ export class Backups {
   }
 
   #isWatchDue({ watch, place }: Entry): boolean {
-    const { clock, applications } = this.#deps
-    return (
-      !this.#isStopped && watch.isDue(clock.nowMs()) && !applications.reportOf(place.application).lease
-    )
+    const { clock, applications, supervisor } = this.#deps
+    if (this.#isStopped || applications.reportOf(place.application).lease) return false
+    const cannotStart = supervisor
+      .services()
+      .some(
+        ({ spec, reason }) => spec.application === place.application && reason?.code === 'not-started',
+      )
+    return watch.isDue(clock.nowMs(), cannotStart)
   }
 
   #isDue(

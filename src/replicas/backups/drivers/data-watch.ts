@@ -17,6 +17,7 @@ import type { Repository } from './repository.ts'
 
 /** The pause between two looks at the volumes. The pause between two searches begins with it, and doubles. */
 const LOOK_MS = 30_000
+const URGENT_LOOK_MS = 3_000
 const PATHS_MAX = 5
 /** Snapshots below this share of the disk aren't to blame if it is full. */
 const LARGE_SHARE = 1 / 20
@@ -52,8 +53,9 @@ export class DataWatch {
     return [...this.#aboutVolumes, ...this.#aboutWrittenFiles]
   }
 
-  isDue(nowMs: number): boolean {
-    return nowMs >= this.#lookAtMs
+  /** @param cannotStart true if a service can't start. A lost volume may be the cause, so the next look comes sooner */
+  isDue(nowMs: number, cannotStart = false): boolean {
+    return nowMs >= this.#lookAtMs - (cannotStart ? LOOK_MS - URGENT_LOOK_MS : 0)
   }
 
   /** Makes the next `look` due now, including its search. */

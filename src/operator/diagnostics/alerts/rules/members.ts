@@ -5,6 +5,7 @@ import {
   count,
   ifKnown,
   memoize,
+  parseHostPort,
   say,
   shell,
   USUAL_START_MS,
@@ -60,10 +61,19 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
         server.why === 'failed-silent' ? say`, and the server does not answer ${facts.node}` : ''
       return say`${about.name} ${trafficState(about)}: its member ${start}${checks}${probes}`
     },
-    next: ({ member, facts }) => [
-      `Check that host${facts.cluster.hasTunnel ? ", and the tunnel's UDP port in both directions" : ''}. If it does not come back`,
-      shell`muster force-leave ${member.name}`,
-    ],
+    next: ({ member, facts }) => {
+      const check = `Check that host${facts.cluster.hasTunnel ? ", and the tunnel's UDP port in both directions" : ''}. If it does not come back`
+      const ip = parseHostPort(member.address, 0)?.host
+      const data = facts.raised
+        .filter(each => each.code === 'data-host-silent')
+        .find(each => each.ip === ip)
+      return data === undefined
+        ? [check, shell`muster force-leave ${member.name}`]
+        : [
+            say`${check}, restore the data that it has. In the directory of ${data.application}`,
+            shell`muster restore ${data.application} --from ${data.host}`,
+          ]
+    },
   },
   'agent-silent': {
     ...MEMBER,
