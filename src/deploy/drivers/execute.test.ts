@@ -4,6 +4,7 @@ import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { labelsOf } from '../plan/facts.ts'
 import { type Step, withoutInput } from '../plan/steps.ts'
+import { WentBackError } from './execute.ts'
 
 const EVENTS = [
   'first',
@@ -158,6 +159,18 @@ test.for<[string, Step['kind'], ModelCommand, string | undefined]>([
   expect(
     await failAt(kind, site, { ...WITH_DATA, ...command, version: 2, accepts: ['volume-replaced'] }),
   ).toBe(commit)
+})
+
+test('a failed command does not claim that the former release runs if starting it has failed too', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run(WITH_DATA)
+  site.beforeStep = ({ kind }) => {
+    if (kind === 'stop') return 'times-out'
+    return kind === 'switch' ? 'fails' : undefined
+  }
+  const failure = site.run({ ...WITH_DATA, imports: { DATA_DIR: 'x' }, accepts: ['volume-replaced'] })
+  await expect(failure).rejects.toThrow('stop has timed out')
+  await expect(failure).rejects.not.toBeInstanceOf(WentBackError)
 })
 
 test('a failed import does not start an application that was removed', async () => {

@@ -77,6 +77,7 @@ const WRITTEN = written('uploads', '')
 const accept = (...accepts: string[]) => ({ accepts })
 const RESTART = accept('database-restarts')
 const CONTAINER = { build: {}, port: 80, hosts: 'a' }
+const WITH_CONTAINER = { web: { ...WEB, ...CONTAINER }, db: { ...DB, hosts: 'c' } }
 const SITE = { build: 'make', static: 'dist', domains: 'www.example.org' }
 const withNode = (services: object) => file({ services, packages: ['muster-node-22.1.0'] })
 const settings = (digit: string) => ({
@@ -818,6 +819,16 @@ const ROWS: Record<string, Row> = {
     refusals: ['written-files a'],
     says: 'has written up\uFFFDTo go on',
   },
+  'an import asks about the written files of an unchanged container, because it stops that too': {
+    before: [file({ services: WITH_CONTAINER })],
+    change: lie('a', written('/up', 'web')),
+    command: {
+      ...file({ services: WITH_CONTAINER }),
+      imports: { data: 'files' },
+      ...accept('volume-replaced'),
+    },
+    refusals: ['written-files a'],
+  },
   'a removal does not drop written files unasked': {
     change: lie('a', WRITTEN),
     command: { kind: 'remove' },
@@ -915,6 +926,12 @@ const ROWS: Record<string, Row> = {
       expect([steps.length, JSON.stringify(steps).includes('/host')]).toEqual([4, false])
     },
     command: ROLLBACK,
+    refusals: ['volume-left'],
+  },
+  'a plain host that claims a later deploy cannot hide that a volume is left behind': {
+    before: [db({ hosts: 'b' })],
+    change: lie('c', { volumes: { deploy: 9e9, domains: [], volumes: [] } }),
+    command: { ...db({ hosts: 'b', volumes: ['pgdata:/data'] }), ...RESTART },
     refusals: ['volume-left'],
   },
   'a renamed volume stops the deploy, also with --force': {
@@ -1139,6 +1156,15 @@ test("one host's wrong clock does not become the deploy's number (S61)", async (
   site.host('a').lie = { wallMs: 4e12 }
   await site.run(V2)
   expect(site.host('b').application('shop').complete[0]?.number).toBeLessThan(1e6)
+})
+
+test('a token that is left in a script does not drop the files that a later release writes', async () => {
+  const site = new ModelSite('lan')
+  await site.run()
+  site.host('a').lie = WRITTEN
+  const script = site.withTokens({ ...V2, ...accept('written-files') })
+  expect(await site.run(script)).toBe('complete')
+  expect(site.plan({ ...script, ...V3 }).refusals.map(codeOf)).toEqual(['written-files a'])
 })
 
 test('a step that later steps need is not repeated if it had no effect', () => {

@@ -329,7 +329,9 @@ test.for([
     ])
     await site.run({ ...command, accepted: [choices[choice]?.token ?? ''] })
     expect([hostsOfDatabase(site), site.host('b').volumes.get('shop_data')]).toEqual([['b'], rows])
-    expect(site.ran.filter(({ kind }) => kind === 'keep-copy')).toHaveLength(1 - choice)
+    expect(site.ran.filter(({ kind }) => kind === 'keep-copy')).toMatchObject(
+      choice === 0 ? [{ host: 'a', generation: 2 }] : [],
+    )
     expect(site.plan(command)).toMatchObject({ refusals: [], steps: [] })
   },
 )
@@ -549,4 +551,100 @@ test('a plain host that claims a diverged copy gets no database by being chosen 
   expect(JSON.stringify(steps.filter(step => 'host' in step && step.host === 'c'))).not.toContain(
     'postgres:15',
   )
+})
+
+test('a fenced host does not serve its older data when a deploy skips the host with the restored data', async () => {
+  const site = await deployed()
+  site.host('b').answersRestore = true
+  await site.run(FROM_B)
+  expect(resultOf(site, { ...db(), skipped: ['a', 'c'], version: 2 })).toBe('volume-older')
+})
+
+test("a restore with --time takes a snapshot, even if SSH still reaches the former host's files", async () => {
+  const site = await deployed()
+  site.host('b').answersRestore = true
+  expect(resultOf(site, FROM_B)).toBe('files to a')
+  expect(resultOf(site, { ...FROM_B, restore: { from: 'b', timeMs: 19 } })).toBe('old to a')
+})
+
+test('if two hosts have volumes with the same name, each is restored from its own snapshot', async () => {
+  const site = new ModelSite('lan', 'lan', 'lan')
+  const file = { services: { db: PG, reports: { ...PG, hosts: 'c' } } }
+  await site.run({ file })
+  site.host('a').application('shop').backups.snapshots = [
+    { ...snapshot('of-c', 20), ip: '10.0.5.3' },
+    snapshot('of-b', 10),
+  ]
+  expect(resultOf(site, { file, restore: {}, accepts: ['volume-replaced'] })).toBe(
+    'of-b to b,of-c to c',
+  )
+})
+
+test("a backup host cannot choose the image that a restore runs on the database's host", async () => {
+  const site = await deployed()
+  site.host('a').application('shop').backups.snapshots = [
+    { ...snapshot('files', 30), method: 'files', image: 'evil' },
+  ]
+  await site.run({ ...db(), restore: {} })
+  expect(site.host('b').running('shop')?.settings.services['shop_db']?.image).toBe(PG.image)
+})
+
+test('the consent to import one archive does not cover another archive', async () => {
+  const site = await deployed()
+  const command = site.withTokens({ ...db(), imports: { data: 'today.sql' } })
+  expect(resultOf(site, command)).toBe('archive to b')
+  expect(resultOf(site, { ...command, imports: { data: 'last-year.sql' } })).toBe('volume-replaced')
+})
+
+test('a move copies the volume again if the application has run since the first copy', async () => {
+  const site = await deployed()
+  const move = db({ hosts: 'c' })
+  // With the same salt, all of these runs count as rounds of one command.
+  site.others = { ...site.others, fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '' } }
+  const moveUntilStopped = async () => {
+    site.beforeStep = ({ kind }) => void (kind === 'stop' && (site.stepsLeft = 0))
+    await expect(site.run(move)).rejects.toThrow('the laptop has died')
+    site.stepsLeft = Number.POSITIVE_INFINITY
+  }
+  const plannedCopies = () =>
+    site.plan(move).steps.flatMap(step => (step.kind === 'stage-stopped' ? step.input.id : []))
+  await moveUntilStopped()
+  const staged = plannedCopies()
+  site.host('c').lie = { staged }
+  expect(plannedCopies()).toEqual([])
+
+  site.host('c').lie = {}
+  await site.run({ ...db(), kind: 'rollback', to: 'c1' })
+  await moveUntilStopped()
+  site.host('c').lie = { staged }
+  expect(plannedCopies()).toHaveLength(1)
+})
+
+test("the data's former host keeps the keys of the bucket while the result of the move is unknown", async () => {
+  const site = await deployed(OFFSITE)
+  site.beforeStep = ({ kind }) => (kind === 'switch' ? 'times-out' : undefined)
+  expect(await site.run(db({ hosts: 'c' }, OFFSITE))).toBe('unknown')
+  expect(site.host('b').application('shop').backups.settings?.offsite).toBeDefined()
+})
+
+test('a volume that a plain host invents does not reach the load balancers through a swap', async () => {
+  const site = await deployed()
+  const invented = {
+    name: 'invented',
+    host: 'c',
+    ip: '10.0.5.3',
+    generation: 1,
+    deploy: 9e9,
+    users: [],
+  }
+  site.host('c').lie = { volumes: { deploy: 9e9, domains: [], volumes: [invented] } }
+  await site.run({ ...db(), restore: {} })
+  expect(site.host('a').application('shop').volumes.volumes).toMatchObject([{ name: 'data' }])
+})
+
+test("a lost volume that starts empty gets a new generation, so its backups don't continue the old ones", async () => {
+  const site = await deployed()
+  site.host('b').volumes.clear()
+  await site.run({ ...db(), version: 2, accepts: ['volume-lost'] })
+  expect(site.host('b').running('shop')?.volumes).toMatchObject([{ generation: 2 }])
 })
