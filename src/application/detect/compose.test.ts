@@ -123,8 +123,6 @@ test.each([
   ['volumes: ["files:/a", "./files:/b"]', 'volumes: [files:/a, files-2:/b]'],
   ['command: serve --admin-password admin', 'OPEN: The command of web seems to have a secret'],
   ['environment: ["A=${OPTIONAL}"]', '# OPTIONAL has no value'],
-  ['label_file: ../other.env', 'needs ../other.env, which is no plain file of this repository'],
-  ['extends: { service: a, file: "${ANY}" }', 'which is no plain file of this repository'],
   ['shm_size: 1g', '# shm_size of web is left out'],
   ['volumes: ["/:/host"]', 'OPEN: web mounts /.'],
   ['volumes: ["/run/docker.sock:/run/docker.sock"]', 'OPEN: web does not get /run/docker.sock'],
@@ -149,4 +147,67 @@ test('two services that share a published key get the same new one', async () =>
     `web: { ${WEB}, environment: [JWT_SECRET=same-key] }, auth: { image: a, environment: [AUTH_JWT_SECRET=same-key] }`,
   )
   expect(Object.keys((await offerFor(files)).secrets)).toHaveLength(1)
+})
+
+test.each([
+  ['include', 'include: [sub/compose.yaml]'],
+  ['include', '"inc\\x6cude": [sub/compose.yaml]'],
+  ['include', 'x-a: &key include\n*key : [sub/compose.yaml]'],
+  ['include', '<<: { include: [sub/compose.yaml] }'],
+  ['include', '---\ninclude: [sub/compose.yaml]'],
+  ['label_file', '  b: { image: x, label_file: sub/labels }'],
+  ['extends.file', '  b: { extends: { service: a, file: sub/compose.yaml } }'],
+  ['extends.file', '  b: { extends: { service: a, <<: { file: sub/compose.yaml } } }'],
+  ['the YAML tag', '!!%62inary aW5jbHVkZQ== : [sub/compose.yaml]'],
+])('S59: Compose is not run on a file that uses %s: %j', async (key, lines) => {
+  const inputs: unknown[] = []
+  const docker = { image: async () => undefined, compose: async (files: unknown) => inputs.push(files) }
+  const { open } = await offerFor(
+    {
+      ...CODE,
+      'compose.yaml': `services:\n  web: { image: shop }\n${lines}`,
+      'sub/compose.yaml': 'services: { a: { image: x, env_file: ../../outside.env } }',
+      'sub/labels': 'a=b',
+    },
+    undefined,
+    { docker },
+  )
+  expect(inputs).toEqual([])
+  expect(open).toContain(`compose.yaml uses ${key}`)
+})
+
+test.each(['\r', '\u0085', '\u2028'])(
+  'S59: a key behind %j, which ends a comment only for Compose, has no effect',
+  async lineBreak => {
+    const { services } = await offerFor({
+      ...compose(`web: { ${WEB} }`, `# comment${lineBreak}include: [sub/compose.yaml]`),
+      'sub/compose.yaml': 'services: { hidden: { image: x } }',
+    })
+    expect(Object.keys(services)).toEqual(['web'])
+  },
+)
+
+test('anchors, extends within a file, !reset and !override work as in Compose', async () => {
+  const { web } = await offerFor({
+    'compose.yaml': `x-env: &env { A: 1.10, B: "é😀", C: no }
+services:
+  base: { image: shop, profiles: [never], user: "1000", working_dir: /app }
+  web:
+    extends: { service: base }
+    profiles: !reset []
+    ports: [80]
+    environment:
+      <<: *env
+      D: |
+        two
+        lines`,
+    'compose.override.yaml': 'services:\n  web:\n    ports: !override [3000]\n    user: !reset',
+  })
+  expect(web).toMatchObject({
+    image: 'shop',
+    cwd: '/app',
+    port: 3000,
+    user: undefined,
+    env: { A: '1.1', B: 'é😀', C: 'no', D: 'two\nlines\n' },
+  })
 })

@@ -1,11 +1,11 @@
 /** Turns the output of `docker compose config` into services. Each of its keys is honoured, or named. */
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { parseAllDocuments } from 'yaml'
 import { joinNames, messageOf, shellQuote, UsageError } from '../../base/tools/index.ts'
 import { isWithin, parseMount } from '../../host/volumes/index.ts'
 import { textsIn } from '../file/file.ts'
 import { aliasesOf, envsOf, envFileFor, secretOf, secretsPatternOf } from './compose-env.ts'
+import { copyComposeFile } from './compose-input.ts'
 import { backendOf, type ComposeService, type Model, type Mount, unescaped } from './compose-model.ts'
 import { type Docker, type Draft, type Service, unlessEmpty, wordsOf } from './draft.ts'
 import { imageOf, stagesOf } from './image.ts'
@@ -119,37 +119,7 @@ async function writtenModelOf(
 ): Promise<Model> {
   if (laptop.docker === undefined)
     throw new UsageError(`only Docker can read ${files[0]}, and it is not installed on this computer`)
-  for (const file of files) refuseOutside(file, project)
-  return (await laptop.docker.compose(files)) as Model
-}
-
-/** Compose follows `include`, `extends` and `label_file` to any file of this computer, and to servers. @throws UsageError */
-function refuseOutside(file: string, project: Project, seen = new Set<string>()): void {
-  if (seen.has(file)) return
-  seen.add(file)
-  const [text, folder] = [project.text(file), project.in(posix.dirname(file))]
-  for (const document of parseAllDocuments(text, { merge: true })) {
-    const { include, services } = (document.toJS() ?? {}) as {
-      include?: unknown
-      services?: Record<string, { extends?: { file?: unknown }; label_file?: unknown } | null>
-    }
-    const paths = textsIn([
-      include,
-      Object.values(services ?? {}).map(keys => [keys?.extends?.file, keys?.label_file]),
-    ])
-    // A tag can hide a key, and so can an error that only one of two parsers sees.
-    if (document.errors.length > 0 || /(^|[\s[{,])![!<]\w|^%TAG/m.test(text))
-      throw new UsageError(`${file} is no plain YAML`)
-    for (const path of paths) {
-      if (
-        !/^(?!\/|github\.com)[\w./-]+$/.test(path) ||
-        folder.text(path) === '' ||
-        folder.isLink(posix.join(path, '../.env'))
-      )
-        throw new UsageError(`${file} needs ${path}, which is no plain file of this repository`)
-      refuseOutside(posix.join(folder.path, path), project, seen)
-    }
-  }
+  return (await laptop.docker.compose(files.map(file => copyComposeFile(project, file)))) as Model
 }
 
 /** @throws UsageError */
@@ -168,13 +138,8 @@ export async function addCompose(
       .match(/(?<=\$\{)\w+(?=:?\?)/g) ?? []
   const envFile = await envFileFor(project, { ...whole, services: only(whole) }, required, draft)
   // Compose would stop at an `env_file` that has only its example, and read one that is anywhere on this computer.
-  const resets = Object.entries(whole.services ?? {}).flatMap(([name, keys]) =>
-    keys.env_file ? `${JSON.stringify(name)}: { env_file: !reset [] }` : [],
-  )
-  const model = (await (draft.laptop.docker as Docker).compose(files, {
-    envFile,
-    override: `services: { ${resets.join(', ')} }`,
-  })) as Model
+  const copies = files.map(file => copyComposeFile(project, file, 'env_file'))
+  const model = (await (draft.laptop.docker as Docker).compose(copies, envFile)) as Model
   const services = only(model)
   const envs = await envsOf(project, services, whole, draft)
   const readings = Object.entries(services).map(([name, keys]) => ({ name, keys, project, draft }))

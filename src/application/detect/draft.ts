@@ -42,13 +42,20 @@ export interface ImageConfig {
   readonly Entrypoint?: readonly string[] | null
 }
 
+/** The result of `copyComposeFile`. */
+export interface ComposeFile {
+  /** The name of the original in the repository's root directory. */
+  readonly name: string
+  readonly text: string
+}
+
 export interface Docker {
   /**
    * Returns the output of `docker compose config`. Paths in the repository begin with a dot.
-   * @param values a text with the only variables that Compose gets, and a last file to merge. Default: no variable is replaced
+   * @param envFile a text with the only environment variables that Compose gets. Default: no variable is replaced
    * @throws UsageError
    */
-  compose(files: readonly string[], values?: { envFile: string; override: string }): Promise<unknown>
+  compose(files: readonly ComposeFile[], envFile?: string): Promise<unknown>
   /** Builds a Dockerfile that needs no files. Undefined if the engine cannot. */
   image(dockerfile: string): Promise<ImageConfig | undefined>
 }

@@ -11,38 +11,41 @@ export function dockerIn(folder: string, say: (line: string) => void): Docker {
   const cwd = realpathSync(folder)
   const images = new Map<string, ImageConfig | undefined>()
   return {
-    async compose(files, values) {
+    async compose(files, envFile) {
+      const names = files.map(({ name }) => name).join(' with ')
       if (!(await succeeds(['docker', 'compose', 'version'])))
         throw new UsageError(
-          `only Docker Compose 2 can read ${files[0]}, and "docker compose" is not installed on this computer`,
+          `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on this computer`,
         )
       // The repository chooses these names. In the environment, some of them would choose the code that runs here.
       using session = new Session()
-      writeFileSync(`${session.folder}/env`, values?.envFile ?? '')
+      writeFileSync(`${session.folder}/env`, envFile ?? '')
+      for (const { name, text } of files) writeFileSync(`${session.folder}/${name}`, text)
       const { PATH, HOME, DOCKER_CONFIG } = process.env
-      const options = [...files, ...(values ? ['-'] : [])].flatMap(file => ['--file', file])
+      const options = files.flatMap(({ name }) => ['--file', `${session.folder}/${name}`])
       const json = await run(
         [
           'docker',
           'compose',
           '--project-name',
           'app',
+          '--project-directory',
+          cwd,
           '--env-file',
           `${session.folder}/env`,
           ...options,
           'config',
           '--format',
           'json',
-          ...(values ? [] : ['--no-interpolate']),
+          ...(envFile === undefined ? ['--no-interpolate'] : []),
         ],
         {
           cwd,
           env: { PATH, HOME, DOCKER_CONFIG, PWD: cwd },
-          input: values?.override ?? '',
-          failure: `Docker cannot read ${files.join(' with ')}:`,
+          failure: `Docker cannot read ${names}:`,
         },
       ).catch(failure => {
-        throw new UsageError(messageOf(failure))
+        throw new UsageError(messageOf(failure).replaceAll(`${session.folder}/`, ''))
       })
       return JSON.parse(json, (key, value: unknown) =>
         /^(context|source|file|path)$/.test(key) &&

@@ -1,0 +1,82 @@
+/**
+ * Makes the input of `docker compose config`. Compose would follow `include`, `extends.file` and `label_file` to any
+ * file on the client, and to servers, so these keys are refused. Compose gets a copy that is written from the parsed
+ * file, because its own parser could find a key where ours sees none, for example in a comment that contains U+2028.
+ */
+import { type Document, isAlias, isMap, isScalar, isSeq, type Pair, parseAllDocuments } from 'yaml'
+import { UsageError } from '../../base/tools/index.ts'
+import type { ComposeFile } from './draft.ts'
+import type { Project } from './project.ts'
+
+const COMPOSE_TAGS = ['!reset', '!override']
+/** Matches the unquoted scalars that need not be strings: numbers, booleans, null and the merge key. */
+const TYPED_SCALAR = /^([\w.+~-]*\w|~|<<)$/
+
+interface Source {
+  readonly name: string
+  readonly document: Document
+  readonly omittedKey: string | undefined
+}
+
+/**
+ * Returns a copy of a Compose file with one line of ASCII for each YAML document, and without aliases or comments.
+ * @param omittedKey a key to leave out wherever it occurs
+ * @throws UsageError if the file is invalid, or would make Compose read another file
+ */
+export function copyComposeFile(project: Project, name: string, omittedKey?: string): ComposeFile {
+  const documents = parseAllDocuments(project.text(name), { schema: 'failsafe' })
+  const lines = documents.map(document => {
+    const [error] = document.errors
+    if (error) throw new UsageError(`${name} is not valid YAML: ${error.message.split(':\n')[0]}`)
+    document.toJS() // throws if aliases would make the copy grow exponentially
+    return writeNode(document.contents, { name, document, omittedKey })
+  })
+  return { name, text: lines.join('\n---\n') }
+}
+
+function writeNode(written: unknown, source: Source): string {
+  const node = resolve(written, source)
+  if (!isMap(node) && !isSeq(node) && !isScalar(node)) return 'null'
+  if (node.tag !== undefined && !COMPOSE_TAGS.includes(node.tag))
+    throw new UsageError(`${source.name} uses the YAML tag ${node.tag}, which Muster doesn't read`)
+  const tag = node.tag === undefined ? '' : `${node.tag} `
+  if (isMap(node)) return `${tag}{${node.items.flatMap(pair => writePair(pair, source)).join(', ')}}`
+  if (isSeq(node)) return `${tag}[${node.items.map(item => writeNode(item, source)).join(', ')}]`
+  const text = node.source ?? ''
+  const keepsType = node.type === 'PLAIN' && (text === '' || TYPED_SCALAR.test(text))
+  return tag + (keepsType ? text || 'null' : quote(text))
+}
+
+/** Keys are refused at any depth, because a merge key can move them to where they take effect. */
+function writePair({ key, value }: Pair, source: Source): string[] {
+  const keyText = textOf(key, source)
+  if (keyText === undefined) throw new UsageError(`${source.name} has a key that is not a string`)
+  if (keyText === 'include' || keyText === 'label_file') refuse(keyText, source)
+  if (keyText === 'extends' && !namesOnlyService(value, source)) refuse('extends.file', source)
+  return keyText === source.omittedKey ? [] : [`${writeNode(key, source)}: ${writeNode(value, source)}`]
+}
+
+function namesOnlyService(written: unknown, source: Source): boolean {
+  const node = resolve(written, source)
+  return isMap(node) ? node.items.every(({ key }) => textOf(key, source) === 'service') : isScalar(node)
+}
+
+function refuse(key: string, { name }: Source): never {
+  throw new UsageError(
+    `${name} uses ${key}, which could make Compose read any file on your machine. Copy the settings that it refers to into ${name}`,
+  )
+}
+
+function textOf(written: unknown, source: Source): string | undefined {
+  const node = resolve(written, source)
+  return isScalar(node) ? node.source : undefined
+}
+
+function resolve(node: unknown, { document }: Source): unknown {
+  return isAlias(node) ? node.resolve(document) : node
+}
+
+function quote(text: string): string {
+  const escape = (character: string) => `\\U${character.codePointAt(0)?.toString(16).padStart(8, '0')}`
+  return JSON.stringify(text).replace(/[^ -~]/gu, escape)
+}
