@@ -155,7 +155,9 @@ export function enforceMemoryLimits(node: NodeContext): void {
 /** Raises an alert if an application meets a limit, or if the disk is nearly full. */
 export function watchLimits({ config, clock, log, supervisor, scope, components }: NodeContext): void {
   const limits = new LimitWatch(clock)
-  const disk = new DiskWatch(config.state_dir, new DockerClient(config.docker.socket), clock)
+  const disk = new DiskWatch(config.state_dir, new DockerClient(config.docker.socket), clock, () =>
+    supervisor.services(),
+  )
   const warn = (failure: unknown) =>
     log.warn({ reason: messageOf(failure) }, 'cannot read what the services use')
   const repeat = (look: (signal: AbortSignal) => Promise<void>) =>

@@ -2,10 +2,12 @@
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
 import type { DockerClient } from '../../../base/docker/index.ts'
-import { type Clock, diskUsageOf, groupBy, sumOf } from '../../../base/tools/index.ts'
+import { type Clock, diskUsageOf, familyOf, groupBy, sumOf } from '../../../base/tools/index.ts'
 import { applicationOf } from '../../../cluster/tags/index.ts'
+import { findScopes, pidsOf } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
 import { AppDirectory, measure } from '../../../host/volumes/index.ts'
+import { measureDeletedFiles } from './deleted-files.ts'
 import { applicationsIn } from './files.ts'
 import { pathsOf } from '../schema.ts'
 
@@ -27,17 +29,29 @@ const EngineUsage = z.object({
 
 type Unit = 'bytes' | 'inodes'
 
+interface RunningService {
+  readonly spec: { readonly application?: string | undefined }
+  readonly pid: number | undefined
+}
+
 export class DiskWatch {
   readonly #stateDir: string
   readonly #engine: DockerClient
   readonly #clock: Clock
+  readonly #services: () => readonly RunningService[]
   /** Undefined while the disk has room. */
   #counted: { users: DiskUser[]; unit: Unit; share: number; atMs: number } | undefined
 
-  constructor(stateDir: string, engine: DockerClient, clock: Clock) {
+  constructor(
+    stateDir: string,
+    engine: DockerClient,
+    clock: Clock,
+    services: () => readonly RunningService[],
+  ) {
     this.#stateDir = stateDir
     this.#engine = engine
     this.#clock = clock
+    this.#services = services
   }
 
   alerts(): ServiceAlert[] {
@@ -70,11 +84,23 @@ export class DiskWatch {
           name,
           amount: await measure(new AppDirectory(folder), unit, signal),
         })
+      users.push({
+        name: `deleted files that ${name} holds open`,
+        amount: await measureDeletedFiles(this.#pidsOf(name), this.#stateDir, unit, signal),
+      })
     }
     for (const path of others)
       if (isHere(path) && !this.#stateDir.startsWith(`${path}/`))
         users.push({ name: path, amount: await diskUsageOf(path, unit, signal) })
     return users
+  }
+
+  /** The scopes also contain builds and daemons, but they exist only with systemd, and don't contain every container. */
+  #pidsOf(application: string): number[] {
+    const ofServices = this.#services().flatMap(({ spec, pid }) =>
+      spec.application === application && pid !== undefined ? familyOf(pid) : [],
+    )
+    return [...new Set([...ofServices, ...findScopes({ application }).flatMap(pidsOf)])]
   }
 
   /** If the engine does not answer, its files count among the others. */
