@@ -80,8 +80,8 @@ function changeBalancer({ directory }: TierAgent, balancer: object): void {
   writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), balancer }))
 }
 
-/** Makes the user's own file with a certificate for 90 days, of which 13 are left. */
-async function makeCertificate(path: string, name = NAME): Promise<void> {
+/** Makes the user's own file with a certificate for 90 days, of which `daysLeft` are left. */
+async function makeCertificate(path: string, name = NAME, daysLeft = 13): Promise<void> {
   const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
   const keys = await crypto.subtle.generateKey(algorithm, true, ['sign', 'verify'])
   const inDays = (days: number) => new Date(Date.now() + days * 86_400_000)
@@ -89,8 +89,8 @@ async function makeCertificate(path: string, name = NAME): Promise<void> {
     name: `CN=${name}`,
     keys,
     signingAlgorithm: algorithm,
-    notBefore: inDays(-77),
-    notAfter: inDays(13),
+    notBefore: inDays(daysLeft - 90),
+    notAfter: inDays(daysLeft),
   }
   const certificate = await X509CertificateGenerator.createSelfSigned(options, crypto)
   const key = KeyObject.from(keys.privateKey).export({ format: 'pem', type: 'pkcs8' })
@@ -510,6 +510,58 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   changeBalancer(balancer, balancerOf(tier, 1, {}))
   await tier.ask(balancer, 'apply')
   await served(tier.ip(1), await authority.root())
+})
+
+test("O40: clients get Muster's certificate while the user's own has expired, also after a reload and a new agent", async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier)
+  await authority.point(NAME, [1])
+  const own = join(tier.directory, 'own.pem')
+  await makeCertificate(own, NAME, -1)
+  const options = { tls: { certificates: own } }
+  const balancer = startBalancer(tier, authority, 1, options)
+  const root = await authority.root()
+  await eventually(
+    () => certificateOf(balancer),
+    ({ why }) => why.code === 'certificate-valid',
+  )
+  const ordered = await served(tier.ip(1), root)
+
+  changeBalancer(balancer, balancerOf(tier, 1, { tls: { ...options.tls, min_version: '1.3' } }))
+  expect(await tier.ask(balancer, 'apply')).toContain('reload')
+  expect(await served(tier.ip(1), root)).toBe(ordered)
+
+  await tier.ask(balancer, 'handover')
+  const next = startBalancer(tier, authority, 1, { tls: { ...options.tls, min_version: '1.3' } })
+  await eventually(
+    () => certificateOf(next),
+    () => true,
+  )
+  expect(await served(tier.ip(1), root)).toBe(ordered)
+
+  await makeCertificate(own, 'other.example.test')
+  await tier.ask(next, 'apply')
+  await served(tier.ip(1), readFileSync(own, 'utf8'), 'other.example.test')
+  expect(await served(tier.ip(1), root)).toBe(ordered)
+})
+
+test("O40: clients get the user's wildcard certificate once Muster's certificate has expired", async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier, { lifetimeS: 10 })
+  await authority.point(NAME, [1])
+  const own = join(tier.directory, 'own.pem')
+  await makeCertificate(own, '*.example.test')
+  const balancer = startBalancer(tier, authority, 1, { tls: { certificates: own } })
+  await eventually(
+    () => certificateOf(balancer),
+    ({ until }) => until !== undefined,
+  )
+  authority.answer = (_request, response) => Boolean(response.writeHead(503).end())
+  await eventually(
+    () => certificateOf(balancer),
+    ({ why }) => why.code === 'certificate-expired',
+  )
+  await untilServed(tier.ip(1), readFileSync(own, 'utf8'))
 })
 
 test("the authority's limit is respected by the other balancer, by muster apply, and after a crash", {

@@ -1,7 +1,8 @@
 import type { Clock } from '../../../base/tools/index.ts'
-import { attachmentOf, readAttachments } from '../drivers/files.ts'
+import { attachmentOf, readAttachments, readListedCertificates } from '../drivers/files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import {
+  type Attachment,
   type AttachmentCommand,
   attachmentChanges,
   type Attachments,
@@ -9,6 +10,7 @@ import {
   withDigests,
 } from '../file/attachments.ts'
 import type { Structure } from '../file/config-structure.ts'
+import { findReplacement, hasExpired, withReplacements } from '../file/expired-certificates.ts'
 import type { Observation } from '../plan/change.ts'
 
 const CHECK_SPACING_MS = 10_000
@@ -20,20 +22,27 @@ export class AttachedFiles {
   readonly #clock: Clock
   /** The content of the files as HAProxy last loaded it: from the disk, or by runtime commands. */
   #loaded: Attachments | undefined
+  /** The certificates that Muster has ordered. Undefined until they are needed, or `setOrdered` is called. */
+  #ordered: Attachments | undefined
+  readonly #orderedList: () => string | undefined
+  #checkedWorkerPid: number | undefined
   #hasNoFiles = false
   #nextCheckMs = Number.NEGATIVE_INFINITY
 
-  constructor(control: HaproxyControl, clock: Clock) {
+  /** @param orderedList returns the path of the `crt-list` with the ordered certificates */
+  constructor(control: HaproxyControl, clock: Clock, orderedList: () => string | undefined) {
+    this.#orderedList = orderedList
     this.#control = control
     this.#clock = clock
   }
 
-  /** The certificates that HAProxy has loaded. Undefined until their files have been read. */
+  /** The certificates in the files that HAProxy has loaded. Undefined until their files have been read. */
   get certificates(): { path: string; startsAtMs: number; endsAtMs: number }[] | undefined {
     if (this.#loaded === undefined) return this.#hasNoFiles ? [] : undefined
-    return [...this.#loaded].flatMap(([path, file]) =>
-      file.kind === 'certificate' && file.validity ? [{ path, ...file.validity }] : [],
-    )
+    return [...this.#loaded].flatMap(([path, file]) => {
+      const validity = file.kind === 'certificate' && (file.replaces ?? file).validity
+      return validity ? [{ path, ...validity }] : []
+    })
   }
 
   /**
@@ -46,14 +55,20 @@ export class AttachedFiles {
     rereadsFiles: boolean,
   ): Promise<Pick<Observation, 'attachments' | 'wantedAttachments'>> {
     const nowMs = this.#clock.nowMs()
-    const isDue = rereadsFiles || nowMs >= this.#nextCheckMs
+    const { workerPid } = this.#control
+    // A new worker has read the expired certificates from their files again.
+    const hasLostReplacements = workerPid !== this.#checkedWorkerPid && this.#hasExpired(this.#loaded)
+    this.#checkedWorkerPid = workerPid
+    const isDue = rereadsFiles || hasLostReplacements || nowMs >= this.#nextCheckMs
     const named = isDue ? references(config) : []
     if (isDue) this.#nextCheckMs = nowMs + CHECK_SPACING_MS
     if (isDue) this.#hasNoFiles = named.length === 0
     if (isDue && named.length === 0) this.#loaded = undefined
     if (named.length === 0) return { attachments: NO_FILES, wantedAttachments: NO_FILES }
-    const loaded = (this.#loaded ??= await readAttachments(named))
-    const wantedAttachments = rereadsFiles ? await readAttachments(named) : loaded
+    const loaded = (this.#loaded ??= await this.#withReplacements(await readAttachments(named)))
+    const wantedAttachments = rereadsFiles
+      ? await this.#withReplacements(await readAttachments(named))
+      : loaded
     const shown = await this.#control.attachments(
       [...wantedAttachments].map(([path, { kind }]) => ({ path, kind })),
     )
@@ -101,4 +116,59 @@ export class AttachedFiles {
   async readLoaded(config: Structure): Promise<void> {
     this.#loaded = await readAttachments(references(config))
   }
+
+  /**
+   * Records the certificates that Muster has ordered.
+   * @param pems the text of each certificate, by its path
+   * @returns those that HAProxy should have. An expired one is left out if it could hide a valid one of the user's
+   */
+  setOrdered(pems: ReadonlyMap<string, string>): ReadonlyMap<string, string> {
+    const known = this.#ordered
+    const parse = (path: string, pem: string) => {
+      const former = known?.get(path)
+      return former?.kind === 'certificate' && former.pem === pem
+        ? former
+        : attachmentOf('certificate', pem)
+    }
+    const ordered = new Map([...pems].map(([path, pem]) => [path, parse(path, pem)]))
+    this.#ordered = ordered
+    const nowMs = this.#clock.wallMs()
+    const own = this.#loaded ?? NO_FILES
+    return new Map([...pems].filter(([path]) => !findReplacement(ordered.get(path), own, nowMs)))
+  }
+
+  /**
+   * Gives HAProxy a valid ordered certificate in place of each expired one of the user's. The files don't change.
+   * @returns the commands that were sent
+   * @throws RuntimeSocketError, UnknownReplyError. The next check by `observe` then finds the difference
+   */
+  async replaceExpired(): Promise<AttachmentCommand[]> {
+    const before = this.#loaded
+    if (before === undefined || !this.#hasExpired(before)) return []
+    const wanted = await this.#withReplacements(before)
+    this.#loaded = wanted
+    const changed = [...wanted].filter(([path, file]) => pemOf(file) !== pemOf(before.get(path)))
+    if (changed.length === 0) return []
+    const shown = await this.#control.attachments(changed.map(([path, { kind }]) => ({ path, kind })))
+    const { commands } = attachmentChanges(shown, wanted)
+    await this.#control.send(commands)
+    return commands
+  }
+
+  async #withReplacements(files: Attachments): Promise<Attachments> {
+    const list = this.#orderedList()
+    // Only a command can replace a certificate, because a reload reads the user's file again.
+    if (list === undefined || !this.#control.takesPayload || !this.#hasExpired(files)) return files
+    this.#ordered ??= await readListedCertificates(list)
+    return withReplacements(files, this.#ordered, this.#clock.wallMs())
+  }
+
+  #hasExpired(files = NO_FILES): boolean {
+    const nowMs = this.#clock.wallMs()
+    return [...files.values()].some(file => hasExpired(file, nowMs))
+  }
+}
+
+function pemOf(file: Attachment | undefined): string | undefined {
+  return file?.kind === 'certificate' ? file.pem : undefined
 }

@@ -100,6 +100,7 @@ const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NEW_PROGRAM: PassCause = { what: 'another program of HAProxy was installed' }
+const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file has expired' }] }
 const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
 const OLD_FILE_AT_RESTART =
   '. HAProxy serves what is wanted; after a restart it would serve the old file'
@@ -159,7 +160,7 @@ export class Reconciler {
     this.#deps = deps
     this.layout = layout
     this.drift = new Drift(deps.log)
-    this.files = new AttachedFiles(deps.control, deps.clock)
+    this.files = new AttachedFiles(deps.control, deps.clock, () => this.layout.config.acme?.list)
     this.#certificates = new OrderedCertificates(deps.control)
     this.#floods = new FloodWatch(deps)
     this.#room = new RoomWatch(deps)
@@ -291,6 +292,7 @@ export class Reconciler {
   }
 
   async #runForAll(signal: AbortSignal): Promise<number> {
+    await this.#replaceExpiredCertificates()
     const observed = await this.#observe()
     const previous = this.#lastObserved
     const commanded = this.#commanded
@@ -520,6 +522,8 @@ export class Reconciler {
     control.setLoaded(change.wanted.config)
     this.#markCompleted(change)
     this.problem = this.#problemOfSavingLoadedConfig()
+    // The reload has succeeded in any case, and the next pass checks the certificates of a new worker.
+    await this.#replaceExpiredCertificates().catch(() => undefined)
     const work = { method: 'reload', reasons: plan.reasons, commands: linesOf(plan) } as const
     return this.#receipts.issue(author, work, change, startedAtMs)
   }
@@ -636,11 +640,18 @@ export class Reconciler {
     const { acme } = this.layout.config
     if (acme === undefined) return 'done'
     if (!(await this.setFiles(new Map([[acme.accountMap, accountMap]]), author))) return 'needs-reload'
-    const step = await this.#certificates.step(acme.list, pems)
+    const step = await this.#certificates.step(acme.list, this.files.setOrdered(pems))
     const commands = typeof step === 'string' ? [] : step.map(commandLine)
     this.commandCount += commands.length
     if (commands.length > 0) this.#receipts.issue(author, { method: 'runtime', commands })
+    if (step === 'done') await this.#replaceExpiredCertificates()
     return typeof step === 'string' ? step : 'partly'
+  }
+
+  async #replaceExpiredCertificates(): Promise<void> {
+    const commands = (await this.files.replaceExpired()).map(commandLine)
+    this.commandCount += commands.length
+    if (commands.length > 0) this.#receipts.issue(EXPIRY, { method: 'runtime', commands })
   }
 
   // --- another configuration

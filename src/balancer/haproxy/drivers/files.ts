@@ -47,6 +47,12 @@ export async function readAttachments(references: readonly Reference[]): Promise
   return new Map(found.flat())
 }
 
+/** Reads the certificates that a `crt-list` of Muster names. Leaves out unreadable files. */
+export async function readListedCertificates(list: string): Promise<Attachments> {
+  const paths = (await readFile(list, 'utf8').catch(() => '')).split('\n').filter(path => path !== '')
+  return await readAttachments(paths.map(path => ({ kind: 'certificate', path })))
+}
+
 /** The flags for reading a file. Without O_NONBLOCK, opening a pipe could block a thread of Node.js for ever. */
 const READ = constants.O_RDONLY | constants.O_NONBLOCK
 
@@ -104,7 +110,16 @@ function certificateOf(pem: string): Attachment | undefined {
     const digest = digestOf(blocks.join('\n').replace(/[ \t\r]/g, ''))
     const hasKey = /PRIVATE KEY-----/.test(pem) // HAProxy's commands need the key, too
     const validity = { startsAtMs: Date.parse(leaf.validFrom), endsAtMs: Date.parse(leaf.validTo) }
-    return { kind: 'certificate', fingerprint, digest, validity, pem: hasKey ? pem : undefined }
+    const names = `${leaf.subjectAltName}\n${leaf.subject}`.match(DOMAIN) ?? []
+    const domains = names.map(name => name.toLowerCase())
+    return {
+      kind: 'certificate',
+      fingerprint,
+      digest,
+      validity,
+      domains,
+      pem: hasKey ? pem : undefined,
+    }
   } catch {
     return undefined // HAProxy itself reports a broken certificate
   }
@@ -112,6 +127,8 @@ function certificateOf(pem: string): Attachment | undefined {
 
 /** Matches the PEM blocks of a certificate file. HAProxy ignores the text between them. */
 const BLOCK = /-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----/gs
+/** Matches the domains in a certificate's alternative names and subject. */
+const DOMAIN = /(?<=\bDNS:|^CN=)[\w*.-]+(?=,|$)/gm
 const CERTIFICATE = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----/
 
 function digestOf(text: string): string {

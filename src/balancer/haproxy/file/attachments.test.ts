@@ -52,6 +52,7 @@ function surroundings(maps: ReadonlyMap<string, string>) {
   const made = new AttachedFiles(
     { attachments } as unknown as HaproxyControl,
     { nowMs: () => nowMs } as Clock,
+    () => undefined,
   )
   return { made, asked, look }
 }

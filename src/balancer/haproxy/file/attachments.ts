@@ -17,7 +17,7 @@ export type Attachment =
   | { readonly kind: 'other'; readonly digest: string }
   | Certificate
 
-interface Certificate {
+export interface Certificate {
   readonly kind: 'certificate'
   /** For example `ab12`, or `ab12 +2` if the file also has two issuers' certificates. */
   readonly fingerprint: string
@@ -25,6 +25,10 @@ interface Certificate {
   readonly digest?: string | undefined
   /** The certificate's validity, in ms since 1970. It is set only if the certificate was read from its file. */
   readonly validity?: { readonly startsAtMs: number; readonly endsAtMs: number }
+  /** The names by which HAProxy chooses it, in lower case. They are set together with `validity`. */
+  readonly domains?: readonly string[]
+  /** The expired certificate in the file, if HAProxy gets this one in its place. */
+  readonly replaces?: Certificate
   /** The text for `set ssl cert`. Undefined without a private key, which the command needs. */
   readonly pem: string | undefined
 }
