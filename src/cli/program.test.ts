@@ -1,9 +1,10 @@
-import { execFile, execFileSync } from 'node:child_process'
+import { execFile, execFileSync, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { MUSTER } from '../../test/harness/programs.ts'
+import { folderWith } from '../../test/support/folder-with.ts'
 import { COMMON_COMMANDS, runMuster, wholeProgram } from './program.ts'
 
 const whole = await wholeProgram()
@@ -34,6 +35,35 @@ test.each(['--help', 'help'])(
 test('a command that the short help leaves out is still suggested', async () => {
   await expect(runMuster(['membrs'])).rejects.toThrow('did you mean "members"?')
 })
+
+test('O43: muster --help lists backup and restore', () => {
+  expect(commandsIn(outputOf('--help'))).toEqual(expect.arrayContaining(['backup', 'restore']))
+})
+
+test.each([
+  ['ps', 'muster status'],
+  ['exec', 'muster run SERVICE -- COMMAND'],
+  ['ssh', 'muster run SERVICE -- sh'],
+  ['shell', 'muster run SERVICE -- sh'],
+  ['destroy', 'muster deploy --remove'],
+  ['secrets', '.env.muster'],
+  ['validate', 'muster deploy --dry-run'],
+])('O43: muster %s points to %s', async (name, equivalent) => {
+  await expect(runMuster([name])).rejects.toThrow(equivalent)
+})
+
+test.each(['status', 'logs', 'members', 'backup', 'volumes'])(
+  "O43: in the wrong directory, muster %s points to the application's directory",
+  name => {
+    const { stderr } = spawnSync(process.execPath, [MUSTER, name], {
+      cwd: folderWith({}),
+      env: { PATH: '/nonexistent' }, // without systemctl, so that an installed agent doesn't count
+      encoding: 'utf8',
+    })
+    expect(stderr).toContain("in your application's directory")
+    expect(stderr).not.toMatch(/agent\.sock|muster up/)
+  },
+)
 
 test('muster help --all lists all commands in groups, the daily ones first', () => {
   const help = outputOf('help', '--all')

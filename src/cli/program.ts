@@ -240,6 +240,8 @@ export const COMMON_COMMANDS: readonly string[] = [
   'deploy',
   'rollback',
   'run',
+  'backup',
+  'restore',
   'status',
   'why',
   'logs',
@@ -348,7 +350,12 @@ function define(command: Command, spec: CommandSpec): void {
     // If no agent answers, `run` throws the error.
     if (spec.connection === 'api')
       await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
-    await spec.run(command.opts(), command.args, command)
+    try {
+      await spec.run(command.opts(), command.args, command)
+    } catch (failure) {
+      if (spec.remote === undefined || namesAgent(command.opts())) throw failure
+      throw await (await import('./client/wait-for-agent.ts')).explainWrongDirectory(failure)
+    }
   })
 }
 
@@ -361,13 +368,18 @@ function addRemoteOptions(command: Command): void {
 }
 
 /** True in an application's folder, unless the user has named an agent. Also true if an option needs such a folder. */
-async function isForApplication({ file, host, socket, rpcAddr }: OptionValues): Promise<boolean> {
+async function isForApplication(options: OptionValues): Promise<boolean> {
+  const { file, host, socket, rpcAddr } = options
   if ((file ?? host) !== undefined) return true
   if ((socket ?? rpcAddr) !== undefined) return false
-  const { MUSTER_FILE, MUSTER_API_SOCKET, MUSTER_RUN_DIR, SERF_RPC_ADDR } = process.env
-  if (MUSTER_FILE !== undefined) return true
-  if (MUSTER_API_SOCKET || MUSTER_RUN_DIR || SERF_RPC_ADDR) return false
+  if (process.env['MUSTER_FILE'] !== undefined) return true
+  if (namesAgent(options)) return false
   return (
     existsSync('muster.yaml') && (await import('./options/application-files.ts')).hasApplicationFile()
   )
+}
+
+function namesAgent({ socket, rpcAddr }: OptionValues): boolean {
+  const { MUSTER_API_SOCKET, MUSTER_RUN_DIR, SERF_RPC_ADDR } = process.env
+  return Boolean(socket || rpcAddr || MUSTER_API_SOCKET || MUSTER_RUN_DIR || SERF_RPC_ADDR)
 }

@@ -1,8 +1,9 @@
 import * as z from 'zod'
-import { hintFor, isSecretSetting, mayShowSecret } from '../base/tools/index.ts'
+import { isSecretSetting, mayShowSecret } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { schemasAt } from './schema-walk.ts'
 import type { Path, SettingsSource } from './text-file.ts'
+import { adviseOnKey } from './unknown-key.ts'
 
 /**
  * Checks a document, such as `muster.yaml`, against a schema.
@@ -79,9 +80,9 @@ function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigPr
   const known = objects.flatMap(({ shape }) => Object.keys(shape))
   const place = source.place(path, key)
   const inside = path.length === 0 ? '' : ` in ${path.join('.')}`
-  const details = [...(place?.details ?? []), `  allowed${inside}: ${known.join(', ')}`]
-  const meant = SYNONYMS.get(key) ?? key
-  const message = `unknown key "${key}"${inside}${hintFor(meant, known)}`
+  const { hint, detail } = adviseOnKey(SYNONYMS.get(key) ?? key, known)
+  const details = [...(place?.details ?? []), detail]
+  const message = `unknown key "${key}"${inside}${hint}`
   return { path: [...path, key].join('.'), message, ...place, details }
 }
 

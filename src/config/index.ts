@@ -9,7 +9,13 @@ export type { CompleteBalancerSettings } from './complete.ts'
 export type { ConfigWorld } from './drivers/world.ts'
 export type { ReleaseSets } from './release-sets.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
-export { type AgentConfig, type ConfigInput, loadConfig, withReleaseSets } from './load.ts'
+export {
+  DEFAULT_FILE,
+  type AgentConfig,
+  type ConfigInput,
+  loadConfig,
+  withReleaseSets,
+} from './load.ts'
 export { assertNoProblems, ConfigError, type ConfigProblem } from './problems.ts'
 export { type NamedPath, pathsIn, programsIn, resolvePaths } from './schema-walk.ts'
 export { facilityNumber } from './schema.ts'

@@ -52,7 +52,7 @@ test("a host's own file cannot have a migration, and the key `release` leads to 
   expect(messageFor(service('release: npm run migrate'))).toContain('did you mean "pre_deploy"?')
 })
 
-test('the error for an unknown key has its place, the most similar key and all allowed keys', () => {
+test('the error for an unknown key has its place and the most similar key', () => {
   const message = messageFor(() =>
     load(
       'node: { name: web-1 }\nservices:\n  web:\n    command: node app.js\n    pool: web\n    prot: 8080\n',
@@ -60,7 +60,21 @@ test('the error for an unknown key has its place, the most similar key and all a
   )
   expect(message).toContain('muster.yaml:6:5: unknown key "prot" in services.web; did you mean "port"?')
   expect(message).toContain('     6 |     prot: 8080\n       |     ^^^^')
-  expect(message).toContain('allowed in services.web: command, before,')
+})
+
+test.each([
+  ['prot', /; did you mean "port"\?\n/],
+  ['check_health', /; did you mean .*"healthcheck"/],
+  ['memory_limit', /; did you mean "mem_limit"( or "\w+")?\?\n/],
+  ['xyzzy', /in services\.web\n[^]*docs\/reference\/configuration\.md/],
+])('O43: the unknown key %s gets near names instead of a list of all keys', (key, hint) => {
+  const message = messageFor(() => load(`services:\n  web:\n    command: x\n    ${key}: 1\n`))
+  expect(message).not.toContain('command, before,')
+  expect(message).toMatch(hint)
+})
+
+test('an unknown key in a small section is followed by the allowed keys', () => {
+  expect(messageFor(() => load('node: { xyzzy: 1 }'))).toContain('allowed: name,')
 })
 
 test('one error message lists all problems with their places', () => {

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util'
-import { hintFor } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
 import { parseText, type Path, type SettingsSource } from './text-file.ts'
+import { adviseOnKey } from './unknown-key.ts'
 
 /** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
 export function yamlSource(name: string, text: string): SettingsSource {
@@ -170,10 +170,11 @@ function unknownSerfKey(key: string, file: SettingsSource): ConfigProblem {
   const usedKeys = SETTINGS.map(({ serfKey }) => serfKey).filter(serfKey => serfKey !== '')
   const known = [...new Set([...usedKeys, ...Object.keys(SERF_KEYS_WITHOUT_EFFECT)])].sort()
   const place = file.place([], key)
-  const details = [...(place?.details ?? []), `  allowed: ${known.join(', ')}`]
+  const { hint, detail } = adviseOnKey(key.toLowerCase(), known)
+  const details = [...(place?.details ?? []), detail]
   return {
     path: key,
-    message: `unknown key "${key}"${hintFor(key.toLowerCase(), known)}`,
+    message: `unknown key "${key}"${hint}`,
     ...place,
     details,
   }

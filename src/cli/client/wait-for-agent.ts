@@ -1,6 +1,15 @@
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { AgentUnreachableError, apiRequest, LateResponseError } from '../../cluster/api/index.ts'
-import { hideSecrets, messageOf, poll, printableLines, unitState } from '../../base/tools/index.ts'
+import {
+  hasCode,
+  hideSecrets,
+  messageOf,
+  MusterError,
+  poll,
+  printableLines,
+  unitState,
+} from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
 import { isAgentStarting } from './agent-state.ts'
@@ -27,8 +36,28 @@ async function isStarting(failure: unknown): Promise<boolean> {
   return ['active', 'activating'].includes((await unitState('muster')) ?? '')
 }
 
+class WrongDirectoryError extends MusterError {
+  readonly code = 'AGENT_UNREACHABLE'
+}
+
+/**
+ * Returns the error to show for a command that works both on a host and in an application's directory. If there is no
+ * sign of an agent on this machine, the user is probably in the wrong directory, and advice about sockets would mislead them.
+ */
+export async function explainWrongDirectory(failure: unknown): Promise<unknown> {
+  const hasNoSocket = failure instanceof AgentUnreachableError && hasCode(failure.cause, 'ENOENT')
+  if (!hasNoSocket || existsSync('muster.yaml')) return failure
+  const { DEFAULT_FILE } = await import('../../config/index.ts')
+  if (existsSync(DEFAULT_FILE) || (await unitState('muster')) !== undefined) return failure
+  return new WrongDirectoryError(
+    `there is no muster.yaml in ${process.cwd()}, and no agent was found on this machine. Run this command in your application's directory, or on one of its hosts`,
+    { cause: failure },
+  )
+}
+
 /** After an error, prints how to start the agent, or how to see why systemd cannot start it. */
 export async function printStartAdvice(failure: unknown): Promise<void> {
+  if (failure instanceof WrongDirectoryError) return
   const isForbidden = failure instanceof AgentUnreachableError && failure.isForbidden
   const state = await unitState('muster')
   const isBusy = failure instanceof Error && failure.cause instanceof LateResponseError

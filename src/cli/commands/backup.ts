@@ -19,7 +19,9 @@ Exit status 0: the latest snapshot of each volume is on its host, on the other h
   remote: { takesApplication: 'always' },
   async run(options: ApiOptions & { readonly list?: boolean }, [application]) {
     if (application === undefined)
-      throw new UsageError('name the application, as in: muster backup shop')
+      throw new UsageError(
+        "run this command in your application's directory. On a host, name the application, as in: muster backup shop",
+      )
     const socket = socketOf(options)
     const { hosts, hasVolumes } = await apiRequest(socket, 'GET /internal/backup-hosts', {
       application,

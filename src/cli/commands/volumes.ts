@@ -42,7 +42,9 @@ Write APPLICATION/VOLUME for a volume of another application, such as one with a
     if (application === 'delete' && args.length === 1)
       return await (await import('../client/volumes.ts')).deleteOnThisHost(args[0] ?? '', options)
     if (application === undefined)
-      throw new UsageError('name the application, as in: muster volumes shop')
+      throw new UsageError(
+        "run this command in your application's directory. On a host, name the application, as in: muster volumes shop",
+      )
     if (args.length > 0 || options.snapshot !== undefined)
       throw new UsageError(
         ACTIONS.includes(application)

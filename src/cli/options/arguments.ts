@@ -1,5 +1,23 @@
 import { nearest, UsageError } from '../../base/tools/index.ts'
 
+const OPEN_SHELL = "to open a shell with a service's code and environment: muster run SERVICE -- sh"
+/** Commands that people know from Docker, Heroku, Fly, Kamal or Terraform, and how to do the same with Muster. */
+const EQUIVALENTS = new Map([
+  ['ps', 'to see what is running: muster status'],
+  ['exec', "to run a command with a service's code and environment: muster run SERVICE -- COMMAND"],
+  ['ssh', OPEN_SHELL],
+  ['shell', OPEN_SHELL],
+  ['destroy', 'to stop the application on all hosts and keep its data: muster deploy --remove'],
+  [
+    'secrets',
+    'write secrets into .env.muster, refer to them as ${NAME} in muster.yaml, and run: muster deploy',
+  ],
+  [
+    'validate',
+    "to check an application's muster.yaml: muster deploy --dry-run. To check the agent's configuration on a host: muster plan",
+  ],
+])
+
 /**
  * Adds a second dash to long options, because Commander reads Serf's form `-node` as
  * `-n -o -d -e`. Options of one letter stay as they are, and so do all arguments after `--`.
@@ -21,7 +39,8 @@ export function checkCommand(args: readonly string[], commands: readonly string[
   if (name === undefined || name.startsWith('-') || name === 'help' || commands.includes(name)) return
   const similar = nearest(name, commands)
   const hint =
-    similar === undefined ? 'muster help --all lists all commands' : `did you mean "${similar}"?`
+    EQUIVALENTS.get(name) ??
+    (similar === undefined ? 'muster help --all lists all commands' : `did you mean "${similar}"?`)
   throw new UsageError(`unknown command "${name}"; ${hint}`)
 }
 

@@ -1,0 +1,41 @@
+import { nearest } from '../base/tools/index.ts'
+
+const SUGGESTIONS_MAX = 3
+/** A longer list of allowed keys would bury the error. */
+const LISTED_KEYS_MAX = 12
+const WORD_CHARS_MIN = 3
+
+/**
+ * Returns the advice for a key that is not among the `known` ones.
+ * @returns `hint`, which is empty or such as `; did you mean "port"?`, and one line for the details of the error
+ */
+export function adviseOnKey(key: string, known: readonly string[]): { hint: string; detail: string } {
+  const distinct = [...new Set(known)]
+  const names = findNearKeys(key, distinct).map(name => `"${name}"`)
+  return {
+    hint: names.length === 0 ? '' : `; did you mean ${names.join(' or ')}?`,
+    detail:
+      distinct.length <= LISTED_KEYS_MAX
+        ? `  allowed: ${distinct.join(', ')}`
+        : "  All keys are in docs/reference/configuration.md of Muster's manual",
+  }
+}
+
+/** Returns the key that was probably misspelled, or else those that have the most words in common with `key`. */
+function findNearKeys(key: string, known: readonly string[]): string[] {
+  const misspelled = nearest(key, known)
+  if (misspelled !== undefined) return [misspelled]
+  const words = wordsOf(key)
+  const isShared = (other: string) =>
+    words.some(word => word.startsWith(other) || other.startsWith(word))
+  const scores = known.map(name => wordsOf(name).filter(isShared).length)
+  const best = Math.max(1, ...scores)
+  return known.filter((_, index) => scores[index] === best).slice(0, SUGGESTIONS_MAX)
+}
+
+function wordsOf(key: string): string[] {
+  return key
+    .toLowerCase()
+    .split(/[_.-]/)
+    .filter(word => word.length >= WORD_CHARS_MIN)
+}
