@@ -1,4 +1,5 @@
 import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/tools/index.ts'
+import type { HostConditions } from '../host/announce/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
@@ -17,6 +18,7 @@ interface AgentParts {
   readonly supervisor: Supervisor
   readonly services: HostServices
   readonly components: Components
+  readonly conditions: Pick<HostConditions, 'announceStop'>
 }
 
 /** The agent. `stop` also stops its services and HAProxy; `handover` keeps them running. */
@@ -93,9 +95,11 @@ export class Agent {
    */
   async leave(): Promise<void> {
     this.#isLeaving = true
-    await this.#parts.components.prepareToLeave(this.#forceStop.signal)
-    await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
-    await this.#parts.components.finishWork(this.#forceStop.signal)
+    const { components, services } = this.#parts
+    const forceStop = this.#forceStop.signal
+    await components.prepareToLeave(forceStop)
+    const beforeDatabases = () => components.finishWork(forceStop)
+    await services.stopAll({ drain: true, forceStop, beforeDatabases })
     await this.#leaveCluster()
   }
 
@@ -169,12 +173,15 @@ export class Agent {
     const { services, supervisor, components, clock, log } = this.#parts
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
+    if (leave) this.#parts.conditions.announceStop()
     await this.#withGracePeriod(leave ? budgetWaitMsOf(drainMsMax) : 0, graceOver =>
       components.prepareToLeave(graceOver),
     )
-    await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs })
-    const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
-    await this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
+    const beforeDatabases = () => {
+      const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
+      return this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
+    }
+    await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs, beforeDatabases })
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])

@@ -2,6 +2,7 @@
 import { ACME_ROUTES } from '../balancer/acme/routes.ts'
 import { DRAIN_ROUTES } from '../balancer/drain/routes.ts'
 import { METRICS_ROUTES } from '../balancer/metrics/routes.ts'
+import { PROBE_ROUTES } from '../balancer/probes/routes.ts'
 import { VIP_ROUTES } from '../balancer/vip/routes.ts'
 import type { RouteTable } from '../cluster/api/index.ts'
 import { ROUTES } from '../cluster/api/server.ts'
@@ -21,6 +22,7 @@ const INTERNAL_ROUTES = {
   ...VIP_ROUTES,
   ...ACME_ROUTES,
   ...METRICS_ROUTES,
+  ...PROBE_ROUTES,
   ...DRAIN_ROUTES,
   ...APPLICATION_ROUTES,
   ...SCHEDULER_ROUTES,

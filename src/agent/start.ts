@@ -18,6 +18,7 @@ import { startDiagnostics } from './components/diagnostics.ts'
 import { prepareFirewall, updateFirewall } from './components/firewall.ts'
 import { compactHeapInCrowd } from './drivers/compact-heap.ts'
 import {
+  announceConditions,
   announceServices,
   createTags,
   handleEvents,
@@ -82,6 +83,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const firewall = await prepareFirewall(host)
   const supervisor = await superviseServices(host, eventLogWriter, shipping, firewall)
   const tags = createTags(host, supervisor)
+  const conditions = announceConditions(host, supervisor, tags)
   const containers = await findContainers(host, tags)
 
   // The node.
@@ -123,7 +125,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const schedules = await runSchedules(node, applications)
   const scaling = scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
   await callOrchestrators(node, { balancing, scaling, overrides, providers })
-  const agent = createAgent(node, { services, configuring })
+  const agent = createAgent(node, { services, configuring, conditions })
   followLabelRoutes(node, { docker, configuring, balancing })
   const overview = showReplicas(node, { overrides, scaling, scheduler })
   await startDiagnostics(node, {

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { text } from 'node:stream/consumers'
 import type { Host } from '../booted/host.ts'
 import { folderOf, setUpLaptop } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
@@ -22,6 +24,7 @@ const [shop, blog, wiki] = [new Application('shop'), new Application('blog'), ne
 const ALL = [shop, blog, wiki]
 const PSQL = 'docker exec -u postgres $(docker ps -qf name=shop_db) psql -At'
 const MARIADB = 'docker exec $(docker ps -qf name=blog_db) mariadb -proot shop -N'
+const DRAIN_SECONDS = 20
 const ctrlC = (running: { child: { kill(signal: 'SIGINT'): unknown } }) => running.child.kill('SIGINT')
 const forAll = (work: (each: Application) => Promise<unknown>) => Promise.all(ALL.map(work))
 
@@ -38,6 +41,7 @@ const STORIES = {
   partial,
   outside,
   container,
+  reboots,
 }
 
 async function start(): Promise<void> {
@@ -325,6 +329,66 @@ async function partial(): Promise<void> {
   await blog.type('volumes export data ../blog-dump')
   await blog.type('volumes import data ../blog-dump --yes')
   await blog.check(before)
+}
+
+/** Each host reboots in turn under load, and then the one without the data stays off (O30 to O32). */
+async function reboots(): Promise<void> {
+  const messages: { text: string; firing: { next: { advice: string } }[] }[] = []
+  const provider = createServer(async (request, response) => {
+    const body = await text(request)
+    if (request.url === '/notify') messages.push(JSON.parse(body))
+    else pointDnsTo(HOSTS.find(({ ip }) => body.includes(ip)) ?? Application.entrance)
+    say(`${request.url}: ${request.url === '/notify' ? messages.at(-1)?.text : body}`)
+    response.end()
+  }).listen(8080, '10.0.0.100')
+  const post = (path: string) =>
+    `python3 -c 'import sys, urllib.request as r; r.urlopen("http://10.0.0.100:8080/${path}", sys.stdin.buffer.read())'`
+  const hook = `[ $MUSTER_ACTION != activate ] || echo $MUSTER_PUBLIC_IPV4 | ${post('dns')}`
+  await shop.edit(
+    {},
+    { notify: post('notify'), balancer: { failover: { hook, drain: `${DRAIN_SECONDS}s` } } },
+  )
+  await shop.type('deploy')
+  const untilCalm = async () => {
+    await bothAlive()
+    for (const host of HOSTS)
+      await eventually(
+        () => host.sh('muster status -o json').then(JSON.parse),
+        ({ alerts }) => !/restarting|"warning"|"critical"/.test(JSON.stringify(alerts)),
+        1_000,
+        300_000,
+      )
+  }
+  await untilCalm()
+  messages.length = 0
+
+  for (const host of HOSTS) {
+    const startMs = performance.now()
+    await host.powerOff()
+    const seconds = Math.round((performance.now() - startMs) / 1_000)
+    say(`${host.name} has shut down in ${seconds} s`)
+    assert(seconds < DRAIN_SECONDS + 60, 'the shutdown HANGS')
+    await host.boot()
+    await untilCalm()
+    await forAll(each => each.check())
+  }
+  const advice = messages.flatMap(({ firing }) => firing.map(({ next }) => next.advice))
+  assert.deepEqual(
+    advice.filter(each => !each.includes('is restarting')),
+    [],
+    'a notification asks for a REPAIR',
+  )
+
+  const spare = otherThan((await shop.volume()).host)
+  await spare.powerOff()
+  await eventually(
+    () => messages.at(-1)?.text ?? '',
+    last => last.includes(`${spare.name} has shut down, and has not come back`),
+    1_000,
+    300_000,
+  )
+  await boot(spare)
+  provider.close()
 }
 
 /** Runs the indented commands of a message as they are. `--yes` stands for the operator's answer in a terminal. */

@@ -9,7 +9,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
   host: ['logs', 'volumes', 'supervisor', 'announce', 'firewall'],
-  balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'routes', 'providers', 'drain'],
+  balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'probes', 'routes', 'providers', 'drain'],
   replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron', 'backups'],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
@@ -65,6 +65,7 @@ const order: Record<string, readonly string[]> = {
   ],
   autoscaler: ['drivers', '.', 'orchestrators'],
   import: ['.', 'haproxy', 'services'],
+  probes: ['.', 'drivers'],
   diagnostics: ['.', 'drivers', 'alerts', 'traffic', 'why', 'report'],
   agent: [
     'drivers',

@@ -3,6 +3,7 @@ import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
 import { completeNumberIn } from '../../cluster/tags/index.ts'
+import { findRoutes } from '../../operator/diagnostics/index.ts'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import type { Backups } from '../../replicas/backups/index.ts'
 import { visitsIn } from '../../replicas/rollout/index.ts'
@@ -182,9 +183,22 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
       const server = serversOf([pool]).find(each => formatAddress(each) === address)
       if (server === undefined) throw new NotFoundError('that pool has no such server')
       const ownHost = formatAddress(serf.local()).replace(/:\d+$/, '')
-      return {
-        status: await balancer.sendOwnRequest({ ...server, host: host ?? ownHost, path, isHttps }),
+      const first = new URL(`${isHttps ? 'https' : 'http'}://${host ?? ownHost}${path}`)
+      let hasWay = true
+      const send = async (url: URL, cookie: string) => {
+        // A URL would normalise the path of a user's request, which is repeated as it was.
+        const target = url === first ? path : url.pathname + url.search
+        const request = { host: url.host, path: target, isHttps: url.protocol === 'https:', cookie }
+        const response = await balancer.sendOwnRequest({ ...server, ...request })
+        hasWay = response !== undefined
+        return response ?? { status: 0, headers: {} }
       }
+      const follows = (url: URL) =>
+        url.hostname === first.hostname &&
+        findRoutes(balancing.settings(), url.hostname, url.pathname).every(each => each.pool === pool)
+      const { followRedirects } = await import('../../balancer/probes/index.ts')
+      const { status } = await followRedirects(first, send, follows)
+      return { status: hasWay ? status : undefined }
     },
   }
 }

@@ -200,6 +200,8 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     stop: how => reporter.end(how),
   })
   await reporter.start(scope)
+  const { watchSites } = await import('./probes.ts')
+  await watchSites(node, balancing, () => applications.sites(reporter.report()))
   scope.defer(deploys.onChange(() => reporter.wake()))
   const { addresses } = parts
   const isHeld = (ip: string) =>

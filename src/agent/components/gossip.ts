@@ -1,4 +1,4 @@
-import { formatAddress, isMainOfContainer } from '../../base/tools/index.ts'
+import { formatAddress, isMainOfContainer, poll } from '../../base/tools/index.ts'
 import { followAddress } from '../follow-address.ts'
 import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
 import { MemberRecords } from '../../cluster/records/index.ts'
@@ -9,7 +9,14 @@ import {
   startJoining,
   startNodeGossip,
 } from '../../cluster/node/index.ts'
-import { NodeTags, TagsFile, untilStarted } from '../../host/announce/index.ts'
+import {
+  HostConditions,
+  NodeTags,
+  readCpuWaitMs,
+  StopMarker,
+  TagsFile,
+  untilStarted,
+} from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
@@ -47,6 +54,18 @@ export function createTags({ config, clock, log }: HostContext, supervisor: Supe
   announceFirstDeploys(config.state_dir, tags)
   announceFirstReplicas(supervisor, tags)
   return tags
+}
+
+/** Tells the other hosts while this one is stopping, starting or overloaded, so that their alerts can say so. */
+export function announceConditions(
+  { config, clock, scope }: HostContext,
+  supervisor: Supervisor,
+  tags: NodeTags,
+): HostConditions {
+  const marker = new StopMarker(config.state_dir)
+  const conditions = new HostConditions({ clock, supervisor, tags, marker, readCpuWaitMs })
+  scope.run(signal => poll(async () => conditions.pass(), { pauseMs: 1_000, clock, signal }))
+  return conditions
 }
 
 /**

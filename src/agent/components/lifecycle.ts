@@ -1,5 +1,6 @@
 import { RefusedError } from '../../cluster/api/index.ts'
 import { isMainOfContainer } from '../../base/tools/index.ts'
+import type { HostConditions } from '../../host/announce/index.ts'
 import { Agent } from '../agent.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
@@ -11,7 +12,7 @@ const HANDOVER_ENDS_CONTAINER =
 /** Creates the `Agent` object. Signals and commands use it to end this agent. */
 export function createAgent(
   node: NodeContext,
-  parts: { services: HostServices; configuring: Configuring },
+  parts: { services: HostServices; configuring: Configuring; conditions: HostConditions },
 ): Agent {
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
   const handover = () => {

@@ -294,3 +294,20 @@ test('a forced stop drains no service', async () => {
   await services.stopAll({ drain: true, forceStop: AbortSignal.abort() })
   expect(stateOf(supervised, 'w1')).toBe('stopped')
 })
+
+test('a database stops only after the application has drained, and the address has moved (O30)', async () => {
+  const database = service('db', 'a', { pool: undefined, stop: { first: true } })
+  const { host: services } = await host(service('w1', 'a'), database)
+  left = 1
+  let beforeDatabases: string[] = []
+  const stopped = services.stopAll({
+    drain: true,
+    forceStop: NEVER,
+    beforeDatabases: async () => void (beforeDatabases = lines().slice(2)),
+  })
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(2), LONG_TIMEOUT)
+  expect(lines().slice(2)).toEqual([])
+  left = 0
+  await stopped
+  expect([beforeDatabases, lines().slice(2)]).toEqual([['w1 a ends'], ['w1 a ends', 'db a ends']])
+})

@@ -125,7 +125,11 @@ export async function startServices(
 /** Stops services, after a drain if there is a `drainer`. An abort of `forceStop` kills them. */
 async function stopOrKill(
   supervisor: Supervisor,
-  chosen: { readonly owner?: 'configuration'; readonly keepAdopted?: boolean },
+  chosen: {
+    readonly owner?: 'configuration'
+    readonly keepAdopted?: boolean
+    readonly keepDatabases?: boolean
+  },
   forceStop: AbortSignal,
   draining: { readonly drainer?: Drainer; readonly budgetWaitMs?: number } = {},
 ): Promise<void> {
@@ -477,24 +481,27 @@ export class HostServices {
   }
 
   /**
-   * Stops all configured services together, and never starts them again. HAProxy keeps
+   * Stops all configured services, the databases last, and never starts them again. HAProxy keeps
    * running, because it belongs to the balancer.
    * @param options.drain false: drains nothing, and aborts drains in progress
    * @param options.forceStop when aborted, all services are killed
    * @param options.drainMsMax the time limit for all drains. The caller enforces it. This method only
    *   plans with it, so that a wait for the disruption budget leaves time for the drain
    * @param options.sinceMs when the agent began to stop. `drainMsMax` counts from then. Default: now
+   * @param options.beforeDatabases runs when only the databases are left, which other hosts may still use
    */
   async stopAll({
     drain,
     forceStop,
     drainMsMax = Number.POSITIVE_INFINITY,
     sinceMs = this.#deps.clock.nowMs(),
+    beforeDatabases,
   }: {
     readonly drain: boolean
     readonly forceStop: AbortSignal
     readonly drainMsMax?: number | undefined
     readonly sinceMs?: number
+    readonly beforeDatabases?: () => Promise<void>
   }): Promise<void> {
     this.#rollback?.end()
     this.#drainsEndAtMs = sinceMs + drainMsMax
@@ -503,7 +510,13 @@ export class HostServices {
       Math.ceil(sinceMs + budgetWaitMsOf(drainMsMax) - this.#deps.clock.nowMs()),
     )
     const draining = drain ? { drainer: this.#drainer, budgetWaitMs } : {}
-    await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
+    const { supervisor } = this.#deps
+    await stopOrKill(supervisor, { owner: 'configuration', keepDatabases: true }, forceStop, draining)
+    try {
+      await beforeDatabases?.()
+    } finally {
+      await stopOrKill(supervisor, { owner: 'configuration' }, forceStop)
+    }
   }
 }
 

@@ -35,7 +35,7 @@ import type { AcmeTexts, Order, Preview, Reconciler } from './apply/reconciler.t
 import type { Author, PassCause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
-import { type OwnRequest, sendOwnRequest } from './drivers/own-request.ts'
+import { type OwnRequest, type OwnResponse, sendOwnRequest } from './drivers/own-request.ts'
 import { loadTemplate } from './load-template.ts'
 import type { CompiledConfig, FileLimit } from './plan/layout.ts'
 import { unusedSettingsText } from './sentences.ts'
@@ -347,10 +347,10 @@ export class Balancer implements AsyncDisposable {
 
   /**
    * Sends a GET through HAProxy to one server.
-   * @returns the status. Undefined if HAProxy's file has no way for such requests to that pool
+   * @returns undefined if HAProxy's file has no way for such requests to that pool
    * @throws the system's error if HAProxy does not answer
    */
-  async sendOwnRequest(request: OwnRequest): Promise<number | undefined> {
+  async sendOwnRequest(request: OwnRequest): Promise<OwnResponse | undefined> {
     const { control, reconciler } = this.#parts
     if (!serverLines(control.loaded).has(`${OWN_REQUESTS}/${request.pool}`)) return undefined
     return await sendOwnRequest(socketPaths(reconciler.layout.config).ownRequests, request)

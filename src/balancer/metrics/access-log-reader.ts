@@ -33,6 +33,8 @@ export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
 /** `readAfter` begins with this much of the log's end: about 5,000 requests. */
 const RECENT_BYTES = 2 ** 20
+/** `find` reads more and more of the log's end, up to about 20,000 requests. */
+const FIND_BYTES = { min: 2 ** 14, max: 2 ** 22 }
 const QUERY = { logs: [ACCESS_LOG], isWanted: () => true }
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
@@ -88,6 +90,26 @@ export class AccessLogReader {
     const { lines, position } = this.#readPages(begin, end)
     const requests = lines.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
     return { requests, position: Math.max(position, end) }
+  }
+
+  /**
+   * Looks for requests by their IDs, or by the last part of their paths.
+   * @param sinceMs the wall clock time before which a request doesn't count, because a cache may have replayed its ID
+   * @returns `isComplete` is false if there is no access log, or if it has too many lines since that time
+   */
+  find(marks: readonly string[], sinceMs: number): { seen: string[]; isComplete: boolean } {
+    if (!this.#balancer.writesAccessLog()) return { seen: [], isComplete: false }
+    const end = this.#endOfLog()
+    const timeOf = (line: string) => Number(/^\d{13}(?= )/.exec(line)?.[0])
+    for (let bytes = FIND_BYTES.min; ; bytes *= 16) {
+      const { lines } = this.#readPages(Math.max(0, end - bytes), end)
+      const isComplete = bytes >= end || lines.some(line => timeOf(line) < sinceMs)
+      const recent = lines.filter(line => timeOf(line) >= sinceMs)
+      const seen = marks.filter(mark =>
+        recent.some(line => line.includes(` id=${mark} `) || line.includes(`/${mark}"`)),
+      )
+      if (isComplete || bytes >= FIND_BYTES.max) return { seen, isComplete }
+    }
   }
 
   #requestsIn(lines: readonly string[], weight: number, errorWeight: number): LoggedRequests {

@@ -1,13 +1,12 @@
 /** Announces the services that have `register` in their registries (docs/decisions/0035). */
 import { isDeepStrictEqual } from 'node:util'
-import { type Deps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
+import { type Deps, interfaceIps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
 import {
   type ServiceSpec,
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
-import { ownIps } from './drivers/own-ips.ts'
 import type { RegistryAccess } from './provider.ts'
 import { RegisteredList } from './registered-list.ts'
 import type { CreateRegistrar, Registered, Registrar, Registrars } from './registrar.ts'
@@ -73,7 +72,7 @@ export class Registrations {
   constructor(deps: RegistrationsDeps) {
     this.#deps = deps
     this.#node = `${deps.node}:${deps.ip}`
-    this.#wasIpOwn = ownIps().includes(deps.ip)
+    this.#wasIpOwn = interfaceIps().includes(deps.ip)
     this.#review = new TickTimer(deps.clock, () => this.update())
   }
 
@@ -129,7 +128,7 @@ export class Registrations {
    * would use other IDs, and so would not take over the existing entries.
    */
   get hasMoved(): boolean {
-    return this.#wasIpOwn && !ownIps().includes(this.#deps.ip)
+    return this.#wasIpOwn && !interfaceIps().includes(this.#deps.ip)
   }
 
   /**

@@ -182,16 +182,17 @@ export class LocalBalancer {
   }
 
   portProblems(nowMs: number): AddressProblem[] {
-    const ports = this.#closedPorts()
+    const ports = this.#closedPorts({ withLost: true })
     if (ports.length === 0) return []
     return [{ code: 'vip-port-closed', source: this.report(nowMs).addresses[0]?.source, ports }]
   }
 
   /** The last word of a silent balancer counts, too. */
-  #closedPorts(): number[] {
+  #closedPorts({ withLost = false } = {}): number[] {
     return closedPortsOf(
       this.#self.node,
       this.others.reports().filter(({ node }) => this.others.isMember(node)),
+      withLost,
     )
   }
 

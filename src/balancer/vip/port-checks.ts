@@ -1,6 +1,7 @@
 /**
  * Tries the public ports of the other balancers, so that a closed one is found before a failover needs it. A port
- * counts as closed only if that balancer finds the same port open here. A firewall may let only a CDN in.
+ * counts as closed only if that balancer finds the same port open here, because a firewall may let only a CDN in.
+ * Otherwise, a port that was open before is `lost`. That raises the same alert, but doesn't prevent a failover.
  */
 import type { OtherBalancers } from './other-balancers.ts'
 import type { PortReport, Report } from './report.ts'
@@ -25,6 +26,8 @@ export class PortChecks {
   readonly #others: OtherBalancers
   readonly #deps: Deps
   readonly #checks = new Map<string, Check>()
+  /** Maps each other load balancer to the ports that were open there at some time. */
+  readonly #wereOpen = new Map<string, number[]>()
 
   constructor(others: OtherBalancers, deps: Deps) {
     this.#others = others
@@ -35,7 +38,10 @@ export class PortChecks {
   follow(nowMs: number): PortReport {
     const sharing = this.#others.reports().filter(({ addresses }) => addresses.length > 0)
     for (const name of this.#checks.keys())
-      if (sharing.every(({ node }) => node !== name)) this.#checks.delete(name)
+      if (sharing.every(({ node }) => node !== name)) {
+        this.#checks.delete(name)
+        this.#wereOpen.delete(name)
+      }
     return { ...this.#deps.ports(), others: sharing.map(report => this.#followOne(report, nowMs)) }
   }
 
@@ -53,11 +59,14 @@ export class PortChecks {
       void this.#probe(Object.assign(check, { key, dueMs: Infinity }), report)
     const portsWith = (test: (failures: number) => boolean) =>
       [...check.failures].flatMap(([port, failures]) => (test(failures) ? port : []))
-    return {
-      node,
-      open: portsWith(failures => failures === 0),
-      closed: portsWith(failures => failures >= FAILURES_MIN).filter(port => openHere.includes(port)),
-    }
+    const open = portsWith(failures => failures === 0)
+    const earlier = (this.#wereOpen.get(node) ?? []).filter(port => check.failures.has(port))
+    const wereOpen = [...new Set([...earlier, ...open])]
+    this.#wereOpen.set(node, wereOpen)
+    const failing = portsWith(failures => failures >= FAILURES_MIN)
+    const closed = failing.filter(port => openHere.includes(port))
+    const lost = failing.filter(port => !closed.includes(port) && wereOpen.includes(port))
+    return { node, open, closed, ...(lost.length > 0 && { lost }) }
   }
 
   async #probe(check: Check, { ports, addresses }: Report): Promise<void> {
@@ -83,9 +92,15 @@ export class PortChecks {
   }
 }
 
-/** Returns the ports of a balancer that another one has found closed, and none open. */
-export function closedPortsOf(node: string, reports: readonly Pick<Report, 'ports'>[]): number[] {
+/** Returns the ports of a balancer that another one has found closed, or also lost, and none open. */
+export function closedPortsOf(
+  node: string,
+  reports: readonly Pick<Report, 'ports'>[],
+  withLost = false,
+): number[] {
   const all = reports.flatMap(({ ports }) => ports?.others.find(other => other.node === node) ?? [])
-  const ports = new Set(all.flatMap(({ closed }) => closed))
+  const ports = new Set(
+    all.flatMap(({ closed, lost = [] }) => (withLost ? [...closed, ...lost] : closed)),
+  )
   return [...ports].filter(port => all.every(({ open }) => !open.includes(port)))
 }

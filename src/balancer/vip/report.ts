@@ -73,7 +73,14 @@ const portReport = z.object({
   httpsPort: port.optional(),
   /** The public ports of the other balancers, as the sender has found them. */
   others: z
-    .array(z.object({ node: name, open: z.array(port).max(2), closed: z.array(port).max(2) }))
+    .array(
+      z.object({
+        node: name,
+        open: z.array(port).max(2),
+        closed: z.array(port).max(2),
+        lost: z.array(port).max(2).optional(),
+      }),
+    )
     .max(OTHERS_MAX),
 })
 export type PortReport = z.output<typeof portReport>

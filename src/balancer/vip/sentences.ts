@@ -166,8 +166,8 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     severity: 'warning',
     summary: ({ node }) => say`Visitors cannot reach ${node}`,
     description: ({ node, source, ports }) =>
-      say`the other balancers cannot connect to ${node} at ${source}, port ${ports}. So a failover to ${node} would not work`,
-    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts"',
+      say`the other balancers cannot connect to ${node} at ${source}, port ${ports}. Users who are sent there probably get no page`,
+    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts". If all load balancers now let only a CDN in, run muster handover on each',
   },
   'failover-withheld': {
     topic: 'host',

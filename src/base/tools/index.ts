@@ -169,7 +169,7 @@ export {
   signalGroup,
   signalProcess,
 } from './drivers/process-identity.ts'
-export { ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
+export { interfaceIps, ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
 export { BASH, ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
 export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'
 export { streamInput, streamOutput } from './drivers/streams.ts'

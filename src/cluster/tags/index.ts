@@ -15,6 +15,7 @@ export {
 export {
   type Announcer,
   type EntryOf,
+  type HostCondition,
   type HostRecord,
   LocalReplicasSchema,
   OwnRecord,

@@ -66,9 +66,14 @@ const SECTIONS = {
   down: z.literal(true),
   /** By pool: a balancer's turn to call the orchestrator. The lowest rank calls, and failed calls raise it. */
   calls: z.object({ rank: count(1e9), isCalling: flag }),
+  /** By `HostCondition`. */
+  conditions: z.literal(true),
   /** By name: the version of a document that only some members want. They get it with the whole record. */
   attachments: z.string().max(64),
 }
+
+/** A state of a whole host that explains other alerts. A host that has left keeps `stopping`. */
+export type HostCondition = 'stopping' | 'starting' | 'overloaded'
 
 export type Section = keyof typeof SECTIONS
 export type EntryOf<S extends Section> = Readonly<z.output<(typeof SECTIONS)[S]>>

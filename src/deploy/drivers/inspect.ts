@@ -1,14 +1,14 @@
 /** Collects the facts for `muster status` and `doctor` in an application's folder. It changes nothing. */
 import { type ApplicationSpec, type HostSpec, labelOf } from '../../application/index.ts'
-import { PROBE_PATH } from '../../balancer/haproxy/index.ts'
+import { probeSite } from '../../balancer/probes/index.ts'
 import { JobQueue, messageOf, splitDomain } from '../../base/tools/index.ts'
 import { balancersOf, findBalancersToKeep } from '../plan/balancers.ts'
-import { type OutsideFacts, type Visit, withoutIpv6 } from '../plan/outside-view.ts'
-import type { Inspection } from '../protocol/operations.ts'
+import { type OutsideFacts, type Visit } from '../plan/outside-view.ts'
+import type { Inspection, RequestFor } from '../protocol/operations.ts'
 import { publicIpsOf } from './observe.ts'
 import { Session } from './session.ts'
 import { Connection } from './ssh.ts'
-import { type PublicBalancer, tryPorts, visit } from './visitor.ts'
+import { probeAndJudge, type PublicBalancer, tryPorts } from './visitor.ts'
 import { pathsOf } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 
@@ -22,7 +22,12 @@ export async function inspect(
   application: ApplicationSpec,
   withChecks: boolean,
 ): Promise<OutsideFacts> {
-  const { hosts, problems, balancers } = await askBalancers(application, withChecks)
+  using session = new Session(CONNECT_SECONDS)
+  const { hosts, problems, balancers, connections } = await askBalancers(
+    session,
+    application,
+    withChecks,
+  )
   const all = await Promise.all(
     application.hosts.map(async (spec): Promise<PublicBalancer> => {
       const host = labelOf(spec.destination)
@@ -43,11 +48,23 @@ export async function inspect(
   const anyIp =
     [...hosts.values()].find(({ sharedIp }) => sharedIp)?.sharedIp ??
     all.find(({ httpPort }) => httpPort)?.ips[0]
+  const pages = hasDeploy || silent.length > 0 ? pagesOf(application, [...hosts.values()]) : []
+  const triedPorts = tryPorts(all)
+  const hasIpv6 = async () => (await triedPorts).some(({ ip, isOpen }) => isOpen && ip.includes(':'))
+  const askers = balancers.map(host => async (query: RequestFor<'probeLog'>) => {
+    const connection = hosts.has(host) ? connections.get(host) : undefined
+    if (connection === undefined) throw new Error(`${host} does not answer`)
+    return await connection.call(application.name, 'probeLog', query, {
+      signal: AbortSignal.timeout(INSPECT_MS),
+    })
+  })
   const queue = new JobQueue(VISITS_AT_ONCE)
   const visitOne = async ({ url, mayWake }: Page): Promise<Visit[]> => {
     const real = withoutWildcard(url, anyIp)
     const visits = real
-      ? await queue.run(() => visit(mayWake ? new URL(PROBE_PATH, real).href : real))
+      ? await queue.run(() =>
+          probeAndJudge(() => probeSite(real, { mayWake, sites: pages }), askers, hasIpv6),
+        )
       : []
     // The names of a wildcard may have a record each.
     return visits
@@ -58,14 +75,13 @@ export async function inspect(
         host: all.find(({ ips }) => ips.includes(each.ip ?? ''))?.host,
       }))
   }
-  const pages = hasDeploy || silent.length > 0 ? pagesOf(application, [...hosts.values()]) : []
-  const [ports, ...visits] = await Promise.all([tryPorts(all), ...pages.map(visitOne)])
+  const [ports, ...visits] = await Promise.all([triedPorts, ...pages.map(visitOne)])
   return {
     application: application.name,
     hosts,
     silent,
     ports,
-    visits: withoutIpv6(visits.flat(), ports),
+    visits: visits.flat(),
   }
 }
 
@@ -108,8 +124,8 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
 }
 
 /** Asks the likely balancers first. Their newest release names the real ones. */
-async function askBalancers(application: ApplicationSpec, withChecks: boolean) {
-  using session = new Session(CONNECT_SECONDS)
+async function askBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
+  const connections = new Map<string, Connection>()
   const [hosts, problems] = [new Map<string, Inspection>(), new Map<string, string>()]
   const labelsOf = (specs: readonly HostSpec[]) => specs.map(({ destination }) => labelOf(destination))
   const ask = async (labels: readonly string[]) => {
@@ -119,6 +135,7 @@ async function askBalancers(application: ApplicationSpec, withChecks: boolean) {
       .filter(each => isDue(labelOf(each)))
     const asked = [...(await session.connectAll(due))].map(async ([label, connection]) => {
       const signal = AbortSignal.timeout(INSPECT_MS)
+      if (connection instanceof Connection) connections.set(label, connection)
       const got =
         connection instanceof Error
           ? messageOf(connection)
@@ -140,7 +157,7 @@ async function askBalancers(application: ApplicationSpec, withChecks: boolean) {
   const running = [...hosts].flatMap(([label, { isBalancer }]) => (isBalancer ? label : []))
   const balancers = [...new Set([...(newest?.balancers ?? likely), ...running])]
   await ask(balancers)
-  return { hosts, problems, balancers }
+  return { hosts, problems, balancers, connections }
 }
 
 interface Page {

@@ -8,10 +8,12 @@ import {
   splitDomain,
   textsOf,
 } from '../../base/tools/index.ts'
+import { LOOP_STATUS, probeSite } from '../../balancer/probes/index.ts'
+import type { RequestFor } from '../protocol/operations.ts'
 import { closedPortsIn, OUTSIDE_ALERTS, type Visit } from '../plan/outside-view.ts'
 import type { Entrance } from '../plan/steps.ts'
 import { hostnameOf } from './ssh.ts'
-import { tryPorts, visit } from './visitor.ts'
+import { probeAndJudge, tryPorts } from './visitor.ts'
 import { call, type Work } from './work.ts'
 
 /** A balancer that is alone calls the hook after 30 s, and then the former records must expire. */
@@ -43,12 +45,24 @@ export async function visitSite(
   const mustWork = isRepeat || entrance.areDomainsNew
   let works = true
   for (const address of mustWork || lacksHost ? addresses : []) {
-    const failed = await request(address, untilMs, work)
+    const failed = await request(address, addresses, entrance, untilMs, work)
     if (failed === undefined) continue
+    // A live site moves to Muster by a deploy first, and a change of DNS afterwards.
+    if (
+      failed.outcome === 'elsewhere' ||
+      (failed.outcome === 'unclear' && failed.status !== undefined)
+    ) {
+      work.output.say(
+        failed.outcome === 'elsewhere'
+          ? `note: users of ${address} don't reach these hosts yet, because another server answers at ${failed.ip}. When you are ready, point its DNS records, or the origin of its CDN, to ${host}`
+          : `note: it is not verified that ${address} reaches these hosts: ${failed.result}`,
+      )
+      continue
+    }
     const problem =
       failed.status === undefined
         ? `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
-        : `it answers ${failed.status}. To see why: muster logs`
+        : `it answers ${failed.status === LOOP_STATUS ? `with ${failed.result}` : failed.result}. To see why: muster logs`
     work.output.say(`but ${address} does not work from here: ${problem}${fileOption}`)
     if (mustWork) works = false
   }
@@ -100,17 +114,26 @@ async function awaitCertificates(
   return areValid
 }
 
-/** @returns a failed visit, unless one address of the name works */
+/** @returns a failed probe, unless one address of the name works */
 async function request(
   address: string,
+  all: readonly string[],
+  { balancers }: Entrance,
   untilMs: number,
-  { signal, output }: Work,
+  work: Work,
 ): Promise<Visit | undefined> {
+  const { signal, output } = work
+  const sites = all.map(url => ({ url: url.replace(/\/$/, ''), mayWake: false }))
+  const askers = balancers.map(
+    ({ host }) =>
+      (query: RequestFor<'probeLog'>) =>
+        call(work, host, 'probeLog', query),
+  )
   for (; ; await pause(1_000)) {
-    const visits = await visit(address, signal)
-    if (visits.some(({ outcome }) => outcome === 'good')) return undefined
-    if (visits[0]?.status !== undefined || performance.now() >= untilMs || signal.aborted)
-      return visits[0]
+    const probes = await probeAndJudge(() => probeSite(address, { sites, signal }), askers)
+    if (probes.some(({ outcome }) => outcome === 'good')) return undefined
+    const failed = probes.find(({ outcome }) => outcome !== 'skipped')
+    if (failed?.isOurs || performance.now() >= untilMs || signal.aborted) return failed
     output.progress(`waiting until the hook has moved ${address}`)
   }
 }

@@ -87,7 +87,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     'the firewalls keep this computer out',
     'unknown',
     { visits: [at('a', 'blocked')], ports: openOn() },
-    'as one of your visitors',
+    'Try it in a browser',
   ],
   [
     'only port 80 is open to all',

@@ -1,4 +1,6 @@
 /** Joins what the balancers report with what this computer has seen as a visitor (docs/decisions/0076). Pure. */
+import type { Probe } from '../../balancer/probes/index.ts'
+import { SITE_ALERTS, type SiteAlert } from '../../balancer/probes/sentences.ts'
 import {
   type AlertType,
   type AlertTypes,
@@ -7,7 +9,6 @@ import {
   ifKnown,
   isFault,
   say,
-  shell,
   textsOf,
   unquoteAgents,
   valueFor,
@@ -20,23 +21,9 @@ import {
 } from '../../cluster/api/index.ts'
 import type { Inspection } from '../protocol/operations.ts'
 
-/** One request for a domain, to one of its addresses. */
-export interface Visit {
-  readonly url: string
-  readonly ip?: string | undefined
+export interface Visit extends Probe {
   /** The label of the host with that address. */
   readonly host?: string | undefined
-  /**
-   * - `good`: any response that is no failure. A password or an allow list may have refused the request.
-   * - `bad`: each visitor would see a fault.
-   * - `blocked`: no connection. A firewall may let other visitors in.
-   * - `unclear`: the cause may be on this computer.
-   */
-  readonly outcome: 'good' | 'bad' | 'blocked' | 'unclear'
-  /** Such as `200 OK`, or `no connection in 5 s`. */
-  readonly result: string
-  /** Undefined for a response that needs no server. */
-  readonly status?: number
 }
 
 export interface TriedPort {
@@ -70,13 +57,7 @@ export interface OutsideView {
 }
 
 type OutsideAlert =
-  | {
-      readonly code: 'site-down'
-      readonly visit: Visit
-      readonly isPartial: boolean
-      readonly other: string | undefined
-    }
-  | { readonly code: 'site-unverified'; readonly visit: Visit }
+  | SiteAlert
   | { readonly code: 'balancer-silent'; readonly host: string; readonly problem: string }
   | ({ readonly code: 'port-closed' } & ClosedPorts)
   | {
@@ -92,30 +73,15 @@ interface ClosedPorts {
 }
 
 const WARNING = { topic: 'host', severity: 'warning' } as const
-const OF_VISIT = {
-  ...WARNING,
-  subject: ({ visit }: { visit: Visit }) => visit.url,
-  description: ({ visit: { url, ip, result } }: { visit: Visit }) =>
-    say`this computer has requested ${url}${ifKnown` at ${ip}`}: ${result}`,
-}
+const THIS_COMPUTER = 'this computer'
 
 export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
-  'site-down': {
-    ...OF_VISIT,
-    severity: ({ isPartial }) => (isPartial ? 'warning' : 'critical'),
-    summary: ({ visit, isPartial }) =>
-      say`${visit.url} does not work${isPartial ? say` at ${visit.ip}` : ''}`,
-    next: ({ visit, other }) =>
-      other !== undefined
-        ? [say`${other} answers. To send the visitors there`, shell`muster move-address ${other}`]
-        : visit.outcome === 'bad' && visit.ip !== undefined
-          ? 'See the other alerts, and the log of the application'
-          : 'Its name must lead to a balancer that runs, and whose ports are open',
-  },
+  ...SITE_ALERTS,
+  // The operator has asked, so a missing answer matters here.
   'site-unverified': {
-    ...OF_VISIT,
-    summary: ({ visit }) => say`This computer cannot tell whether ${visit.url} works`,
-    next: 'Try it as one of your visitors. If that fails, too, check the hosts, their firewalls and DNS',
+    ...SITE_ALERTS['site-unverified'],
+    ...WARNING,
+    summary: ({ url }) => say`This computer cannot tell whether ${url} works`,
   },
   'balancer-silent': {
     ...WARNING,
@@ -154,7 +120,8 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
   const isServed =
     visits.length > 0 &&
     visits.every(
-      ({ outcome, status, host = '' }) => outcome === 'good' && status && hosts.get(host)?.status,
+      ({ outcome, status, host = '' }) =>
+        outcome === 'skipped' || (outcome === 'good' && status && hosts.get(host)?.status),
     )
   // In a split, a balancer without visitors takes its own empty pool for an outage.
   const reported = all.flatMap(([label, { status }]) =>
@@ -166,10 +133,16 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
   const own = [...conditionsOf(facts)].map(condition => alertOf(condition, application))
   // Each side of a split advises to give the other one up, and to restore its data.
   const isSplit = own.some(({ code }) => code === 'hosts-split')
-  const isTrue = ({ code, labels }: Alert) =>
-    code === 'host-failed'
-      ? !isSplit || all.every(([, { node }]) => node !== labels.subject)
-      : !(isSplit && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
+  const isProbed = (url: string) =>
+    visits.some(visit => visit.url === url) &&
+    !own.some(({ code, labels }) => code === 'site-unverified' && labels.subject === url)
+  const isTrue = (alert: Alert) => {
+    const { code, labels } = alert
+    // This computer's probe is newer than a load balancer's, and comes from outside.
+    if (code in SITE_ALERTS) return own.includes(alert) || !isProbed(labels.subject)
+    if (code === 'host-failed') return !isSplit || all.every(([, { node }]) => node !== labels.subject)
+    return !(isSplit && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
+  }
   const alerts = merged([...own, ...reported].filter(isTrue))
   const source = all[0]?.[1]
   const status = source?.status
@@ -194,19 +167,6 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
   }
 }
 
-/** Leaves out the IPv6 addresses of names that also have others, if this computer seems to lack IPv6. */
-export function withoutIpv6(visits: readonly Visit[], ports: readonly TriedPort[]): readonly Visit[] {
-  const isIpv6 = ({ ip }: Pick<Visit, 'ip'>) => ip?.includes(':') === true
-  const connected = [
-    ...visits.filter(({ outcome }) => outcome === 'good' || outcome === 'bad'),
-    ...ports.filter(({ isOpen }) => isOpen),
-  ]
-  if (connected.some(isIpv6)) return visits
-  return visits.filter(
-    visit => !isIpv6(visit) || visits.filter(({ url }) => url === visit.url).every(isIpv6),
-  )
-}
-
 /** A port that is closed on all balancers is left out. A firewall may let only a CDN in, and this computer may lack IPv6. */
 export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
   const kindOf = ({ ip, port }: TriedPort) => `${ip.includes(':')} ${port}`
@@ -220,7 +180,7 @@ export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
 }
 
 function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generator<OutsideAlert> {
-  for (const visit of visits.filter(({ outcome }) => outcome !== 'good')) {
+  for (const visit of visits.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')) {
     // Port 80 may be open for ACME alone.
     const open = ports.filter(
       ({ isOpen, isHttps }) => isOpen && isHttps === visit.url.startsWith('https:'),
@@ -229,11 +189,11 @@ function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generato
     const isPartial = visits.some(({ url, outcome }) => url === visit.url && outcome === 'good')
     const other = hosts.get(open.find(({ host }) => host !== visit.host)?.host ?? '')
     if (visit.outcome === 'unclear' || (isBlocked && open.length === 0 && !isPartial))
-      yield { code: 'site-unverified', visit }
+      yield { ...visit, code: 'site-unverified' }
     else
       yield {
+        ...visit,
         code: 'site-down',
-        visit,
         isPartial,
         other: isBlocked && other?.hasHook ? other.node : undefined,
       }
@@ -248,14 +208,15 @@ function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generato
 
 function alertOf(condition: OutsideAlert, application: string): Alert {
   const type = OUTSIDE_ALERTS[condition.code] as AlertType<OutsideAlert>
-  const subject = type.subject?.(condition) ?? application
+  const fields = { ...condition, node: THIS_COMPUTER }
+  const subject = type.subject?.(fields) ?? application
   return {
     id: `${condition.code} ${subject}`,
     code: condition.code,
-    severity: valueFor(type.severity, condition),
+    severity: valueFor(type.severity, fields),
     labels: { subject, pools: [], applications: [application] },
-    summary: valueFor(type.summary, condition),
-    ...textsOf(type, condition),
+    summary: valueFor(type.summary, fields),
+    ...textsOf(type, fields),
   }
 }
 

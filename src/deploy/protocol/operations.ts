@@ -1,5 +1,7 @@
 /** The operations of `muster receive`. Each side checks what it gets. */
 import * as z from 'zod'
+import { ProbeLog } from '../../balancer/probes/responses.ts'
+import { ProbeQuery } from '../../balancer/probes/routes.ts'
 import { Alert, ApplicationStatus } from '../../cluster/api/responses/index.ts'
 import { Engine, MovedFiles, Reason } from '../../host/volumes/schema.ts'
 import type { Checks } from '../../operator/diagnostics/checks.ts'
@@ -87,6 +89,8 @@ export const OPERATIONS = {
     Survey.shape,
   ),
   inspect: operation({ withChecks: flag }, Inspection.shape),
+  /** Says which probes this load balancer has logged. */
+  probeLog: operation(ProbeQuery.shape, ProbeLog.shape),
   /** With `dial` on another host, this shows whether both share a private network. */
   listen: operation({ word: text }, { port }),
   dial: operation(

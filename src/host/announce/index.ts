@@ -2,3 +2,5 @@
 export { TagsFile } from './drivers/tags-file.ts'
 export { assertTagsFit, NodeTags } from './node-tags.ts'
 export { untilStarted } from './until-started.ts'
+export { HostConditions } from './conditions.ts'
+export { readCpuWaitMs, StopMarker } from './drivers/conditions.ts'

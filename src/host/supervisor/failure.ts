@@ -6,6 +6,8 @@ export interface ServiceFailure {
   readonly reason: ServiceReason
   /** The lines around the one that explains the failure, or else the last ones. */
   readonly lines: readonly string[]
+  /** How long the instance had run, in ms, if it is restarted. */
+  readonly ranMs?: number
 }
 
 const LINE_LENGTH_MAX = 200

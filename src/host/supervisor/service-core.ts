@@ -204,7 +204,7 @@ export class ServiceCore {
     const ranMs = nowMs - this.#startedAtMs
     if (ranMs >= LONG_RUN_MS) this.#recentRestarts = 0
     const delayMs = this.#policy.restartDelayMs(ranMs)
-    this.#failure = describeFailure(cause, output)
+    this.#failure = { ...describeFailure(cause, output), ranMs }
     if (delayMs === undefined) return this.#enter('quarantined', this.#failure.reason)
     const effects = this.#enter('backoff', this.#failure.reason)
     const isLoop = this.#recentRestarts >= LOOP.restarts

@@ -37,6 +37,7 @@ const HostServiceFacts = z.object({
   probe: ProbeFacts.optional(),
   failure: text.optional(), // why the previous instance failed, if `reason` does not say it
   failureCode: text.optional(), // the last failure as a code
+  ranMs: amount.optional(), // how long the instance with the last failure had run
   errorLine: text.optional(), // the line of output that explains the last failure
   replacement: text.optional(), // for example `was replaced, because it hung`
   tooLarge: text.optional(), // says that the instance needs more than its `mem_limit`

@@ -3,6 +3,7 @@ import { shortNameOf } from '../../cluster/tags/tags.ts'
 import type { Domain, LeaseReport } from '../applications/responses.ts'
 import { ErrorRates, errorsText, urlOf } from './error-rates.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
+import { LOOP_STATUS } from '../../balancer/probes/index.ts'
 import type { Judged, PoolTraffic, Visit } from './responses.ts'
 import { isError } from './visits.ts'
 
@@ -323,5 +324,6 @@ function covers(domain: Domain, host: string | undefined): boolean {
 }
 
 function differenceText(page: string, { status, oldStatus }: Comparison): string {
-  return `${page} answers ${status} in the new release, and ${oldStatus} in the old one`
+  const answer = status === LOOP_STATUS ? 'ends in a redirect loop' : `answers ${status}`
+  return `${page} ${answer} in the new release, and ${status === LOOP_STATUS ? 'answers ' : ''}${oldStatus} in the old one`
 }

@@ -117,11 +117,11 @@ test('a backup whose closed ports nobody has found yet gives the visitors back',
   ])
 })
 
-test('firewalls that let only a CDN in are no alert, and stop no failover', async () => {
+test('ports that close on all load balancers stay an alert, but stop no failover, because a CDN may get in (O37)', async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('a', 'closed', 0)
   expect(await toggle('b', 'closed')).toEqual([])
-  expect([...site.agents.values()].flatMap(({ balancer }) => balancer.portProblems(0))).toEqual([])
+  expect([...site.agents.values()].flatMap(({ balancer }) => balancer.portProblems(0))).toHaveLength(2)
   expect(await toggle('a', 'dead')).toEqual(['shop to b'])
 })
 

@@ -1,4 +1,4 @@
-import { request } from 'node:http'
+import { type IncomingHttpHeaders, request } from 'node:http'
 import type { Address } from '../../../base/tools/index.ts'
 import { HEADER_BYTES_MAX } from './forward.ts'
 
@@ -9,6 +9,12 @@ export interface OwnRequest extends Address {
   readonly path: string
   /** If true, the server is told that a visitor has used HTTPS. */
   readonly isHttps: boolean
+  readonly cookie?: string
+}
+
+export interface OwnResponse {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
 }
 
 /** HAProxy answers 504 long before this. */
@@ -16,10 +22,9 @@ const SILENCE_MS = 20_000
 
 /**
  * Sends a request through the section of `ownRequestLines`.
- * @returns the status of the response
  * @throws the system's error if HAProxy does not answer
  */
-export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<number> {
+export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<OwnResponse> {
   const headers = {
     host: own.host,
     accept: 'text/html,*/*',
@@ -27,11 +32,12 @@ export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<num
     'x-forwarded-host': own.host,
     'x-forwarded-proto': own.isHttps ? 'https' : 'http',
     'x-muster-server': [own.pool, own.ip, own.port].join(),
+    ...(own.cookie && { cookie: own.cookie }),
   }
   const limits = { timeout: SILENCE_MS, maxHeaderSize: HEADER_BYTES_MAX }
   return new Promise((resolve, reject) => {
     const sent = request({ socketPath, path: own.path, headers, agent: false, ...limits }, response => {
-      resolve(response.statusCode ?? 502)
+      resolve({ status: response.statusCode ?? 502, headers: response.headers })
       sent.destroy()
     })
     sent.on('timeout', () => sent.destroy(new Error('HAProxy does not answer')))

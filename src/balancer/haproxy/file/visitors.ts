@@ -76,7 +76,7 @@ export function targetLines(frontend: FrontendSettings, { extra, pools }: Balanc
     ownLines.some(line => /\b(?:path|url|base)/.test(line))
   return [
     'http-request deny deny_status 405 if METH_CONNECT',
-    `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path ${PROBE_PATH} }`,
+    `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path_beg ${PROBE_PATH} }`,
     `http-request deny deny_status 400 if !{ req.fhdr(host) -m reg '${HOST}' } { req.fhdr(host) -m found }`,
     // After an upgrade to HTTP/2, the server would get requests that no rule has seen.
     'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 }',

@@ -1,12 +1,11 @@
 /** The provider `swarm`: the tasks of one service of Docker Swarm. */
 import { isDeepStrictEqual } from 'node:util'
-import { quoteLine } from '../../../base/tools/index.ts'
+import { interfaceIps, quoteLine } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
 import { type Node, type SwarmService, Task } from './responses.ts'
-import { ownIps } from '../drivers/own-ips.ts'
 import { hasStatus, Manager, NoServiceError } from './manager.ts'
 import { isWanted, toEntries } from './tasks.ts'
 import { serviceWorkload } from './workload.ts'
@@ -100,7 +99,7 @@ class ServiceWatch {
   #refresh(): void {
     this.#refreshedAtMs = this.#context.clock.nowMs()
     this.#nodes.clear()
-    this.#ownIps = ownIps()
+    this.#ownIps = interfaceIps()
   }
 
   /**

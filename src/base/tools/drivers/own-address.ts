@@ -68,3 +68,8 @@ export function stableIpv6s(
     return isFit && !/^(lo$|docker|br-)/.test(name) ? (ipFromBytes(Buffer.from(hex, 'hex')) ?? []) : []
   })
 }
+
+/** Returns the IP addresses of all network interfaces. In a container, this includes overlay networks. */
+export function interfaceIps(): string[] {
+  return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
+}

@@ -142,6 +142,7 @@ type Handler<Name extends Operation> = (
 export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   survey,
   inspect: ({ withChecks }, { socket, application }) => inspectHost(socket, application, withChecks),
+  probeLog: (body, { socket }) => apiRequest(socket, 'POST /internal/probe-log', { body }),
   listen: ({ word }, { host }) => listenForDial(word, (host.listening = new AbortController()).signal),
   dial: async ({ ips, port, word }) => ({ way: await dial(ips, port, word) }),
   stopListening: async (_, { host }) => host.listening.abort(),

@@ -98,6 +98,8 @@ interface StopOptions {
   readonly budgetWaitMs?: number
   /** Keeps the services running that an earlier agent started. */
   readonly keepAdopted?: boolean
+  /** Keeps the services running that have data but no pool, because the others may still need them. */
+  readonly keepDatabases?: boolean
 }
 
 /**
@@ -426,13 +428,16 @@ export class Supervisor implements AsyncDisposable {
    * call can also shorten the timeout.
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
-    const { owner, drainer, budgetWaitMs = 0, keepAdopted = false, timeoutMs } = options
+    const { owner, drainer, budgetWaitMs = 0, keepAdopted = false, keepDatabases, timeoutMs } = options
     const owners = owner === undefined ? this.#wanted.owners() : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
     for (const service of owned) service.hurry()
     await Promise.allSettled(owned.map(({ adopting }) => adopting))
-    const stopping = owned.filter(({ status }) => !(keepAdopted && status.adopted))
+    const isDatabase = ({ spec }: Service) => spec.ownsData === true && spec.pool === undefined
+    const stopping = owned.filter(
+      service => !(keepAdopted && service.status.adopted) && !(keepDatabases && isDatabase(service)),
+    )
     const commands =
       owners.includes('configuration') && !keepAdopted ? [...this.#commands.values()] : []
     for (const run of commands) run.stop(undefined, timeoutMs)

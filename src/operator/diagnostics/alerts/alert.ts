@@ -17,6 +17,7 @@ import { applicationOf, poolsIn } from '../../../cluster/tags/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import { type Case, poolsOf } from './cases.ts'
 import type { Facts } from './facts.ts'
+import { EXPLAINED, withHostConditions } from './host-conditions.ts'
 import { ALERT_TYPES, type Condition } from './rules/table.ts'
 
 /** An alert whose condition holds. It fires after `forMs`. */
@@ -24,6 +25,8 @@ export interface ActiveAlert extends Alert {
   readonly forMs?: number | undefined
   /** Undefined for an alert of another agent. */
   readonly topic?: Topic | undefined
+  /** The member that it is about, or that has reported it. */
+  readonly host?: string | undefined
 }
 
 const MEMBER_ALERTS_MAX = 10
@@ -42,10 +45,16 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     ? facts.services.map(({ name }) => name)
     : []
   const names = [...pools, subject, about?.service?.name ?? '', ...sharing]
-  const named = 'application' in condition ? [condition.application] : names.map(applicationOf)
+  const named =
+    'applications' in condition
+      ? condition.applications
+      : 'application' in condition
+        ? [condition.application]
+        : names.map(applicationOf)
   // A server keeps its id when its fault changes, for example when it hangs and then its host fails.
   const kind = about !== undefined && isFault({ severity }) ? 'fault' : condition.code
-  return {
+  const host = about?.member?.name ?? about?.service?.node ?? findHost(condition, subject, facts)
+  const alert: ActiveAlert = {
     id: [kind, ...(about === undefined ? [subject] : placeOf(about, topic, subject, pools))].join(' '),
     code,
     severity,
@@ -61,7 +70,23 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     errorLine: code === 'crashed' || code === 'ended' ? about?.service?.errorLine : undefined,
     forMs,
     topic,
+    host,
   }
+  return withHostConditions(alert, host, facts)
+}
+
+/** Returns the member that a condition names, or else this node. */
+function findHost(condition: Condition, subject: string, { node, members, cluster }: Facts): string {
+  if ('node' in condition && typeof condition.node === 'string') return condition.node
+  const { conditions = [] } = cluster
+  if (conditions.length === 0 && subject === node) return node
+  const known = [
+    ...conditions,
+    ...members.map(({ name, address }) => ({ name, ip: parseHostPort(address, 0)?.host })),
+  ]
+  const isMeant = ({ name, ip }: (typeof known)[number]) =>
+    condition.code === 'data-host-silent' ? ip === condition.ip : name === subject
+  return known.find(isMeant)?.name ?? node
 }
 
 /** Returns the `id` of a `ReportServer`. */
@@ -74,12 +99,13 @@ export function serverIdOf(pool: string, { name, server, service, member, labele
 
 /** Leaves out the fields that only this module needs. */
 export function toPublic(active: ActiveAlert): Alert {
-  const { forMs: _forMs, topic: _topic, ...alert } = active
+  const { forMs: _forMs, topic: _topic, host: _host, ...alert } = active
   return alert
 }
 
 /** True if other hosts get this alert. `muster doctor` in an application's folder asks only one of them. */
-export function isShared(alert: Pick<Alert, 'severity' | 'code'>): boolean {
+export function isShared(alert: Pick<Alert, 'severity' | 'code' | 'labels'>): boolean {
+  if (alert.labels.reason === EXPLAINED) return true
   return isFault(alert) || alert.code === 'metadata-refused' || alert.code === 'no-limits'
 }
 

@@ -10,7 +10,7 @@ import type {
   MemberReport,
 } from '../../../cluster/api/index.ts'
 import type { HostEnvironment, HostPoolFacts, HostServerFacts, HostServiceFacts } from '../responses.ts'
-import type { Endpoint, HostRecord } from '../../../cluster/tags/index.ts'
+import type { Endpoint, HostCondition, HostRecord } from '../../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { Detection, Source } from '../../../balancer/pool/index.ts'
@@ -108,6 +108,18 @@ export interface ClusterFacts {
   readonly hasTunnel?: boolean
   /** True if this node has a join list, but no other member was found. */
   readonly isAlone: boolean
+  /** The members that have announced a condition. */
+  readonly conditions?: readonly ConditionFacts[]
+}
+
+export interface ConditionFacts {
+  readonly name: string
+  readonly ip: string
+  readonly condition: HostCondition
+  readonly status: string
+  /** The time since it left or failed, or 0 while it is alive. */
+  readonly goneMs: number
+  readonly applications: readonly string[]
 }
 
 /** A drain. If no other balancer was asked, some fields are missing. */

@@ -23,6 +23,8 @@ const OF_POOLS = ['pool-empty', 'too-few-servers', 'too-few-replicas']
 /** The first rule that fits counts. No rule leads back to an earlier target, so causes have no cycle. */
 const INHIBITIONS: readonly Inhibition[] = [
   { source: BLINDING, target: ['member', 'container', 'server', 'pool', 'replicas'] },
+  { source: [...BLINDING, 'vip-none-active'], target: ['site-down'] },
+  { source: ['pool-empty', 'pool-silent', 'requests-fail'], target: ['site-down'], equal: 'pool' },
   { source: ['name-clash'], target: ['alone', 'no-balancer'] },
   { source: ['balancers-down'], target: ['no-balancer'] },
   {

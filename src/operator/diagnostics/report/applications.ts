@@ -70,6 +70,19 @@ export class ApplicationList {
     return all.length === 0 ? undefined : all
   }
 
+  /** Lists the sites that can be requested by name, which a wildcard can't. */
+  sites({ scale = [] }: Pick<ReportMoment['report'], 'scale'>) {
+    return this.#deps.reports().flatMap(own =>
+      this.#domainsOf(own)
+        .filter(({ url }) => !url.includes('*'))
+        .map(site => ({
+          ...site,
+          application: own.name,
+          mayWake: scale.some(({ pool, min }) => pool === site.pool && min === 0),
+        })),
+    )
+  }
+
   /** Answers `GET /v1/application`. Asks the application's hosts for their services. @throws NotFoundError */
   async statusOf(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
     const own = this.#deps.reports().find(other => other.name === name)

@@ -51,7 +51,7 @@ function openCluster(...nodes: string[]) {
     told += lines.length
     return lines.map(line => JSON.parse(line) as { node: string; status: string; text: string })
   }
-  return { run, broken, notifiers, start }
+  return { run, broken, notifiers, start, clock }
 }
 
 test('an alert that lasts gives one message with the count and the next step, and one for its end', async () => {
@@ -181,4 +181,11 @@ test('a new agent repeats no message, and tells the end', async () => {
   await notifiers[0].load()
   expect([...(await run(12, [])), ...(await run(60, [WEB]))]).toEqual([])
   expect(await run(20, [])).toMatchObject([{ status: 'ok' }])
+})
+
+test('an agent that was stalled does not resolve an alert before it has seen that it is gone (O33)', async () => {
+  const { run, clock } = openCluster('lb-1')
+  await run(120, [WEB])
+  clock.advance(30_000)
+  expect([...(await run(2, [])), ...(await run(60, [WEB]))]).toEqual([])
 })

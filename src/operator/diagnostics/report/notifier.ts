@@ -27,7 +27,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { SentAlert } from '../responses.ts'
-import { Firing } from './firing.ts'
+import { Firing, PAUSE_MS_MAX } from './firing.ts'
 
 /** The last message of any balancer: its wall clock time, and the alerts that were told and not resolved. */
 export const NOTIFIED = z.object({ atMs: z.number(), alerts: z.array(SentAlert) })
@@ -37,7 +37,7 @@ export type Notified = z.output<typeof NOTIFIED>
 export interface NotifierInput {
   /** The alerts that fire on any balancer. */
   readonly alerts: readonly Alert[]
-  /** The ids of the last alerts of balancers that have failed, or do not answer. Nobody knows their end. */
+  /** The ids of alerts that don't fire now, but whose end nobody has seen, for example because their host has failed. */
   readonly unknown: readonly string[]
   /** This balancer's position among the balancers with `notify`, sorted by name. The first has 0. */
   readonly position: number
@@ -96,6 +96,7 @@ export class Notifier {
   #seenAtMs = new Map<string, number>()
   /** The time of the last message, if it has told of new alerts. */
   #groupAtMs = Number.NEGATIVE_INFINITY
+  #updatedAtMs: number | undefined
   #dueSinceMs: number | undefined
   #retry = { failures: 0, atMs: 0 }
   #isRunning = false
@@ -128,6 +129,11 @@ export class Notifier {
     for (const other of notified)
       if (other.atMs > (this.notified?.atMs ?? 0) && other.atMs <= Math.ceil(now.wallMs))
         this.#adopt(other)
+    // While this agent was stalled, it couldn't see whether an alert was gone.
+    const gapMs = nowMs - (this.#updatedAtMs ?? nowMs)
+    this.#updatedAtMs = nowMs
+    if (gapMs > PAUSE_MS_MAX)
+      for (const [id, atMs] of this.#seenAtMs) this.#seenAtMs.set(id, atMs + gapMs)
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
     for (const id of [...faults.map(alert => alert.id), ...unknown])

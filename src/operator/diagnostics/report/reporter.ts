@@ -34,6 +34,7 @@ import { isShared, toPublic, toShared } from '../alerts/alert.ts'
 import { alertsOf } from '../alerts/alerts.ts'
 import { lostMembers, makeCases } from '../alerts/cases.ts'
 import type { Facts, RaisedAlert } from '../alerts/facts.ts'
+import { EXPLAINED } from '../alerts/host-conditions.ts'
 import { withCauses } from '../alerts/inhibition.ts'
 import { reachesNoServer } from '../alerts/rules/node.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
@@ -52,6 +53,7 @@ import { NOTIFIED, Notifier } from './notifier.ts'
 import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
 import * as parts from './parts.ts'
 import { Past } from './past.ts'
+import { UnobservedAlerts } from './unobserved.ts'
 
 export interface ReporterDeps {
   readonly sources: Sources
@@ -106,6 +108,7 @@ export class Reporter {
   readonly #deps: ReporterDeps
   readonly #traffic = new TrafficWatch()
   readonly #firing = new Firing()
+  readonly #unobserved = new UnobservedAlerts()
   readonly #changes = new Changes()
   readonly #containers = new ContainerChanges()
   readonly #others: OtherBalancerViews
@@ -342,7 +345,11 @@ export class Reporter {
     this.past.record(alerts)
     void this.notifier.update({
       alerts,
-      unknown: this.#others.unknownAlerts(alerts),
+      unknown: [
+        ...this.#others.unknownAlerts(alerts),
+        ...this.#unobserved.ids,
+        ...alerts.flatMap(({ id, labels }) => (labels.reason === EXPLAINED ? id : [])),
+      ],
       position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
       notified: others.flatMap(({ notified }) => notified ?? []),
     })
@@ -426,7 +433,8 @@ export class Reporter {
       nowMs: this.#deps.sources.clock.nowMs(),
       wallMs: atMs,
     })
-    this.#hasFault = active.some(isFault)
+    this.#unobserved.update(firing, facts)
+    this.#hasFault = active.some(alert => isFault(alert) || alert.labels.reason === EXPLAINED)
     this.#own = withCauses(firing).map(toPublic)
     const down = makeCases(facts).filter(({ server }) => server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ member }) => member?.name ?? []))

@@ -96,3 +96,10 @@ test('the addresses that a default limit has refused are named, and raise no oth
   ])
   expect(alertsWith(700_000, '', 0)).toEqual([])
 })
+
+test('a sample that comes late does not resolve the alert (O33)', () => {
+  const watch = new TrafficWatch()
+  watch.add(0, sampleOf({ web: { requests: 20, failed: 20 } }, { atMs: 0 }))
+  watch.add(1_000, undefined)
+  expect(watch.alerts).toMatchObject([{ code: 'requests-fail' }])
+})

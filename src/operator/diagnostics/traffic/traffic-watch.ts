@@ -47,21 +47,20 @@ export class TrafficWatch {
     return this.#alerts
   }
 
-  /** Call this each second. @param sample undefined if HAProxy has not answered */
+  /** Call this each second. @param sample undefined if HAProxy has not answered. The alerts then stay as they are */
   add(nowMs: number, sample: Sample | undefined): void {
+    if (sample === undefined) return
     this.#samples = this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.max)
     for (const [pool, atMs] of this.#failedAtMs)
       if (nowMs - atMs >= WINDOW_MS.max) this.#failedAtMs.delete(pool)
-    if (sample !== undefined) {
-      const { atMs, wallMs, spanMs, pools, refused } = sample
-      this.#samples = [{ atMs, wallMs, spanMs, pools, refused }, ...this.#samples]
-      for (const [pool, counts] of pools) if (failedIn(counts) > 0) this.#failedAtMs.set(pool, atMs)
-      this.#causes.add(sample.earlyEnds, wallMs)
-      this.#visitors = sample.visitors ?? this.#visitors
-    }
+    const { atMs, wallMs, spanMs, pools } = sample
+    this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
+    for (const [pool, counts] of pools) if (failedIn(counts) > 0) this.#failedAtMs.set(pool, atMs)
+    this.#causes.add(sample.earlyEnds, wallMs)
+    this.#visitors = sample.visitors ?? this.#visitors
     const refused = this.#causes.unread
     this.#alerts = [
-      ...[...(sample?.pools ?? [])].flatMap(([pool, { queued }]) => [
+      ...[...pools].flatMap(([pool, { queued }]) => [
         ...(queued > 0 ? [{ code: 'requests-queue', pool, queued } as const] : []),
         ...this.#failuresIn(pool, nowMs),
       ]),

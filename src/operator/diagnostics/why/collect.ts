@@ -36,6 +36,7 @@ import { findSites } from './site-search.ts'
 import type { Sources } from './sources.ts'
 import { matchesMember, nameInEventLog } from './search-term.ts'
 
+const CONDITIONS = ['stopping', 'starting', 'overloaded'] as const
 const PROBE_MS = 1_500
 /** Time limit for reading drains, event log or files. The API's client waits 10 s in total. */
 const READ_TIMEOUT_MS = 4_000
@@ -124,8 +125,8 @@ export async function collectFacts(
       ...checked,
     ],
     reported: [
-      ...last.flatMap(([, { alerts }]) =>
-        limitedToWarnings(alerts.map(alert => fromShared(alert, clock.wallMs()))),
+      ...last.flatMap(([host, { alerts }]) =>
+        limitedToWarnings(alerts.map(alert => ({ ...fromShared(alert, clock.wallMs()), host }))),
       ),
       ...sources.reported(),
     ],
@@ -330,6 +331,16 @@ function clusterFacts(sources: Sources): ClusterFacts {
     ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
     ...(failed.length > 0 && hasTunnel() && { hasTunnel: true }),
     isAlone: members.length <= 1 && hasJoinList,
+    conditions: members.flatMap(member =>
+      CONDITIONS.filter(condition => recordOf(member).conditions.has(condition)).map(condition => ({
+        name: member.name,
+        ip: member.ip,
+        condition,
+        status: member.status,
+        goneMs: ['failed', 'left'].includes(member.status) ? clock.nowMs() - member.goneAtMs : 0,
+        applications: applicationsIn(member),
+      })),
+    ),
   }
 }
 

@@ -84,6 +84,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       failure:
         failure === undefined || failure.reason === reason ? undefined : toSentence(failure.reason),
       failureCode: failure?.reason.code,
+      ranMs: failure?.ranMs && Math.round(failure.ranMs),
       errorLine: failure?.reason.line,
       replacement: replacement && toSentence(replacement),
       tooLarge: service.tooLarge && toSentence({ code: 'service-too-large', ...service.tooLarge }),

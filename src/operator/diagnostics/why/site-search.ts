@@ -17,7 +17,7 @@ export function findSites(
   if (searchTerm === undefined) return { containers: containers(), routes: [] }
   const [, name = '', path] = SITE.exec(searchTerm) ?? []
   const host = name.toLowerCase()
-  const routes = balancer === undefined ? [] : routesOf(balancer.settings(), host, path)
+  const routes = balancer === undefined ? [] : findRoutes(balancer.settings(), host, path)
   const isOfHost = (route: string) => {
     const [, pattern = '', ownPath = ''] = /^([^/]*)(.*)$/.exec(route) ?? []
     return coversHost(pattern, host) && (path === undefined || coversPath(ownPath, `${path}$`))
@@ -51,7 +51,7 @@ export function namesOf({
  * Finds the routes that requests for a host name and path take. Without `path`, covers all paths of the
  * host.
  */
-function routesOf(
+export function findRoutes(
   { frontends }: BalancerSettings,
   host: string,
   path: string | undefined,

@@ -357,10 +357,10 @@ export class ContainerRuntime implements Runtime {
     return undefined
   }
 
-  /** Sends a signal. It tries until the engine has sent it, or the container has ended. */
+  /** Sends a signal. If Docker keeps failing for `KILL_MS_MAX`, it signals the container's main process directly. */
   async #kill(id: string, signal: NodeJS.Signals): Promise<void> {
     const { clock, log } = this.#deps
-    const untilMs = signal === 'SIGKILL' ? clock.nowMs() + KILL_MS_MAX : Number.POSITIVE_INFINITY
+    const untilMs = clock.nowMs() + KILL_MS_MAX
     const record = this.#record
     while (this.#record === record && !this.#released.signal.aborted) {
       try {
@@ -369,27 +369,27 @@ export class ContainerRuntime implements Runtime {
       } catch (failure) {
         if (failure instanceof EngineError && failure.status < 500) return // it does not run any more
         if (this.#record !== record) return
-        if (clock.nowMs() >= untilMs) return this.#abandon(id)
+        if (clock.nowMs() >= untilMs) return this.#signalDirectly(id, signal)
         log.warn({ signal, reason: messageOf(failure) }, 'cannot signal a container; trying again')
         await sleep(clock, RETRY_MS)
       }
     }
   }
 
-  /**
-   * Gives up on a container that the engine cannot kill: sends SIGKILL to its main process directly, and
-   * reports the end. Otherwise the agent could never stop.
-   */
-  #abandon(id: string): void {
-    const fields = { container: id.slice(0, 12) }
-    this.#deps.log.error(fields, 'the engine does not answer; killing the main process of a container')
+  /** After SIGKILL it also reports the exit, which Docker can't. Otherwise the agent could never stop. */
+  #signalDirectly(id: string, signal: NodeJS.Signals): void {
+    const fields = { container: id.slice(0, 12), signal }
+    this.#deps.log.error(
+      fields,
+      'the engine does not answer; signalling the main process of a container',
+    )
     try {
-      if (this.#record !== undefined) signalProcess(this.#record, 'SIGKILL')
+      if (this.#record !== undefined) signalProcess(this.#record, signal)
     } catch (failure) {
       // The next start of the service stops the container.
       this.#deps.log.error({ ...fields, reason: messageOf(failure) }, 'a container runs on')
     }
-    this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
+    if (signal === 'SIGKILL') this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
   }
 
   /** Runs a health check in the container. @returns the problem, or undefined if the check passes */

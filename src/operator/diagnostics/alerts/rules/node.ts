@@ -5,19 +5,22 @@ import {
   count,
   ifKnown,
   say,
+  shell,
   UNWRITABLE_DISK,
   USUAL_START_MS,
 } from '../../../../base/tools/index.ts'
 import { isBalancer } from '../../../../cluster/tags/index.ts'
 import type { MissingSetting } from '../../../../balancer/haproxy/index.ts'
 import { lostMembers, RECENT_MS } from '../cases.ts'
-import type { BalancerFacts, Facts, RaisedAlert, ServerFacts } from '../facts.ts'
+import type { BalancerFacts, ConditionFacts, Facts, RaisedAlert, ServerFacts } from '../facts.ts'
+import { isCurrent } from '../host-conditions.ts'
 import { toSentence } from '../to-sentence.ts'
 import { checkFailureOf } from './checks.ts'
 
 export type NodeAlert =
   | Extract<RaisedAlert, { code: 'haproxy-down' | 'cut-off' }>
   | { readonly code: 'alone' }
+  | ({ readonly code: 'host-absent' | 'host-overloaded' } & ConditionFacts)
   | { readonly code: 'balancers-down'; readonly balancers: readonly string[] }
   | { readonly code: 'event-log'; readonly problem: string }
   | { readonly code: 'drift'; readonly drift: BalancerFacts['drifts'][number] }
@@ -54,6 +57,32 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     summary: ({ node }) => say`${node} is alone`,
     description: ({ node }) => say`${node} is alone: no address in its join list has answered`,
     next: ({ node }) => say`Check cluster.join in muster.yaml on ${node}`,
+  },
+  'host-absent': {
+    code: 'host-failed',
+    topic: 'host',
+    severity: 'warning',
+    subject: ({ name }) => name,
+    summary: ({ name }) => say`${name} has shut down, and has not come back`,
+    description: ({ name, goneMs, applications }) =>
+      say`${name} shut down cleanly ${age(goneMs)} ago, and is still off. It is a host of ${applications}`,
+    next: ({ name }) => [
+      'Start that host. If it is gone for good, take it out of "hosts", deploy, and run',
+      shell`muster force-leave ${name} --prune`,
+    ],
+  },
+  'host-overloaded': {
+    code: 'overloaded',
+    topic: 'host',
+    severity: 'warning',
+    subject: ({ name }) => name,
+    summary: ({ name }) => say`${name} is overloaded`,
+    description: ({ name }) =>
+      say`within the last 5 minutes, the agent of ${name} repeatedly waited a second or more for a CPU, so it answers other hosts late`,
+    next: ({ name }) => [
+      say`Give ${name} more CPUs, or less work. To see what uses them, there`,
+      'top',
+    ],
   },
   'balancers-down': {
     topic: 'host',
@@ -93,13 +122,24 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   },
 }
 
+/** A drained host may stay off, and so may one without applications. */
+function* conditionAlerts({ cluster: { conditions = [] }, drains }: Facts): Generator<NodeAlert> {
+  for (const host of conditions) {
+    const { name, condition, status, applications } = host
+    if (condition === 'overloaded' && isCurrent(host)) yield { ...host, code: 'host-overloaded' }
+    const isExpected = applications.length > 0 && drains.every(({ server }) => server !== name)
+    if (condition === 'stopping' && status === 'left' && !isCurrent(host) && isExpected)
+      yield { ...host, code: 'host-absent' }
+  }
+}
+
 export function nodeRule(facts: Facts): NodeAlert[] {
   const { balancer, cluster, eventLogProblem: problem, node } = facts
   const hasOtherKey = facts.raised.some(({ code }) => code === 'key-mismatch')
   const drift = balancer?.drifts.at(-1)
   const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
   const alone = facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === node))
-  const alerts: NodeAlert[] = []
+  const alerts: NodeAlert[] = [...conditionAlerts(facts)]
   if (balancer !== undefined && isHaproxyDown(facts)) {
     const state = say`${balancer.haproxy}${ifKnown`: ${balancer.problem?.message}`}`
     alerts.push({ code: 'haproxy-down', isHalted: false, state })

@@ -3,6 +3,7 @@ import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/
 import { CLUSTER_ALERTS, type ClusterAlert } from '../../../../cluster/node/sentences.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../../balancer/haproxy/sentences.ts'
+import { SITE_ALERTS, type SiteAlert } from '../../../../balancer/probes/sentences.ts'
 import { REGISTRY_ALERTS, type RegistryAlert } from '../../../../balancer/providers/sentences.ts'
 import { ROUTE_ALERTS, type RouteAlert } from '../../../../balancer/routes/sentences.ts'
 import { SCALING_ALERTS, type ScalingAlert } from '../../../../replicas/autoscaler/sentences.ts'
@@ -37,6 +38,7 @@ export type ModuleAlert =
   | ScheduleAlert
   | BackupAlert
   | SinkAlert
+  | SiteAlert
 
 export const RAISED_ALERTS = {
   ...SERF_ALERTS,
@@ -54,4 +56,5 @@ export const RAISED_ALERTS = {
   ...SCHEDULE_ALERTS,
   ...BACKUP_ALERTS,
   ...SINK_ALERTS,
+  ...SITE_ALERTS,
 }

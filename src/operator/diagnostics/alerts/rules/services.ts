@@ -40,6 +40,7 @@ export type ServiceAlert =
 const CRASHES_MIN = 2
 /** One crash is a warning until the service has been ready for this long. It may crash again at once. */
 const SETTLE_MS = 5_000
+const CALM_MS_MIN = 30_000
 
 const SERVICE = { topic: 'service', severity: 'warning', subject: nameIn } as const
 
@@ -51,7 +52,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     description: about => {
       const { name, node, state } = about.service
       const isLoop = state === 'ready' && keepsCrashing(about)
-      const end = isLoop ? say`. This alert ends after ${age(RECENT_MS)} without a crash` : ''
+      const end = isLoop ? say`. This alert ends after ${age(calmMsOf(about))} without a crash` : ''
       return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${end}`
     },
     next: about =>
@@ -150,8 +151,14 @@ function codeOf(about: ServiceCase) {
   return service.replacement === undefined ? undefined : 'replaced'
 }
 
-function keepsCrashing({ service }: ServiceCase): boolean {
-  return service.restarts >= CRASHES_MIN
+function keepsCrashing(about: ServiceCase): boolean {
+  const { restarts, state, stateAgeMs } = about.service
+  return restarts >= CRASHES_MIN && (state !== 'ready' || stateAgeMs < calmMsOf(about))
+}
+
+/** Returns how long a service must be ready until its crashes count as over. That is longer if they came slowly. */
+function calmMsOf({ service: { ranMs = RECENT_MS } }: ServiceCase): number {
+  return Math.min(RECENT_MS, Math.max(CALM_MS_MIN, 3 * ranMs))
 }
 
 function hasRecovered(about: ServiceCase): boolean {

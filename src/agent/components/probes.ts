@@ -1,0 +1,56 @@
+import { join } from 'node:path'
+import { AccessLogReader } from '../../balancer/metrics/index.ts'
+import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index.ts'
+import { interfaceIps, messageOf, poll, StateFile } from '../../base/tools/index.ts'
+import { balancersIn } from '../../cluster/tags/index.ts'
+import { readPublicIps } from '../../replicas/applications/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import type { NodeContext } from './context.ts'
+
+/** A member can claim to be a load balancer, so the number of those that are asked needs a limit. */
+const BALANCERS_MAX = 16
+const ASK_MS = 3_000
+
+/** Lets this load balancer confirm the probes of others, and probe the applications' sites itself. */
+export async function watchSites(
+  node: NodeContext,
+  { balancer }: Balancing,
+  sites: ConstructorParameters<typeof SiteWatch>[0]['sites'],
+): Promise<void> {
+  const { clock, log, config, serf, peers, supervisor, scope, components } = node
+  const accessLog = new AccessLogReader(supervisor, balancer)
+  const stopped = new AbortController()
+  const watch = new SiteWatch({
+    clock,
+    sites,
+    file: new StateFile(join(config.state_dir, 'reached-sites.json'), WATCHED_SITES),
+    probe: ({ url, mayWake, application }, all) =>
+      probeSite(url, {
+        mayWake,
+        sites: all.filter(site => site.application === application),
+        signal: stopped.signal,
+      }),
+    async ask(marks, agoMs) {
+      const names = [...new Set([node.node, ...balancersIn(serf)])].slice(0, BALANCERS_MAX)
+      const request = { body: { marks, agoMs } }
+      const options = { timeoutMs: ASK_MS, signal: stopped.signal }
+      const { responses } = await peers.askEach(names, 'POST /internal/probe-log', request, options)
+      return names.map(name => responses.get(name))
+    },
+  })
+  await watch.load()
+  components.add({
+    api: {
+      'POST /internal/probe-log': ({ body: { marks, agoMs } }) => ({
+        // The question itself has taken some time to arrive.
+        ...accessLog.find(marks, clock.wallMs() - agoMs - ASK_MS),
+        ips: [...interfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
+      }),
+    },
+    alerts: () => watch.alerts(),
+    stop: () => stopped.abort(),
+  })
+  const pass = () =>
+    watch.pass().catch(failure => log.warn({ reason: messageOf(failure) }, 'cannot probe a site'))
+  scope.run(signal => poll(pass, { pauseMs: 1_000, clock, signal }))
+}

@@ -1,0 +1,153 @@
+/** Requests a site as a user does. */
+import { randomUUID } from 'node:crypto'
+import { lookup } from 'node:dns/promises'
+import { get as getHttp, STATUS_CODES } from 'node:http'
+import { get as getHttps } from 'node:https'
+import { hasCode } from '../../../base/tools/index.ts'
+import { PROBE_PATH } from '../../haproxy/index.ts'
+import type { Probe } from '../judge.ts'
+import { followRedirects, type ResponseHead } from '../redirects.ts'
+import { MARK } from '../routes.ts'
+
+export interface ProbeOptions {
+  /** True asks only HAProxy, because a request for the page would wake a service that sleeps. */
+  readonly mayWake?: boolean
+  /** The URLs of the application's sites. Redirects to these are followed, and so are those within the probed name. */
+  readonly sites?: readonly { readonly url: string; readonly mayWake: boolean }[]
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A request for a pool without servers waits for 10 s. A body is read briefly, so that HAProxy doesn't log an abort. */
+const TIMEOUT_MS = { connect: 5_000, response: 15_000, body: 1_000, all: 30_000 }
+const BODY_BYTES_MAX = 2 ** 20
+const ADDRESSES_MAX = 8
+/** The site may have a private authority that only browsers know, or may ask for a client's certificate. */
+const UNTRUSTED = /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
+
+type End = Pick<Probe, 'outcome' | 'result' | 'status'>
+
+class NoResponseError extends Error {
+  readonly outcome: Probe['outcome']
+
+  constructor(outcome: Probe['outcome'], result: string) {
+    super(result)
+    this.outcome = outcome
+  }
+}
+
+/** Requests a URL at each address of its name, past any cache. Give the result to `judgeProbes`. Never rejects. */
+export async function probeSite(url: string, options: ProbeOptions = {}): Promise<Probe[]> {
+  let ips: string[]
+  try {
+    const found = await lookup(hostnameOf(new URL(url)), { all: true })
+    ips = [...new Set(found.map(({ address }) => address))].slice(0, ADDRESSES_MAX)
+  } catch (failure) {
+    return hasCode(failure, 'ENOTFOUND')
+      ? [{ url, outcome: 'blocked', result: 'DNS has no address for its name' }]
+      : [{ url, outcome: 'unclear', result: 'DNS does not answer' }]
+  }
+  return await Promise.all(ips.map(async ip => ({ url, ip, ...(await probeAt(url, ip, options)) })))
+}
+
+/**
+ * Either of two marks proves that a load balancer saw the probe. One is the page's request ID. A CDN can replace that,
+ * so a second request has a random path, which HAProxy answers itself.
+ */
+async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: given }: ProbeOptions) {
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS.all), ...(given ? [given] : [])])
+  const random = randomUUID()
+  const own = new URL(`${PROBE_PATH}/${random}`, site)
+  const first = mayWake ? own : new URL(`?muster-probe=${random}`, site)
+  const ids: unknown[] = []
+  const send = async (url: URL, cookie: string) => {
+    const response = await request(
+      url,
+      url.hostname === first.hostname ? ip : undefined,
+      cookie,
+      signal,
+    )
+    ids.push(response.headers['x-request-id'])
+    return response
+  }
+  const follows = (url: URL) =>
+    !sites.some(other => other.mayWake && url.href.startsWith(other.url)) &&
+    (url.hostname === first.hostname || sites.some(other => url.href.startsWith(`${other.url}/`)))
+  const [end] = await Promise.all([
+    followRedirects(first, send, follows).then(
+      last => describe(last, first),
+      (failure: unknown): End =>
+        failure instanceof NoResponseError
+          ? { outcome: failure.outcome, result: failure.message }
+          : { outcome: 'bad', result: 'it redirects with an invalid address or cookie' },
+    ),
+    mayWake || request(own, ip, '', signal).catch(() => undefined),
+  ])
+  const [id] = ids
+  const marks = typeof id === 'string' && MARK.test(id) ? [random, id] : [random]
+  return ids.length === 0 ? end : { ...end, marks }
+}
+
+/** @param ip default: any address of the name. @throws NoResponseError */
+function request(url: URL, ip: string | undefined, cookie: string, signal: AbortSignal) {
+  return new Promise<ResponseHead>((resolve, reject) => {
+    let isConnected = false
+    const headers = {
+      host: url.host,
+      'user-agent': 'muster',
+      accept: 'text/html,*/*',
+      'cache-control': 'no-cache',
+      ...(cookie && { cookie }),
+    }
+    const get = url.protocol === 'https:' ? getHttps : getHttp
+    const sent = get(url, { hostname: ip ?? hostnameOf(url), headers, agent: false, signal })
+    const fail = (outcome: Probe['outcome'], result: string) => {
+      reject(new NoResponseError(outcome, result))
+      sent.destroy()
+    }
+    const { connect, response, body } = TIMEOUT_MS
+    const timers = [
+      setTimeout(
+        () => isConnected || fail('blocked', `no connection in ${connect / 1_000} s`),
+        connect,
+      ),
+      setTimeout(() => fail('bad', `no response in ${response / 1_000} s`), response),
+    ]
+    sent.on('close', () => timers.forEach(clearTimeout))
+    sent.on('socket', socket => socket.on('connect', () => (isConnected = true)))
+    sent.on('response', got => {
+      let bytes = 0
+      const end = () => {
+        resolve({ status: got.statusCode ?? 0, headers: got.headers })
+        sent.destroy()
+      }
+      timers.splice(0).forEach(clearTimeout)
+      timers.push(setTimeout(end, body))
+      sent.prependListener('error', end)
+      got.on('data', (chunk: Buffer) => (bytes += chunk.length) > BODY_BYTES_MAX && end())
+      got.on('error', end).on('close', end)
+    })
+    sent.on('error', ({ code = '', message }: NodeJS.ErrnoException) => {
+      if (['ENETUNREACH', 'EADDRNOTAVAIL'].includes(code)) fail('unclear', 'there is no route to it')
+      else if (code === 'ABORT_ERR') fail('unclear', 'the probe was cut short')
+      else if (!isConnected) fail('blocked', `no connection (${code})`)
+      else fail(UNTRUSTED.test(code) ? 'unclear' : 'bad', message)
+    })
+  })
+}
+
+function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL): End {
+  const { status, headers, url, isLoop } = last
+  if (headers['muster-maintenance']) return { outcome: 'good', result: 'the maintenance page' }
+  if (headers['muster-probe'])
+    return { outcome: 'good', result: 'the balancer answers; no service was woken' }
+  if (isLoop) return { status, outcome: 'bad', result: `a redirect loop at ${url.pathname}` }
+  // With that header, Cloudflare only wants to see a browser.
+  const isGood = status < 500 || headers['cf-mitigated'] !== undefined
+  const place = url.host + url.pathname === first.host + first.pathname ? '' : ` at ${url.pathname}`
+  const result = `${status} ${STATUS_CODES[status] ?? ''}`.trim() + place
+  return { status, outcome: isGood ? 'good' : 'bad', result }
+}
+
+function hostnameOf({ hostname }: URL): string {
+  return hostname.replace(/^\[|]$/g, '')
+}

@@ -1,0 +1,47 @@
+/** The alerts about a site that a probe can't reach. */
+import { type AlertTypes, ifKnown, say, shell } from '../../base/tools/index.ts'
+import type { Probe } from './judge.ts'
+
+export type SiteAlert = Probe & {
+  readonly application?: string
+  readonly pool?: string
+} & (
+    | {
+        readonly code: 'site-down'
+        /** True if some users still get a page: from another address of the name, or from the old server of a site that is moving. */
+        readonly isPartial: boolean
+        /** A load balancer that answers, and to which the failover hook can send the users. */
+        readonly other?: string | undefined
+      }
+    | { readonly code: 'site-unverified' }
+  )
+
+const OF_PROBE = {
+  topic: 'host',
+  subject: ({ url }: SiteAlert) => url,
+  description: ({ url, ip, result, node }: SiteAlert & { node: string }) =>
+    say`${node} requested ${url}${ifKnown` at ${ip}`}: ${result}`,
+} as const
+
+export const SITE_ALERTS: AlertTypes<SiteAlert> = {
+  'site-down': {
+    ...OF_PROBE,
+    severity: ({ isPartial }) => (isPartial ? 'warning' : 'critical'),
+    summary: ({ url, ip, outcome, isPartial }) =>
+      say`${url} ${outcome === 'elsewhere' ? 'does not reach this cluster' : 'does not work'}${isPartial ? ifKnown` at ${ip}` : ''}`,
+    next: ({ outcome, isOurs, other }) => {
+      if (other !== undefined)
+        return [say`${other} answers. To send the users there`, shell`muster move-address ${other}`]
+      if (isOurs) return 'See the other alerts, and the log of the application'
+      return outcome === 'elsewhere'
+        ? 'Point its DNS records, or the origin of its CDN, to a load balancer'
+        : 'Its DNS records must point to a load balancer that runs, and whose ports are open'
+    },
+  },
+  'site-unverified': {
+    ...OF_PROBE,
+    severity: 'info',
+    summary: ({ url, node }) => say`${node} cannot tell whether ${url} works`,
+    next: 'Try it in a browser. If that fails too, check DNS, the hosts and their firewalls',
+  },
+}

@@ -1,0 +1,128 @@
+/**
+ * Lets a load balancer probe its sites, so that `notify` and the dashboard know what `muster status` can find out.
+ * Behind NAT or a firewall, a load balancer may never reach its own public address. So a failed connection is an
+ * alert only for a site that it has reached before.
+ */
+import * as z from 'zod'
+import { type Clock, isLoopback, isPrivate, type StateFile } from '../../base/tools/index.ts'
+import { type AskForLogs, judgeProbes, type Probe } from './judge.ts'
+import type { SiteAlert } from './sentences.ts'
+
+/** The content of the state file: the URLs that this load balancer has reached. */
+export const WATCHED_SITES = z.array(z.string())
+
+export interface WatchedSite {
+  readonly url: string
+  readonly application: string
+  readonly pool: string
+  /** True if its service can sleep. A probe of the page would then keep it awake. */
+  readonly mayWake: boolean
+}
+
+interface SiteWatchDeps {
+  readonly clock: Clock
+  readonly sites: () => readonly WatchedSite[]
+  readonly probe: (site: WatchedSite, all: readonly WatchedSite[]) => Promise<Probe[]>
+  /** @param agoMs the time since the probe began */
+  readonly ask: (marks: readonly string[], agoMs: number) => ReturnType<AskForLogs>
+  readonly file: Pick<StateFile<string[]>, 'read' | 'write'>
+}
+
+interface Watch {
+  dueMs: number
+  /** The number of probes in a row that were not good. */
+  failures: number
+  alerts: readonly SiteAlert[]
+}
+
+/** With many sites, the usual pause grows by `perSite`, so that the cost stays the same. */
+const PAUSE_MS = { usual: 60_000, perSite: 6_000, doubtful: 5_000, failing: 20_000 }
+const FAILURES_MIN = 3
+
+export class SiteWatch {
+  readonly #deps: SiteWatchDeps
+  readonly #watches = new Map<string, Watch>()
+  #reached = new Set<string>()
+
+  constructor(deps: SiteWatchDeps) {
+    this.#deps = deps
+  }
+
+  async load(): Promise<void> {
+    this.#reached = new Set(await this.#deps.file.read().catch(() => undefined))
+  }
+
+  alerts(): SiteAlert[] {
+    return [...this.#watches.values()].flatMap(({ alerts }) => alerts)
+  }
+
+  /** Probes the site that is due, if any is. Call it each second, after the last call has resolved. */
+  async pass(): Promise<void> {
+    const { clock, probe, ask } = this.#deps
+    const sites = this.#deps.sites()
+    const startMs = clock.nowMs()
+    const [site] = this.#follow(sites, startMs)
+    const watch = site && this.#watches.get(site.url)
+    if (site === undefined || watch === undefined) return
+    const { probes, ownIps } = await judgeProbes(await probe(site, sites), {
+      ask: marks => ask(marks, Math.ceil(clock.nowMs() - startMs)),
+      clock,
+    })
+    const wasReached = this.#reached.has(site.url)
+    const alerts = findAlerts(site, probes, ownIps, wasReached)
+    watch.failures = alerts.length === 0 ? 0 : watch.failures + 1
+    const isConfirmed = watch.failures === 0 || watch.failures >= FAILURES_MIN
+    // A probe that proves nothing doesn't end an outage, either.
+    const isUnclear = alerts.length > 0 && !alerts.some(isDown)
+    if (isConfirmed && !(isUnclear && watch.alerts.some(isDown))) watch.alerts = alerts
+    const usualMs = Math.max(PAUSE_MS.usual, sites.length * PAUSE_MS.perSite)
+    const pauseMs = watch.alerts.some(isDown) ? PAUSE_MS.failing : usualMs
+    watch.dueMs = clock.nowMs() + (isConfirmed ? pauseMs : PAUSE_MS.doubtful)
+    if (!wasReached && probes.some(({ isOurs }) => isOurs)) await this.#noteReached(site, sites)
+  }
+
+  /** Gives each site a watch. @returns the sites that are due, the most overdue first */
+  #follow(sites: readonly WatchedSite[], nowMs: number): WatchedSite[] {
+    const urls = new Set(sites.map(({ url }) => url))
+    for (const url of this.#watches.keys()) if (!urls.has(url)) this.#watches.delete(url)
+    for (const url of urls)
+      if (!this.#watches.has(url))
+        this.#watches.set(url, { dueMs: nowMs + PAUSE_MS.usual, failures: 0, alerts: [] })
+    const dueMsOf = ({ url }: WatchedSite) => this.#watches.get(url)?.dueMs ?? nowMs
+    return sites.filter(site => dueMsOf(site) <= nowMs).sort((a, b) => dueMsOf(a) - dueMsOf(b))
+  }
+
+  async #noteReached({ url }: WatchedSite, sites: readonly WatchedSite[]): Promise<void> {
+    const kept = sites.flatMap(site => (this.#reached.has(site.url) ? site.url : []))
+    this.#reached = new Set([...kept, url])
+    // Without the file, the next agent only has to reach the site again.
+    await this.#deps.file.write([...this.#reached]).catch(() => undefined)
+  }
+}
+
+function findAlerts(
+  { application, pool }: WatchedSite,
+  probes: readonly Probe[],
+  ownIps: readonly string[],
+  wasReached: boolean,
+): SiteAlert[] {
+  const failed = probes.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')
+  const works = probes.some(({ outcome }) => outcome === 'good')
+  // Behind NAT, the router itself may answer a request for its public address.
+  const hasPublicIp = ownIps.some(ip => !ip.includes(':') && !isPrivate(ip) && !isLoopback(ip))
+  const isProven = ({ outcome, isOurs, ip = '' }: Probe) => {
+    if (outcome === 'unclear') return false
+    if (outcome === 'elsewhere' && !ownIps.includes(ip) && (hasPublicIp || works)) return true
+    return isOurs || (wasReached && !works)
+  }
+  const down = failed.find(isProven)
+  if (down !== undefined) {
+    const isPartial = works || (down.outcome === 'elsewhere' && !wasReached)
+    return [{ ...down, code: 'site-down', isPartial, application, pool }]
+  }
+  return failed.slice(0, 1).map(probe => ({ ...probe, code: 'site-unverified', application, pool }))
+}
+
+function isDown({ code }: SiteAlert): boolean {
+  return code === 'site-down'
+}

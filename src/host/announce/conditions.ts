@@ -1,0 +1,80 @@
+import type { Clock } from '../../base/tools/index.ts'
+import type { HostCondition } from '../../cluster/tags/index.ts'
+import { isBalancer } from '../../cluster/tags/tags.ts'
+import type { Supervisor } from '../supervisor/index.ts'
+import type { NodeTags } from './node-tags.ts'
+
+interface HostConditionsDeps {
+  readonly clock: Pick<Clock, 'nowMs'>
+  readonly supervisor: Pick<Supervisor, 'services'>
+  readonly tags: Pick<NodeTags, 'setEntries' | 'record' | 'ownTags'>
+  readonly marker: { write(): void; take(): boolean }
+  readonly readCpuWaitMs: () => number
+}
+
+/** A little longer than systemd gives the agent to stop. */
+const STOPPING_MS_MAX = 200_000
+/** A start ends when all services have been ready for `settle`. By then, their clients on other hosts have recovered too. */
+const STARTING_MS = { settle: 40_000, max: 150_000 }
+/**
+ * The host is overloaded if the agent had to wait `waitMs` for a CPU between two passes, `count` times within
+ * `windowMs`. It stays so for `holdMs`, so that its alert doesn't flap. The agent's own start doesn't count.
+ */
+const OVERLOAD = { waitMs: 1_000, count: 3, windowMs: 60_000, holdMs: 300_000, afterMs: 30_000 }
+
+/** Announces in this host's record while it is stopping, starting or overloaded. Each condition ends by itself. */
+export class HostConditions {
+  readonly #deps: HostConditionsDeps
+  readonly #startedAtMs: number
+  /** Maps each condition to the time at which it ends. */
+  readonly #untilMs = new Map<HostCondition, number>()
+  #cpuWaitMs: number
+  #stallsAtMs: number[] = []
+
+  constructor(deps: HostConditionsDeps) {
+    this.#deps = deps
+    this.#startedAtMs = deps.clock.nowMs()
+    this.#cpuWaitMs = deps.readCpuWaitMs()
+    if (deps.marker.take()) this.#untilMs.set('starting', this.#startedAtMs + STARTING_MS.settle)
+    this.#announce()
+  }
+
+  /** Says that this host stops, and is expected back. Other hosts may come and go, for example with autoscaling. */
+  announceStop(): void {
+    const { tags, clock, marker } = this.#deps
+    if (tags.record.record.deploys.size === 0 && !isBalancer(tags.ownTags)) return
+    this.#untilMs.delete('starting')
+    this.#untilMs.set('stopping', clock.nowMs() + STOPPING_MS_MAX)
+    marker.write()
+    this.#announce()
+  }
+
+  /** Call it each second. */
+  pass(): void {
+    const { clock, supervisor, readCpuWaitMs } = this.#deps
+    const nowMs = clock.nowMs()
+    const isStarting = ({ state }: { state: string }) => state === 'starting' || state === 'backoff'
+    if (this.#untilMs.has('starting') && supervisor.services().some(isStarting)) {
+      const limitMs = this.#startedAtMs + STARTING_MS.max
+      this.#untilMs.set('starting', Math.min(limitMs, nowMs + STARTING_MS.settle))
+    }
+
+    const cpuWaitMs = readCpuWaitMs()
+    const hasStalled = cpuWaitMs - this.#cpuWaitMs >= OVERLOAD.waitMs
+    this.#cpuWaitMs = cpuWaitMs
+    if (hasStalled && nowMs > this.#startedAtMs + OVERLOAD.afterMs) {
+      this.#stallsAtMs = [...this.#stallsAtMs.filter(atMs => atMs > nowMs - OVERLOAD.windowMs), nowMs]
+      if (this.#stallsAtMs.length >= OVERLOAD.count)
+        this.#untilMs.set('overloaded', nowMs + OVERLOAD.holdMs)
+    }
+
+    for (const [condition, untilMs] of this.#untilMs)
+      if (untilMs <= nowMs) this.#untilMs.delete(condition)
+    this.#announce()
+  }
+
+  #announce(): void {
+    const entries = [...this.#untilMs.keys()].map(condition => [condition, true] as const)
+    this.#deps.tags.setEntries('conditions', new Map(entries))
+  }
+}
