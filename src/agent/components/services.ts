@@ -58,6 +58,7 @@ export function manageServices(
         return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
+      'GET /internal/old-transfers': ({ application }) => services.countOldTransfers(application),
       'GET /internal/refused-members': ({ pool }) => ({ members: node.allowed.refusedBy(pool) }),
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),

@@ -134,7 +134,7 @@ async function host(
     ...parts,
     allowed: parts.serf,
     overrides: { get: () => undefined },
-    applications: { isTried: () => false },
+    applications: { isTried: () => false, isRollingBack: () => false },
     scheduler: { localReplicasOf: () => undefined, trialOf: () => undefined } as never,
   })
   host.allowReplacing()

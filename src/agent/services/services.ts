@@ -14,6 +14,7 @@ import {
   type Scope,
   shell,
   sleep,
+  sumOf,
 } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
@@ -31,6 +32,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import { LeavingServices } from '../../balancer/drain/index.ts'
 import { assertTagsFit, type NodeTags, untilStarted } from '../../host/announce/index.ts'
 import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
+import { applicationOf } from '../../cluster/tags/tags.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import type { KeptLines } from '../../host/logs/index.ts'
@@ -42,6 +44,7 @@ import {
   withCurrentEnvFiles,
 } from '../../replicas/rollout/index.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
+import type { OldTransfers } from '../../replicas/applications/responses.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
@@ -150,7 +153,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly overrides: Pick<Overrides, 'get'>
   readonly eventLog: EventLog
   readonly scheduler: Scheduler
-  readonly applications: Pick<Applications, 'isTried'>
+  readonly applications: Pick<Applications, 'isTried' | 'isRollingBack'>
 }
 
 /**
@@ -194,7 +197,11 @@ export class HostServices {
 
   constructor(deps: HostServicesDeps) {
     this.#deps = deps
-    this.#leavingServices = new LeavingServices({ ...deps, drainsEndAtMs: () => this.#drainsEndAtMs })
+    this.#leavingServices = new LeavingServices({
+      ...deps,
+      drainsEndAtMs: () => this.#drainsEndAtMs,
+      isRollingBack: service => deps.applications.isRollingBack(service),
+    })
     this.#restarts = new Restarts({ ...deps, serf: deps.allowed })
   }
 
@@ -400,6 +407,30 @@ export class HostServices {
     return this.#rollback?.services.includes(service)
       ? this.#rollback.rollout(service)
       : this.#rolloutNow(service)
+  }
+
+  /** Counts the uploads and downloads that an application's replaced instances are still serving, or have cut off. */
+  async countOldTransfers(application: string): Promise<OldTransfers> {
+    const { supervisor, serf } = this.#deps
+    const counts = supervisor
+      .services()
+      .flatMap(({ spec, difference, instance, endpoint }) =>
+        spec.application === application && difference !== undefined && instance && endpoint
+          ? this.#leavingServices.countTransfers({
+              ip: instance.ip ?? serf.local().ip,
+              port: endpoint.port,
+            })
+          : [],
+      )
+    const answers = await Promise.all(counts)
+    const courses = [...this.#leavingServices.courses].flatMap(([name, course]) =>
+      applicationOf(name) === application ? course : [],
+    )
+    return {
+      moving: sumOf(answers, 'transfers'),
+      cutOff: sumOf(courses, 'cutTransfers'),
+      isComplete: answers.every(({ isComplete }) => isComplete),
+    }
   }
 
   async #rolloutNow(service: string): Promise<RolloutReport> {

@@ -36,6 +36,7 @@ import {
   SERVICE_CALL,
   type ServiceDrainResponse,
   type ServiceDrainRequest,
+  TRANSFERS_CALL,
 } from './queries.ts'
 import { remainingReplicas } from './replaced-first.ts'
 import type { ServerCounts } from './sentences.ts'
@@ -98,6 +99,11 @@ export class BalancerDrains {
       })),
       peers.answer(POOL_CALL, request => this.#poolResponses.answer(this.#asInHaproxy(request))),
       peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
+      peers.answer(TRANSFERS_CALL, async request => {
+        const address = formatAddress(this.#asInHaproxy(request))
+        const requests = await this.#balancer.countRequests([address], 'transfers')
+        return { transfers: requests.get(address)?.transfers ?? 0 }
+      }),
     ]
     this.#scheduleRefresh()
     return () => {

@@ -140,7 +140,7 @@ class FakeCluster {
 
 const QUIET: RemainingRequests = {
   sessions: 0,
-  agesMs: [],
+  agesMs: [], transfers: 0,
   quietMs: undefined,
   isOpen: false,
   isReachable: true,

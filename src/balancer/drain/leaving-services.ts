@@ -2,6 +2,7 @@ import {
   type Address,
   backoffMs,
   type Clock,
+  formatAge,
   formatCount,
   type Log,
   messageOf,
@@ -17,6 +18,7 @@ import {
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
+  transferLimitOf,
 } from '../../host/supervisor/index.ts'
 import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
@@ -31,8 +33,9 @@ import {
   QUERY_MS,
   SERVICE_CALL,
   type ServiceDrainRequest,
+  TRANSFERS_CALL,
 } from './queries.ts'
-import { type DrainAlert, toSentence } from './sentences.ts'
+import { describeTransfers, type DrainAlert, toSentence } from './sentences.ts'
 import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
 
@@ -49,6 +52,9 @@ const CLOSE_TRIES_MAX = 3
 const LOG_AFTER_MS = 1_000
 const TRAEFIK_LOG_AFTER_MS = 3_000
 const LOG_INTERVAL_MS = 10_000
+const TRANSFERS_POLL_MS = 2_000
+/** After this many queries in a row that a balancer has not answered, its transfers no longer count. */
+const TRANSFERS_TRIES_MAX = 3
 /** The pause before a service asks the balancers again whether it may stop. */
 const BUDGET_POLL_MS = 500
 /**
@@ -76,6 +82,11 @@ interface LeavingDeps {
    * undefined if the agent is not stopping.
    */
   readonly drainsEndAtMs: () => number | undefined
+  /**
+   * True if the service is being rolled back. A pool's last server keeps taking new requests while it
+   * waits for uploads and downloads, which a faulty release must not do.
+   */
+  readonly isRollingBack: (service: string) => boolean
 }
 
 /** The progress and the result of a service's last drain, for `muster restart`. */
@@ -85,10 +96,18 @@ export interface DrainCourse {
    * - `open`: the number of requests that are still open
    * - `remainingMs`: the longest time that the drain will still wait
    * - `isLast`: true while a pool's last server is back in traffic because of long requests
+   * - `areTransfers`: true after `stop.drain`, when `open` counts only uploads and downloads
    */
   waitsFor?:
-    | { readonly open: number; readonly remainingMs: number; readonly isLast: boolean }
+    | {
+        readonly open: number
+        readonly remainingMs: number
+        readonly isLast: boolean
+        readonly areTransfers?: boolean
+      }
     | undefined
+  /** The uploads and downloads that were still moving when the drain stopped waiting for them. */
+  cutTransfers: number
   /** The requests that were still open at the stop signal. */
   unfinished: number
   /** The pool's failed requests at the drain's start, by balancer. */
@@ -161,7 +180,7 @@ export class LeavingServices implements Drainer {
     if (endpoint === undefined || instance === undefined) return
     const address = { ip: instance.ip ?? serf.local().ip, port: endpoint.port }
     const place = { ...address, pool: endpoint.pool }
-    const course: DrainCourse = { unfinished: 0, failedBefore: new Map() }
+    const course: DrainCourse = { unfinished: 0, cutTransfers: 0, failedBefore: new Map() }
     this.courses.set(name, course)
     const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
@@ -180,7 +199,16 @@ export class LeavingServices implements Drainer {
       // New requests wait while the last server drains, so that is always urgent.
       if (service.gracePeriod !== undefined && last === undefined)
         await this.#waitThroughGracePeriod(service, request, drainMs, service.gracePeriod, signal)
-      else await this.#waitUntilUnused({ ...service, isUnasked: false }, request, drainMs, signal)
+      else {
+        const open = await this.#waitUntilUnused(
+          { ...service, isUnasked: false },
+          request,
+          drainMs,
+          signal,
+        )
+        if (open !== 0 && last === undefined)
+          await this.#waitForTransfers(service, address, untilMs, course, signal)
+      }
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || balancersIn(serf).length === 0) return
@@ -257,12 +285,13 @@ export class LeavingServices implements Drainer {
    * @returns undefined if the pool has another server
    */
   async #drainIfLast(
-    { name, instance }: ServiceStatus,
+    service: ServiceStatus,
     place: Omit<PoolRequest, 'phase'>,
     drainEndMs: number,
     course: DrainCourse,
     signal: AbortSignal,
   ): Promise<LastServerUse | undefined> {
+    const { name, instance } = service
     const { serf, peers, clock, log, tags, drainsEndAtMs } = this.#deps
     if (balancersIn(serf).length === 0) return undefined
     const untilMs = Math.min(drainEndMs, drainsEndAtMs() ?? drainEndMs)
@@ -298,7 +327,65 @@ export class LeavingServices implements Drainer {
         'the last server of its pool takes new requests while long ones are open',
       )
     }
-    return await drainLastServer(await ask(), untilMs, { clock, ask, setDraining }, signal)
+    const deps = { clock, ask, setDraining }
+    const use = await drainLastServer(await ask(), untilMs, deps, signal)
+    if (use === undefined || use.open === 0 || this.#deps.isRollingBack(name)) return use
+    // The two drains of a last server must fit into the supervisor's limit, too.
+    const endMs = drainEndMs - use.gracePeriodMs
+    await this.#waitForTransfers(service, place, endMs, course, signal, () => setDraining(false))
+    if (isDraining) return use
+    setDraining(true)
+    return await drainLastServer(await ask(), clock.nowMs() + use.gracePeriodMs, deps, signal)
+  }
+
+  /** Asks the balancers for the uploads and downloads that are still moving. Never rejects. */
+  async countTransfers({ ip, port }: Address): Promise<{ transfers: number; isComplete: boolean }> {
+    const { peers, serf } = this.#deps
+    const responses = await peers.askBalancers(TRANSFERS_CALL, { ip, port }).catch(() => new Map())
+    const isComplete = balancersIn(serf).every(balancer => responses.has(balancer))
+    return { transfers: sumOf([...responses.values()], 'transfers'), isComplete }
+  }
+
+  /**
+   * Extends a drain while uploads or downloads are moving, up to `stop.transfers`.
+   * @param drainEndMs the clock time at which `stop.drain` ends
+   * @param beforeWait is called once, and only if there is something to wait for
+   */
+  async #waitForTransfers(
+    { name, spec, transferPeriod }: ServiceStatus,
+    address: Address,
+    drainEndMs: number,
+    course: DrainCourse,
+    stop: AbortSignal,
+    beforeWait?: () => void,
+  ): Promise<void> {
+    if (transferPeriod === undefined) return
+    const { clock, log, eventLog } = this.#deps
+    const signal = AbortSignal.any([stop, transferPeriod])
+    const untilMs = drainEndMs - spec.stop.drain + transferLimitOf(spec)
+    let open = 0
+    let unanswered = 0
+    while (!signal.aborted) {
+      const { transfers, isComplete } = await this.countTransfers(address)
+      unanswered = isComplete ? 0 : unanswered + 1
+      const wasWaiting = open > 0
+      if (transfers > 0 || isComplete || unanswered >= TRANSFERS_TRIES_MAX) open = transfers
+      const remainingMs = untilMs - clock.nowMs()
+      if (open === 0 || remainingMs <= 0) break
+      if (!wasWaiting) {
+        beforeWait?.()
+        const limit = `at most ${formatAge(remainingMs)} (stop.transfers)`
+        log.info({ service: name }, `waiting ${limit} for ${describeTransfers(open)}`)
+      }
+      course.waitsFor = { open, remainingMs, isLast: beforeWait !== undefined, areTransfers: true }
+      await sleep(clock, Math.min(TRANSFERS_POLL_MS, remainingMs), signal).catch(() => undefined)
+    }
+    course.cutTransfers = open
+    if (open === 0) return
+    const why = signal.aborted ? 'because it has to stop now' : 'because stop.transfers is over'
+    const what = `stopping ${name} cuts off ${describeTransfers(open)}, ${why}`
+    log.warn({ service: name }, what)
+    eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
 
   /** Makes the balancers close the service's open requests. Many applications do not end while a connection is open, and the next instance needs their port. */

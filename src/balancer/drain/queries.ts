@@ -128,6 +128,14 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
   timeoutMs: QUERY_MS,
 }
 
+/** Asks a balancer how many uploads and downloads of a service are still moving. */
+export const TRANSFERS_CALL: Call<Address, { readonly transfers: number }> = {
+  name: 'transfers',
+  request: z.object(address),
+  response: z.object({ transfers: count }),
+  timeoutMs: 3 * RESPONSE_MS,
+}
+
 /** Asks an agent with `api.traefik` whether its Traefik still routes to a stopping service. */
 export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   name: 'traefik-use',

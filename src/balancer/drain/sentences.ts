@@ -74,3 +74,8 @@ export const DRAIN_SENTENCES: Sentences<PoolBelowMinimum> = {
 export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({
   code: { ...DRAIN_ALERTS, ...DRAIN_SENTENCES },
 })
+
+/** Returns for example `2 uploads or downloads`. */
+export function describeTransfers(count: number): string {
+  return count === 1 ? '1 upload or download' : `${count} uploads or downloads`
+}

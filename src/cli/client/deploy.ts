@@ -326,6 +326,7 @@ async function printEnd(
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
     isActive && entrance ? await deployment.visit(entrance, outcome === 'unchanged') : {}
+  if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
   printData(
     { outcome, release: releaseNameOf(id), commit, addresses, steps: deployment.begun, ...kept },

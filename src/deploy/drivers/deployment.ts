@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
+import { describeTransfers } from '../../balancer/drain/sentences.ts'
 import { isRunningBalancer } from '../plan/balancers.ts'
 import { type Facts, type Intent, labelsOf, membersOf } from '../plan/facts.ts'
 import { mayReceive, type Secret } from '../plan/secrets.ts'
@@ -339,6 +340,23 @@ export class Deployment implements World, Disposable {
         ?.replaced.find(({ volume }) => volume === transfer.volume)
       this.swapped.push({ ...transfer, replacedId: replaced?.id })
     }
+  }
+
+  /**
+   * Waits until the previous release has finished its uploads and downloads, and reports those that were cut
+   * off. The deploy is already complete and holds no lock, so this never delays a rollback. Never rejects.
+   */
+  async awaitTransfers(): Promise<void> {
+    const work = this.#work
+    const awaitOn = async (host: string) => {
+      const { cutOff } = await call(work, host, 'awaitTransfers', {})
+      if (cutOff === 0) return
+      work.output.say(
+        `warning: stopping the old release cut off ${describeTransfers(cutOff)}. To allow more time, raise the service's stop.transfers`,
+        host,
+      )
+    }
+    await Promise.allSettled(labelsOf(membersOf(this.#facts.hosts)).map(awaitOn))
   }
 
   /** Never rejects. @returns the responses by host */

@@ -255,6 +255,8 @@ export const OPERATIONS = {
   prune: operation({}, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
+  /** Waits until the replaced instances have finished their uploads and downloads. `cutOff` counts those that did not. */
+  awaitTransfers: operation({}, { cutOff: z.int() }),
   singlePoints: operation({}, { lines: texts }),
 }
 

@@ -1,6 +1,6 @@
 /** The grace period: the extra time that a surplus replica, or an instance near its `mem_limit`, gets to stop. */
 import { isBroken, type ReplaceCause } from './replacement.ts'
-import type { ServiceSpec } from './spec.ts'
+import { type ServiceSpec, transferLimitOf } from './spec.ts'
 
 /**
  * The urgency of a stop, which decides its timeouts.
@@ -40,6 +40,7 @@ export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean):
 /** Decides how much time the next stop of one instance gets. */
 export class StopTimes {
   #gracePeriod: AbortController | undefined
+  #transferPeriod: AbortController | undefined
   #isUnasked = false
   /** True for a replica that stops because it hangs, or keeps failing. */
   #hasFailed = false
@@ -47,6 +48,11 @@ export class StopTimes {
   /** The signal of the grace period. It is set if the stop is not urgent, and `hurry` aborts it. */
   get gracePeriod(): AbortSignal | undefined {
     return this.#gracePeriod?.signal
+  }
+
+  /** Set if the stop may wait for uploads and downloads. `hurry` aborts it. */
+  get transferPeriod(): AbortSignal | undefined {
+    return this.#transferPeriod?.signal
   }
 
   get isUnasked(): boolean {
@@ -70,6 +76,12 @@ export class StopTimes {
     this.#gracePeriod = new AbortController()
   }
 
+  /** Lets the next stop wait for uploads and downloads, unless the instance has failed or has a grace period. */
+  allowTransfers(): void {
+    if (this.#gracePeriod === undefined && !this.#hasFailed)
+      this.#transferPeriod = new AbortController()
+  }
+
   /**
    * Ends the grace period, so the drain takes at most `stop.drain`.
    * @returns true if the urgency was `unasked`. Such a stop may still have a timeout that is longer than
@@ -77,6 +89,7 @@ export class StopTimes {
    */
   hurry(): boolean {
     this.#gracePeriod?.abort()
+    this.#transferPeriod?.abort()
     const wasUnasked = this.#isUnasked
     this.#isUnasked = false
     return wasUnasked
@@ -89,6 +102,7 @@ export class StopTimes {
   ): { settings: ServiceSpec['stop']; mayHang: boolean } {
     if (isBroken(cause)) return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
     const settings = this.#gracePeriod ? gracefulStopOf(spec, this.#isUnasked) : spec.stop
-    return { settings, mayHang: this.#hasFailed }
+    const drain = this.#transferPeriod ? transferLimitOf(spec) : settings.drain
+    return { settings: { ...settings, drain }, mayHang: this.#hasFailed }
   }
 }

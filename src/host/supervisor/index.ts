@@ -30,6 +30,7 @@ export {
   variablesOf,
   startsFirst,
   stopDelayOf,
+  transferLimitOf,
   type ServiceEndpoint,
   type ServiceSpec,
 } from './spec.ts'

@@ -88,6 +88,11 @@ const stop = section({
   drain: duration
     .prefault('30s')
     .describe('Maximum wait, before the signal, for balancers to drain the service.'),
+  transfers: duration
+    .optional()
+    .describe(
+      'When an instance is replaced, uploads and downloads that are still moving get this long to finish, even after `drain`. Default `5m`.',
+    ),
   delay: duration
     .optional()
     .describe(

@@ -307,6 +307,11 @@ export function stopDelayOf({ stop }: ServiceSpec): number {
   return stop.delay ?? Math.min(3_000, stop.drain)
 }
 
+/** Returns how long uploads and downloads may take to finish when an instance is replaced, in ms. */
+export function transferLimitOf({ stop }: Pick<ServiceSpec, 'stop'>): number {
+  return Math.max(stop.transfers ?? 300_000, stop.drain)
+}
+
 /** True if the service itself says when it is ready: by a line to a file descriptor, or by its health check. */
 export function saysWhenReady({ ready: { fd, tcp, http }, healthcheck }: ServiceSpec): boolean {
   return (fd ?? healthcheck) !== undefined && tcp === undefined && http === undefined

@@ -34,6 +34,8 @@ export interface ServiceStatus {
    * signal aborts.
    */
   readonly gracePeriod?: AbortSignal | undefined
+  /** Set if the drain may wait for uploads and downloads after `stop.drain`, until this signal aborts. */
+  readonly transferPeriod?: AbortSignal | undefined
   /**
    * True for a surplus replica that Muster stops on its own (urgency `unasked`). It becomes false when
    * the stop is hurried.

@@ -103,6 +103,11 @@ export class Application {
     return this.#lease !== undefined
   }
 
+  /** True while a deploy is trying a new release here. False during a rollback, and while a failed deploy is undone. */
+  get isTryingNewRelease(): boolean {
+    return this.#lease !== undefined && this.#lease.deploy.keepsDatabases !== true
+  }
+
   /** The services that this host tries for an open deploy. */
   get tries(): readonly string[] {
     return this.#active?.tried?.tries ?? []

@@ -23,6 +23,14 @@ export const ApplicationHost = z.object({
 })
 export type ApplicationHost = Infer<typeof ApplicationHost>
 
+/** The uploads and downloads of the instances that a deploy has replaced on one host. */
+export const OldTransfers = z.object({
+  moving: integer,
+  cutOff: integer,
+  isComplete: boolean, // false if a balancer has not answered
+})
+export type OldTransfers = Infer<typeof OldTransfers>
+
 export const SinglePoints = z.object({
   lines: texts,
   publicMembers: texts, // the other members that this host reaches at a public address, so in clear

@@ -37,6 +37,11 @@ export const APPLICATION_ROUTES = {
     response: async () => z.object({}),
     isIdempotent: true,
   },
+  'GET /internal/old-transfers': {
+    rights: ['socket'],
+    query: z.object({ application: params.text }),
+    response: async () => (await responses()).OldTransfers,
+  },
   /** Says what the loss of which host would cost one application, or all. */
   'GET /internal/single-points': {
     rights: ['socket'],

@@ -38,9 +38,10 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const isStopping = instances.some(({ state }) => state === 'stopping')
     const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
     if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
-    const { open = 0, remainingMs = 0, isLast } = deps.course?.waitsFor ?? {}
+    const { open = 0, remainingMs = 0, isLast, areTransfers } = deps.course?.waitsFor ?? {}
     // The command prints each new sentence, so the time changes only every 10 s.
     const atMostMs = Math.ceil(remainingMs / 10_000) * 10_000
+    if (isStopping && areTransfers) return report({ code: 'rollout-transfers', open, atMostMs })
     if (isStopping && open > 0 && atMostMs > 0)
       return report({ code: isLast ? 'rollout-long-requests' : 'rollout-draining', open, atMostMs })
     return report({ code: isStopping ? 'rollout-stopping' : 'rollout-waits' })
@@ -123,6 +124,7 @@ async function inTraffic(
     pool,
     failed,
     unfinished: course?.unfinished || undefined,
+    cutTransfers: course?.cutTransfers || undefined,
     hasFixedPort,
     also,
   })

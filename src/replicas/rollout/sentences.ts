@@ -8,7 +8,7 @@ import {
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
-import { DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
+import { describeTransfers, DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
 import { deployAgain } from '../applications/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
@@ -27,7 +27,7 @@ export type Rollout =
    * because it is the last server of its pool.
    */
   | {
-      readonly code: 'rollout-draining' | 'rollout-long-requests'
+      readonly code: 'rollout-draining' | 'rollout-long-requests' | 'rollout-transfers'
       readonly open: number
       readonly atMostMs: number
     }
@@ -60,6 +60,8 @@ export type Rollout =
       readonly failed?: number | undefined
       /** The old instance's requests that were still open at its stop signal. */
       readonly unfinished?: number | undefined
+      /** How many of them were uploads or downloads that had not finished within `stop.transfers`. */
+      readonly cutTransfers?: number | undefined
       readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
     }
@@ -91,11 +93,13 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
   'rollout-long-requests': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance takes new requests meanwhile, because its pool has no other server. With \`port: auto\`, the new one would start now`,
+  'rollout-transfers': ({ atMostMs, open }) =>
+    say`waiting at most ${age(atMostMs)} (see stop.transfers) for ${describeTransfers(open)} of the old instance`,
   'rollout-stopping': 'the old instance finishes its open requests, and stops',
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
-  'rollout-done': ({ pool, unfinished, failed, hasFixedPort }) =>
-    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+  'rollout-done': ({ pool, unfinished, cutTransfers, failed, hasFixedPort }) =>
+    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${cutTransfers && describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
     say`an instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
   'rollout-drained': ({ member }) =>

@@ -18,6 +18,8 @@ import {
 import {
   type EndpointsOf,
   type FormerServers,
+  findPossibleTransfers,
+  isTransfer,
   NO_REQUESTS,
   parseClientAges,
   type RemainingRequests,
@@ -155,12 +157,13 @@ export function notableVisitors(
 /**
  * Counts the requests that still run on each endpoint. The parameter `also` selects an extra step:
  * - `ages`: finds the age of each request. For that, HAProxy has to list all sessions.
+ * - `transfers`: counts the uploads and downloads. HAProxy has to list all sessions for that, too.
  * - `close`: ends the requests of endpoints that are out of traffic.
  * @throws RuntimeSocketError
  */
 export type CountRequests = (
   endpoints: readonly string[],
-  also?: 'ages' | 'close',
+  also?: 'ages' | 'transfers' | 'close',
 ) => Promise<Map<string, RemainingRequests>>
 
 /** Maximum number of endpoints for which `requestCounter` stores server names. */
@@ -228,7 +231,7 @@ function inBatches(count: CountRequests): CountRequests {
 async function countInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
-  also: 'ages' | 'close' | undefined,
+  also: Parameters<CountRequests>[1],
   endpointsOf: EndpointsOf | undefined,
   formerServers?: FormerServers,
 ): Promise<Map<string, RemainingRequests>> {
@@ -240,9 +243,29 @@ async function countInWorker(
   const isBusy = [...found.values()].some(({ sessions }) => sessions > 0)
   if (also === 'close')
     await closeRequests(command, found, formerServers && parseServersState(texts.states))
+  if (also === 'transfers' && isBusy) return await countTransfers(command, found)
   if (also !== 'ages' || !isBusy) return found
   const sess = await command('show sess') // contains the ages of requests
   return remainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
+}
+
+/** The size of a request takes one command, so only this many requests of an endpoint are examined. */
+const EXAMINED_REQUESTS_MAX = 30
+
+async function countTransfers(
+  command: (line: string) => Promise<string>,
+  requests: ReadonlyMap<string, RemainingRequests>,
+): Promise<Map<string, RemainingRequests>> {
+  const sessions = await command('show sess')
+  const counted = new Map<string, RemainingRequests>()
+  for (const [endpoint, remaining] of requests) {
+    const candidates = findPossibleTransfers(sessions, remaining.servers)
+    let transfers = 0
+    for (const { id, ageMs } of candidates.slice(0, EXAMINED_REQUESTS_MAX))
+      if (isTransfer(await command(`show sess ${id}`), ageMs)) transfers++
+    counted.set(endpoint, { ...remaining, transfers })
+  }
+  return counted
 }
 
 /**

@@ -26,6 +26,7 @@ test('the requests on an address are counted on all servers that have it, even i
   expect(found.get('10.0.0.7:3000')).toEqual({
     sessions: 7,
     agesMs: expect.arrayContaining([63_000]),
+    transfers: 0,
     quietMs: 3_000,
     isOpen: false,
     isReachable: true,
@@ -60,6 +61,7 @@ test('the requests of two workers are added, and the oldest and the latest reque
   const a = {
     sessions: 1,
     agesMs: [5_000],
+    transfers: 0,
     quietMs: undefined,
     isOpen: false,
     isReachable: true,
@@ -68,6 +70,7 @@ test('the requests of two workers are added, and the oldest and the latest reque
   const b = {
     sessions: 2,
     agesMs: [],
+    transfers: 0,
     quietMs: 9_000,
     isOpen: true,
     isReachable: true,
@@ -86,6 +89,7 @@ test('requests still count for an address shortly after it has lost its slot', (
   expect(found.get('10.0.0.9:3000')).toMatchObject({
     sessions: 4,
     agesMs: [2_000],
+    transfers: 0,
     isOpen: false,
     isReachable: false,
   })

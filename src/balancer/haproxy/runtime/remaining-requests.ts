@@ -1,7 +1,7 @@
 import { formatAddress, groupBy } from '../../../base/tools/index.ts'
 import type { ObservedServer } from '../../pool/index.ts'
 import { parseServersState } from './commands.ts'
-import { statisticsByServer, sessionsOn } from './statistics.ts'
+import { parseSessions, statisticsByServer, sessionsOn } from './statistics.ts'
 
 /** HAProxy's unfinished requests to one address. */
 export interface RemainingRequests {
@@ -16,6 +16,8 @@ export interface RemainingRequests {
    * was idle before the request. Empty if unknown.
    */
   readonly agesMs: readonly number[]
+  /** How many of the requests are uploads or downloads that are still moving. 0 unless they were counted. */
+  readonly transfers: number
   /** Time since the last request, ms. Undefined if there was none, or if unknown. */
   readonly quietMs: number | undefined
   /** A server with the address is ready, so new clients reach it. */
@@ -38,6 +40,7 @@ export const NO_REQUESTS: RemainingRequests = {
   sessions: 0,
   servers: new Map(),
   agesMs: [],
+  transfers: 0,
   quietMs: undefined,
   isOpen: false,
   isReachable: false,
@@ -69,6 +72,7 @@ export function remainingRequests(
       sessions,
       servers: new Map([[server, sessions]]),
       agesMs: ages.get(server) ?? [],
+      transfers: 0,
       quietMs: state && statistics.get(server)?.traffic.quietMs,
       isOpen: state?.admin === 'ready',
       isReachable: state !== undefined && state.admin !== 'maint',
@@ -114,10 +118,43 @@ export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequ
     sessions: a.sessions + b.sessions,
     servers,
     agesMs: [...a.agesMs, ...b.agesMs],
+    transfers: a.transfers + b.transfers,
     quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),
     isOpen: a.isOpen || b.isOpen,
     isReachable: a.isReachable || b.isReachable,
   }
+}
+
+/**
+ * A request is an upload or a download if it has averaged this rate, which is also the default of Apache's
+ * mod_reqtimeout. Event streams and long polls stay below it. HAProxy's own timeouts end a transfer that stalls.
+ */
+const TRANSFER_BYTES_PER_SECOND_MIN = 500
+/** The rate of a younger request says little, because its headers alone may exceed the minimum. */
+const TRANSFER_MS_MIN = 3_000
+
+/**
+ * Reads `show sess`, and returns the requests to these servers that are old enough to be transfers. Those
+ * that are waiting for their client come first, because they are the most likely ones. WebSockets are left out.
+ */
+export function findPossibleTransfers(
+  text: string,
+  servers: ReadonlyMap<string, unknown>,
+): { readonly id: string; readonly ageMs: number }[] {
+  const ages = new Map<string, number | undefined>()
+  for (const [, id = '', age = ''] of text.matchAll(/^(0x[0-9a-f]+): .*?\bage=(\w+)/gm))
+    ages.set(id, parseAge(age))
+  return parseSessions(text)
+    .filter(({ server, kind }) => servers.has(server) && kind !== 'tunnels')
+    .sort((a, b) => Number(b.waitsForClient) - Number(a.waitsForClient))
+    .map(({ id }) => ({ id, ageMs: ages.get(id) ?? 0 }))
+    .filter(({ ageMs }) => ageMs >= TRANSFER_MS_MIN)
+}
+
+/** @param details the response to `show sess ID`, which has the bytes of each direction as `total=` */
+export function isTransfer(details: string, ageMs: number): boolean {
+  const totals = [...details.matchAll(/\btotal=(\d+)/g)].map(([, bytes]) => Number(bytes))
+  return Math.max(0, ...totals) >= (ageMs / 1_000) * TRANSFER_BYTES_PER_SECOND_MIN
 }
 
 /** Reads `show sess`. @returns the ages of the sessions by `backend/server`, ms */

@@ -12,6 +12,7 @@ import {
   messageOf,
   parseHostPort,
   poll,
+  sleep,
   startUnit,
   systemClock,
   VERSION,
@@ -37,6 +38,7 @@ import {
   Repository,
   shortIdOf,
 } from '../../../replicas/backups/index.ts'
+import { describeTransfers } from '../../../balancer/drain/sentences.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { applicationOf, isBalancer } from '../../../cluster/tags/tags.ts'
 import {
@@ -278,9 +280,28 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   }),
   volumes: (_, { application, socket }) =>
     apiRequest(socket, 'GET /internal/volumes', { application, isQuick: true }),
+  async awaitTransfers(_, { application, socket, signal, onLine }) {
+    let shown = 0
+    for (;;) {
+      const { moving, cutOff, isComplete } = await apiRequest(socket, 'GET /internal/old-transfers', {
+        application,
+      })
+      // If nothing was waited for, the switch has already reported what it cut off.
+      if (moving === 0 && (isComplete || shown === 0)) return { cutOff: shown === 0 ? 0 : cutOff }
+      if (moving > 0 && moving !== shown) {
+        shown = moving
+        onLine(
+          `the new release is live, and the old one is finishing ${describeTransfers(moving)}. Ctrl-C only stops this command from waiting`,
+        )
+      }
+      await sleep(systemClock, TRANSFERS_POLL_MS, signal)
+    }
+  },
   singlePoints: (_, { application, socket }) =>
     apiRequest(socket, 'GET /internal/single-points', { application }),
 }
+
+const TRANSFERS_POLL_MS = 2_000
 
 /** Waits until no other deploy sets this host up. */
 async function alone<T>({ signal }: OperationContext, work: () => Promise<T>): Promise<T> {

@@ -153,6 +153,7 @@ export class Service implements ManagedService {
       failures,
       isSurplus,
       gracePeriod: this.#stopTimes.gracePeriod,
+      transferPeriod: this.#stopTimes.transferPeriod,
       isUnasked: this.#stopTimes.isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
@@ -270,6 +271,11 @@ export class Service implements ManagedService {
   /** Gives the next stop a long drain, so that open requests can finish. `hurry` ends it. */
   allowLongDrain(): void {
     this.#stopTimes.allowLongDrain()
+  }
+
+  /** Lets the next stop wait for uploads and downloads, if the instance is healthy. `hurry` ends the wait. */
+  allowTransfers(): void {
+    if (this.state === 'ready' && this.replaceCause === undefined) this.#stopTimes.allowTransfers()
   }
 
   /**

@@ -703,6 +703,7 @@ export class Supervisor implements AsyncDisposable {
     )
     const next = this.#wanted.find(service.owner, name)
     if (mayDrainLong(service, next, this.#othersOf(service))) service.allowLongDrain()
+    else if (next !== undefined || service.isSurplus) service.allowTransfers()
     service.stop(drainer)
   }
 

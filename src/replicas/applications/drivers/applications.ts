@@ -164,6 +164,11 @@ export class Applications {
     return this.#all.get(applicationOf(service))?.tries.includes(service) === true
   }
 
+  /** True for a service of an application that is not being moved to a new release, so a change of it is a rollback. */
+  isRollingBack(service: string): boolean {
+    return this.#all.get(applicationOf(service))?.isTryingNewRelease === false
+  }
+
   /** Returns the release from which scheduled services may run. Undefined while this host may have missed a deploy. */
   currentReleaseOf(name: string): string | undefined {
     return this.#all.get(name)?.currentRelease
