@@ -195,6 +195,50 @@ test("applications in trouble are first, and an application's page has only its 
   await page.locator('.chart').first().locator('.deploy.look').waitFor({ state: 'attached' })
 })
 
+test('the counts of failed requests agree, and a failing server stays marked while it is idle (O42)', async () => {
+  const [web] = REPORTS.well.pools
+  const servers = web?.servers.map(server => ({ ...server, note: erring.note })) ?? []
+  const changes = Array.from({ length: 9 }, (_, index) => ({
+    atMs: NOW_MS - index * 1_000,
+    what: index === 8 ? 'web has no server' : `change ${index}`,
+    why: '',
+    who: '',
+    isFault: index === 8,
+    isOutage: index === 8,
+  }))
+  const report = { ...REPORTS.well, changes, pools: [{ name: 'web', title: 'web', servers }] }
+  await using agent = await ScriptedAgent.start(report)
+  await using page = await openPage(browser, agent.link())
+  await page.locator('.failures').waitFor()
+  await page.locator('.metrics', { hasText: /\d in 10 min/ }).waitFor()
+  await page.locator('.changes', { hasText: 'web has no server' }).waitFor()
+  const [headline = 0, chart, table] = await page.evaluate<number[]>(
+    `['h1', '.metrics > :nth-child(2) > small', '.failures h2'].map(selector =>
+      parseInt(document.querySelector(selector).innerText.replaceAll(',', '')))`,
+  )
+  expect(table).toBe(chart)
+  expect(table).toBeGreaterThanOrEqual(headline)
+
+  // A second with failures is followed by one without any request.
+  agent.sendServers({ requests: 1, failed: 1, waiting: 0 })
+  agent.sendServers({ requests: 0, failed: 0, waiting: 0 })
+  agent.isFrozen = true
+  await page.locator('.server .numbers', { hasText: /^0\b/ }).first().waitFor()
+  expect(await page.locator('.server.look').count()).toBe(servers.length)
+})
+
+test('a pool with replicas does not show a total that contradicts their number (O42)', async () => {
+  const pools = REPORTS.scale.pools.map(pool => ({
+    ...pool,
+    servers: pool.servers.map((server, index) =>
+      index === 0 ? { ...server, state: 'out' as const } : server,
+    ),
+  }))
+  await using agent = await ScriptedAgent.start({ ...REPORTS.scale, pools })
+  await using page = await openPage(browser, agent.link())
+  await page.locator('.pool h2', { hasText: '4 in traffic, 1 out' }).waitFor()
+})
+
 test('no band and no count looks well while every request fails', { tags: 'slow' }, async () => {
   const pools = REPORTS.well.pools.map(pool => ({
     ...pool,

@@ -412,16 +412,14 @@ export class HostServices {
   /** Counts the uploads and downloads that an application's replaced instances are still serving, or have cut off. */
   async countOldTransfers(application: string): Promise<OldTransfers> {
     const { supervisor, serf } = this.#deps
-    const counts = supervisor
-      .services()
-      .flatMap(({ spec, difference, instance, endpoint }) =>
-        spec.application === application && difference !== undefined && instance && endpoint
-          ? this.#leavingServices.countTransfers({
-              ip: instance.ip ?? serf.local().ip,
-              port: endpoint.port,
-            })
-          : [],
-      )
+    const counts = supervisor.services().flatMap(({ spec, difference, instance, endpoint }) =>
+      spec.application === application && difference !== undefined && instance && endpoint
+        ? this.#leavingServices.countTransfers({
+            ip: instance.ip ?? serf.local().ip,
+            port: endpoint.port,
+          })
+        : [],
+    )
     const answers = await Promise.all(counts)
     const courses = [...this.#leavingServices.courses].flatMap(([name, course]) =>
       applicationOf(name) === application ? course : [],

@@ -140,7 +140,8 @@ class FakeCluster {
 
 const QUIET: RemainingRequests = {
   sessions: 0,
-  agesMs: [], transfers: 0,
+  agesMs: [],
+  transfers: 0,
   quietMs: undefined,
   isOpen: false,
   isReachable: true,

@@ -12,6 +12,8 @@ export interface ServiceFailure {
 
 const LINE_LENGTH_MAX = 200
 const LINES_MAX = 20
+/** Enough for one error with a long stack trace. */
+const SEARCHED_LINES_MAX = 150
 /** Lines that are shown before the explaining line. */
 const LINES_BEFORE = 4
 /**
@@ -27,6 +29,12 @@ export function describeFailure(reason: ServiceReason, output: readonly string[]
   if (index === undefined) return { reason, lines }
   const line = quoteOf(output[index] ?? '', LINE_LENGTH_MAX)
   return { reason: { ...reason, line, ...(CARRIAGE_RETURN.test(line) && { hasCrlf: true }) }, lines }
+}
+
+/** Returns the most telling of the last errors that a running instance has logged, if there is one. */
+export function findLoggedError(output: readonly string[]): string | undefined {
+  // After a successful exit, only explicit errors count, and not every line that mentions a failure.
+  return describeFailure({ code: 'exited', status: 0 }, output.slice(-SEARCHED_LINES_MAX)).reason.line
 }
 
 /** Returns 20 lines that include the line at `index`. If possible, they are the last 20. */

@@ -64,6 +64,8 @@ export interface ServiceStatus {
   readonly successorProblem: string | undefined
   /** The last 20 lines of this instance, or of the last one if none runs. */
   readonly lastLines: readonly string[]
+  /** Searches this instance's last lines for an error. It is a function because most readers don't need the search. */
+  readonly findLoggedError?: (() => string | undefined) | undefined
   /** The last failure, also if the service runs again. */
   readonly failure: ServiceFailure | undefined
   /** Set if the last readiness check has passed, but proves little, for example because it got a redirect. */

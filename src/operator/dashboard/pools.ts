@@ -2,7 +2,21 @@
 import { computed } from '@preact/signals'
 import { SEVERITIES } from '../../base/tools/alert-type.ts'
 import type { TrafficMetrics, ReportPool, ReportServer } from '../../cluster/api/index.ts'
-import { isDown, isFound, minute, place, report, sample, search, traffic } from './state.ts'
+import {
+  charts,
+  failures,
+  isDown,
+  isFound,
+  lastFailedMs,
+  minute,
+  past,
+  place,
+  readyIds,
+  report,
+  sample,
+  search,
+  traffic,
+} from './state.ts'
 
 /** The front page draws up to this many pools as a traffic map. */
 const MAP_POOLS_MAX = 3
@@ -46,10 +60,39 @@ export function metricsOfPool(name: string): TrafficMetrics | undefined {
   return newest && { ...newest, requests: mean('requests'), failed: mean('failed') }
 }
 
-/** Returns a text such as `2 of 3 in traffic`. */
-export function inTrafficText(servers: readonly ReportServer[]): string {
-  const ready = isDown.value ? [] : servers.filter(({ state }) => state === 'ready')
-  return servers.length === 0 ? 'no server' : `${ready.length} of ${servers.length} in traffic`
+/**
+ * The number of failed requests in the charts' range, for every place that shows it. Its sources arrive at different
+ * times, so the highest one counts. That includes the headline's 5 minutes, which are part of every range.
+ */
+export const failedInRange = computed(() => {
+  const { recent } = sample.value ?? {}
+  const { failed = 0, requests = [] } = failures.value.response ?? {}
+  return Math.max(
+    charts.value.response?.series.failed ?? 0,
+    failed,
+    requests.reduce((sum, { count }) => sum + count, 0),
+    (openPool.value ? recent?.pools[openPool.value] : recent?.total)?.failed ?? 0,
+  )
+})
+
+/** True if the server is in traffic, and its latest requests have failed. */
+export function isFailing(id: string): boolean {
+  if ((traffic.value?.servers?.[id]?.failed ?? 0) > 0) return true
+  return !past.value && readyIds.value.has(id) && lastFailedMs.value.has(id)
+}
+
+/**
+ * Returns a text such as `2 of 3 in traffic`. A pool with `scale` also lists replicas that have been replaced or are
+ * stopping, so its total would contradict the number of replicas. It gets `8 in traffic, 3 out` instead.
+ */
+export function inTrafficText(pools: readonly ReportPool[]): string {
+  const servers = pools.flatMap(pool => pool.servers)
+  const ready = isDown.value ? 0 : servers.filter(({ state }) => state === 'ready').length
+  const isScaled = report.value?.scale?.some(({ pool }) => pools.some(({ name }) => name === pool))
+  if (servers.length === 0) return 'no server'
+  return isScaled && ready < servers.length
+    ? `${ready} in traffic, ${servers.length - ready} out`
+    : `${ready} of ${servers.length} in traffic`
 }
 
 export function titleOf(pool: string): string {

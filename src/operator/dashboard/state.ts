@@ -9,6 +9,7 @@ import type {
   Range,
   Login,
   ReportMoment,
+  FailureList,
   HealthReport,
   TrafficHistory,
   TrafficSample,
@@ -55,6 +56,13 @@ export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
 export const charts = signal<{ readonly response?: MetricHistory; readonly error?: string }>({})
+/** The failed and the slow requests of the charts' pool and range, or why they are not known. */
+export const failures = signal<{ readonly response?: FailureList; readonly error?: string }>({})
+/**
+ * For each server whose latest requests have failed, the time of that sample. One second alone would show a
+ * failing server as healthy whenever it gets no request.
+ */
+export const lastFailedMs = signal<ReadonlyMap<string, number>>(new Map())
 /** The details of the open application, or why there are none. */
 export const details = signal<{ readonly response?: ApplicationStatus; readonly error?: string }>({})
 export const search = signal('')

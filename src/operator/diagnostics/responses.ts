@@ -39,6 +39,8 @@ const HostServiceFacts = z.object({
   failureCode: text.optional(), // the last failure as a code
   ranMs: amount.optional(), // how long the instance with the last failure had run
   errorLine: text.optional(), // the line of output that explains the last failure
+  loggedError: text.optional(), // the last error in the output of a server that is ready
+  checksPage: boolean.optional(), // true if its agent checks it with an HTTP request
   replacement: text.optional(), // for example `was replaced, because it hung`
   tooLarge: text.optional(), // says that the instance needs more than its `mem_limit`
 })

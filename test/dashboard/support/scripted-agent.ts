@@ -98,6 +98,14 @@ export class ScriptedAgent implements AsyncDisposable {
       stream.write(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`)
   }
 
+  /** Sends a sample in which every server has these metrics. */
+  sendServers(metrics: TrafficMetrics): void {
+    this.#nowMs += 1000
+    const sample = sampleOf(this.#report, this.#nowMs)
+    const servers = Object.fromEntries(Object.keys(sample.servers ?? {}).map(id => [id, metrics]))
+    this.send({ event: 'traffic', data: { ...sample, servers } })
+  }
+
   cut(): void {
     for (const stream of this.streams) stream.end()
     this.streams.clear()

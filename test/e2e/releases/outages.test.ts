@@ -70,7 +70,7 @@ const ROWS: Record<string, Row> = {
 
 const APPLICATION = `const { readFileSync } = require('node:fs')
 require('node:http').createServer(({ url, headers }, response) => {
-  const mode = process.env.MODE ?? readFileSync(process.env.MODE_FILE, 'utf8')
+  const mode = process.env.FIXED_MODE ?? readFileSync(process.env.MODE_FILE, 'utf8')
   const path = url.split('?')[0]
   const end = (status, more = {}) => response.writeHead(status, more).end()
   if (path === '/up' || mode === '') end(200)
@@ -151,8 +151,8 @@ test.for([
   ['broken', /answers 500 in the new release/],
 ] as const)(
   'a deploy whose first page ends in a %s page is rolled back (O36)',
-  async ([MODE, words]) => {
-    expect(await deploy('direct', { MODE }, 1)).toMatch(words)
+  async ([FIXED_MODE, words]) => {
+    expect(await deploy('direct', { FIXED_MODE }, 1)).toMatch(words)
   },
 )
 

@@ -156,6 +156,7 @@ export const ReportChange = z.object({
   why: text,
   who: text.describe('Empty if no person did it.'),
   isFault: boolean,
+  isOutage: boolean.optional().describe('True if a critical alert began.'),
 })
 export type ReportChange = Infer<typeof ReportChange>
 

@@ -166,6 +166,7 @@ export class Service implements ManagedService {
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
       lastLines: linesAround(this.#output.lines),
+      findLoggedError: this.#output.findLoggedError,
       failure,
       checkLimit: this.#checkLimit,
       foreignListener: this.#portCheck?.foreignListener,

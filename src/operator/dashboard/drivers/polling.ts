@@ -4,13 +4,13 @@ import { useEffect } from 'preact/hooks'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
 import { openEntry } from '../entries.ts'
 import { openPool } from '../pools.ts'
-import { charts, details, login, place, range } from '../state.ts'
+import { charts, details, failures, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
 
 /**
  * The polling interval for each time range of the charts. Each poll makes the agent ask all balancers.
  */
-export const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
+const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
   '10m': 4_000,
   '1h': 10_000,
   '24h': 30_000,
@@ -25,18 +25,19 @@ interface Polled<E extends EndpointFor<'viewer'>> {
   readonly error?: string
 }
 
-/** Keeps `charts` up to date for the place and the range that are shown. */
+/** Keeps `charts` and `failures` up to date for the place and the range that are shown. */
 export function followCharts(): void {
   effect(() => {
     const query = { range: range.value, pool: openPool.value }
     charts.value = {}
+    failures.value = {}
     if (login.value === undefined || place.value.view !== undefined) return undefined
-    return poll(
-      'GET /v1/metric-history',
-      query,
-      RANGE_POLL_MS[query.range],
-      fresh => (charts.value = fresh),
-    )
+    const pauseMs = RANGE_POLL_MS[query.range]
+    const stops = [
+      poll('GET /v1/metric-history', query, pauseMs, fresh => (charts.value = fresh)),
+      poll('GET /v1/failures', query, pauseMs, fresh => (failures.value = fresh)),
+    ]
+    return () => stops.forEach(stop => stop())
   })
 }
 

@@ -6,6 +6,7 @@ import {
   HOUR_MS,
   hour,
   isVisible,
+  lastFailedMs,
   liveReport,
   liveTraffic,
   login,
@@ -95,6 +96,11 @@ function takeEvent({ event, data }: ReportEvent): void {
 function takeSample(sample: TrafficSample): void {
   const { atMs, total, servers = liveTraffic.peek()?.servers } = sample
   liveTraffic.value = { ...sample, servers }
+  const failing = new Map([...lastFailedMs.peek()].filter(([, ms]) => ms > atMs - MINUTE_MS))
+  for (const [id, { requests, failed }] of Object.entries(sample.servers ?? {}))
+    if (failed > 0) failing.set(id, atMs)
+    else if (requests > 0) failing.delete(id)
+  lastFailedMs.value = failing
   const isRecent = (other: TrafficSample) => other.atMs < atMs && other.atMs > atMs - MINUTE_MS
   minute.value = [...minute.peek().filter(isRecent), { ...sample, servers: undefined }]
   const earlier = seconds.peek().filter(point => point.atMs < atMs)

@@ -1,10 +1,10 @@
 /** The table with one row for each application, and for each pool without one. */
-import type { ReportDeploy, ReportServer } from '../../../cluster/api/index.ts'
+import type { ReportDeploy } from '../../../cluster/api/index.ts'
 import { countsOf, deployOrigin, deployTitle } from '../../../cluster/api/application-text.ts'
 import { alertHeadline, summaryWith } from '../../../cluster/api/summary.ts'
 import { linkTo } from '../drivers/address.ts'
 import { type Entry, foundEntries, openEntry } from '../entries.ts'
-import { inTrafficText } from '../pools.ts'
+import { inTrafficText, isFailing } from '../pools.ts'
 import { past, sample, search, shownMs } from '../state.ts'
 import { timeParts, withOneSource } from '../words.ts'
 import { Mark, shapeOf } from './mark.tsx'
@@ -88,13 +88,7 @@ function Row({ entry }: { entry: Entry }) {
         <td class="release">
           {active ? <Release deploy={active} /> : !past.value && <Source entry={entry} />}
         </td>
-        <td>
-          {pools.length > 0 ? (
-            <Replicas servers={pools.flatMap(pool => pool.servers)} />
-          ) : (
-            <small>no pool</small>
-          )}
-        </td>
+        <td>{pools.length > 0 ? <Replicas pools={pools} /> : <small>no pool</small>}</td>
         <Count value={requests} label="in 5 min" />
         <Count value={failed} label="failed" tone={tone} />
         <Count value={clientErrors} label="got 4xx" />
@@ -175,10 +169,11 @@ function Source({ entry: { application, pools } }: { entry: Entry }) {
   )
 }
 
-function Replicas({ servers }: { servers: readonly ReportServer[] }) {
-  const unusualFirst = servers.toSorted(
-    (a, b) => Number(shapeOf(a) === 'ready') - Number(shapeOf(b) === 'ready'),
-  )
+function Replicas({ pools }: Pick<Entry, 'pools'>) {
+  const unusualFirst = pools
+    .flatMap(pool => pool.servers)
+    .map(server => (isFailing(server.id) ? { ...server, needsLook: true } : server))
+    .sort((a, b) => Number(shapeOf(a) === 'ready') - Number(shapeOf(b) === 'ready'))
   return (
     <>
       <span class="marks">
@@ -188,7 +183,7 @@ function Replicas({ servers }: { servers: readonly ReportServer[] }) {
           </span>
         ))}
       </span>
-      <small>{inTrafficText(servers)}</small>
+      <small>{inTrafficText(pools)}</small>
     </>
   )
 }

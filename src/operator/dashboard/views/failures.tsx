@@ -1,9 +1,8 @@
 /** The requests that have failed, with their status, path and server, and those that were slow. */
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { RANGE_POLL_MS, useResponse } from '../drivers/polling.ts'
-import { nameOf, openPool, titleOf } from '../pools.ts'
-import { charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
+import { failedInRange, nameOf, openPool, titleOf } from '../pools.ts'
+import { failures, past, report, shownMinuteMs, shownMs } from '../state.ts'
 import { badClass } from '../summary.ts'
 import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { useFirst } from './lists.tsx'
@@ -16,14 +15,11 @@ const NEW_MS = 15_000
 /** Failed requests that differ only in their server. */
 type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
 
-/**
- * Shows the tables of failed and of slow requests.
- * @param pool undefined shows the requests of all pools
- */
-export function Failures({ pool }: { pool: string | undefined }) {
-  const query = past.value ? undefined : { range: range.value, pool }
-  const { response, error } = useResponse('GET /v1/failures', query, RANGE_POLL_MS[range.value])
-  const isMissed = pool !== undefined || (charts.value.response?.series.failed ?? 0) > 0
+/** Shows the tables of failed and of slow requests, for the open pool or else for all pools. */
+export function Failures() {
+  if (past.value) return null
+  const { response, error } = failures.value
+  const isMissed = openPool.value !== undefined || failedInRange.value > 0
   if (error !== undefined)
     return isMissed ? (
       <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
@@ -79,14 +75,15 @@ function Slow({ response }: { response: FailureList }) {
 function Failed({ response }: { response: FailureList }) {
   const [shown, more] = useFirst(kindsOf(response), ROWS_SHOWN)
   if (response.failed + shown.length === 0) return null
+  const others = failedInRange.value - response.requests.reduce((sum, { count }) => sum + count, 0)
   const hasSeveralPools = !openPool.value && report.value?.pools.length !== 1
   return (
     <section class="failures">
       <table>
         <caption>
           <h2>
-            {formatCount(Math.max(response.failed, ...shown.map(({ count }) => count)), 'request')}{' '}
-            failed in the last {RANGE_NAMES[response.range].replace(/^1 /, '')}
+            {formatCount(failedInRange.value, 'request')} failed in the last{' '}
+            {RANGE_NAMES[response.range].replace(/^1 /, '')}
           </h2>
         </caption>
         <thead class={shown.length === 0 ? 'unseen' : ''}>
@@ -123,9 +120,7 @@ function Failed({ response }: { response: FailureList }) {
         </tbody>
       </table>
       {more}
-      {response.others > 0 && (
-        <p class="hint">Not in the list: {formatCount(response.others, 'request')}.</p>
-      )}
+      {response.others > 0 && <p class="hint">Not in the list: {formatCount(others, 'request')}.</p>}
     </section>
   )
 }

@@ -39,7 +39,10 @@ export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
 /** Lists the last changes that match the search term. */
 export function Changes({ changes }: { changes: readonly ReportChange[] }) {
   const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
-  const [shown, more] = useFirst(found, CHANGES_SHOWN)
+  const [first, more] = useFirst(found, CHANGES_SHOWN)
+  // The latest outage stays visible, however much has happened since.
+  const outage = found.find(({ isOutage }) => isOutage)
+  const shown = outage === undefined || first.includes(outage) ? first : [...first.slice(0, -1), outage]
   return (
     <section class="changes">
       <h2>Last changes</h2>

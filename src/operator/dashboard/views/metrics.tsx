@@ -8,7 +8,7 @@ import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { openEntry } from '../entries.ts'
-import { metricsOfPool, openPool } from '../pools.ts'
+import { failedInRange, metricsOfPool, openPool } from '../pools.ts'
 import { charts, details, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { badClass, summary } from '../summary.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
@@ -172,7 +172,7 @@ function clientErrorsText(): string {
 }
 
 function failedText(): string {
-  const { failed = 0 } = charts.value.response?.series ?? {}
+  const failed = failedInRange.value
   return inRange(failed > 0 ? failed.toLocaleString('en') : 'none')
 }
 

@@ -79,7 +79,7 @@ function frontParts(report: HealthReport) {
   return [
     <>
       <Labels report={report} />
-      <Failures pool={undefined} />
+      <Failures />
       {hasManyPools.value ? (
         <section>
           <h2>Balancers</h2>
@@ -100,7 +100,7 @@ function frontParts(report: HealthReport) {
 function entryParts(report: HealthReport, { application }: Entry) {
   return [
     <>
-      {openPool.value && <Failures pool={openPool.value} />}
+      {openPool.value && <Failures />}
       {openPool.value && <TrafficMap report={report} />}
       <Workers report={report} />
       <Labels report={report} />

@@ -9,7 +9,7 @@ import { placesOf } from '../../../cluster/api/scale-text.ts'
 import { applicationOf } from '../../../cluster/tags/tags.ts'
 import { linkTo } from '../drivers/address.ts'
 import { openEntry } from '../entries.ts'
-import { foundIn, hasManyPools, inTrafficText, nameOf, openPool } from '../pools.ts'
+import { foundIn, hasManyPools, inTrafficText, isFailing, nameOf, openPool } from '../pools.ts'
 import { isFound, past, report, traffic } from '../state.ts'
 import { badClass } from '../summary.ts'
 import { amount, timeParts } from '../words.ts'
@@ -34,7 +34,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
     <div class="pool">
       <h2>
         {openPool.value ? <span>Servers</span> : <a href={linkTo({ pool: pool.name })}>{pool.title}</a>}
-        <small>{inTrafficText(pool.servers)}</small>
+        <small>{inTrafficText([pool])}</small>
       </h2>
       {scale.map(report => (
         <Replicas key={report.name} report={report} title={pool.name} />
@@ -55,7 +55,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
 /** Returns the unusual servers: first those that need attention, then others that take no traffic. */
 function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
   return [
-    ...servers.filter(({ needsLook }) => needsLook),
+    ...servers.filter(({ id, needsLook }) => needsLook || isFailing(id)),
     ...servers.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
   ]
 }
@@ -111,17 +111,16 @@ export function metricsOf(ids: readonly string[]): Omit<TrafficMetrics, 'waiting
 
 function Row({ server }: { server: ReportServer }) {
   const { id, note, state, needsLook, isSlow, container, isBackup, weight } = server
-  const isFailing = (metricsOf([id])?.failed ?? 0) > 0
   const facts = [container?.host, isBackup && 'backup', weight !== undefined && `weight ${weight}`]
   return (
     <button
       type="button"
-      class={`server ${isFailing ? badClass.value : needsLook ? 'look' : ''}`}
+      class={`server ${isFailing(id) ? badClass.value : needsLook ? 'look' : ''}`}
       data-id={id}
       aria-expanded={openId.value === id}
       onClick={() => openCard(id)}
     >
-      <Mark shape={isFailing ? 'look' : shapeOf(server)} />
+      <Mark shape={isFailing(id) ? 'look' : shapeOf(server)} />
       <b>{nameOf(server)}</b>
       {facts.some(Boolean) && <small class="facts">{facts.filter(Boolean).join(' · ')}</small>}
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
@@ -152,7 +151,7 @@ function Dots({ servers }: { servers: readonly ReportServer[] }) {
             aria-expanded={openId.value === server.id}
             onClick={() => openCard(server.id)}
           >
-            <Mark shape={shapeOf(server)} />
+            <Mark shape={isFailing(server.id) ? 'look' : shapeOf(server)} />
           </button>
         ))}
       </div>

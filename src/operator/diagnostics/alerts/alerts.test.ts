@@ -145,6 +145,18 @@ const SITUATIONS: readonly Situation[] = [
     }),
     ['its port is open', 'only tests the port', 'balancer.pools.web.check.http'],
   ],
+  [
+    'outlier warning',
+    {
+      ...server({
+        check: { ...GOOD, status: 'L4OK' },
+        traffic: { ...TRAFFIC, errors5xx: 300 },
+        recent: { requests: 30, failed: 9 },
+      }),
+      services: service({ state: 'ready', restarts: 0, checksPage: true }).services,
+    },
+    ['its checks pass'], // its agent checks a page (O41)
+  ],
   ['agent-silent warning', { silent: ['web-2'] }, ['agent of web-2']],
   [
     'no alert',

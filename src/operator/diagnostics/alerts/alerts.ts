@@ -19,6 +19,8 @@ import type { Condition } from './rules/table.ts'
 /** These alerts are critical only on a balancer that gets requests. */
 const OF_OWN_TRAFFIC = ['haproxy-down', 'pool-empty', 'pool-silent']
 
+const OF_REQUESTS = ['requests-fail', 'site-down']
+
 /** Returns all alerts whose conditions hold. The worst is first, and causes come before their symptoms. */
 export function alertsOf(facts: Facts): ActiveAlert[] {
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
@@ -65,6 +67,13 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
     topic === 'pool'
       ? pools.some(({ name }) => name === subject)
       : (subject !== node || code === 'name-clash') && names.includes(subject)
+  // Failing requests are a fault of the service, whichever balancer has seen them.
+  const servedPools = [
+    ...pools.map(({ name }) => name),
+    ...(isAboutService ? services : []).map(({ pool }) => pool),
+  ]
+  const isAboutRequests = ({ code, labels }: ActiveAlert) =>
+    OF_REQUESTS.includes(code) && labels.pools.some(pool => servedPools.includes(pool))
   const isBlinding = ({ code }: ActiveAlert) => BLINDING.includes(code)
   const alerts = unique(
     [
@@ -75,6 +84,7 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
       ...pools.flatMap(about => made(facts, poolRule(about))),
       ...cases.flatMap(caseAlerts),
       ...raised.filter(isNamed),
+      ...[...raised, ...facts.reported].filter(isAboutRequests),
       ...addressesIn(facts).flatMap(address => made(facts, ...problemsOf(address, facts))),
     ],
     ({ id, code }) => `${id} ${code}`,

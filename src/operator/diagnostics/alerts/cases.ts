@@ -55,9 +55,10 @@ export interface ReplicasCase extends Named {
   readonly replicas: Replicas
 }
 
-/** True if HAProxy's check only connects, with or without TLS. */
-export function checksOnlyPort({ check }: ServerFacts): boolean {
-  return /L[46]OK/.test(check?.status ?? '')
+/** True if HAProxy's check only connects, with or without TLS, and no agent checks a page of the pool's services. */
+export function checksOnlyPort({ check, pool }: ServerFacts, { services }: Facts): boolean {
+  const isCheckedByAgent = services.some(service => service.pool === pool && service.checksPage)
+  return /L[46]OK/.test(check?.status ?? '') && !isCheckedByAgent
 }
 
 /**

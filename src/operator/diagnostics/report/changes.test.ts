@@ -96,3 +96,16 @@ test('neither the copy of a certificate is a change, nor the end of a crash that
     ),
   ).toEqual(['web has crashed', 'deploy shop failed'])
 })
+
+test('an alert that keeps changing its text or duration does not fill the list (O42)', () => {
+  const stages = [1, 2, 3].flatMap((stage): [number, object][] => [
+    [stage * 100, alert('firing', { summary: `stage ${stage}` })],
+    [stage * 100 + 50, alert('resolved', { summary: `stage ${stage}` })],
+  ])
+  const outage = alert('firing', { id: 'pool-empty web', summary: 'No server', severity: 'critical' })
+  expect(rowsOf([0, outage], ...stages)).toEqual([
+    'No server: critical',
+    'stage 3',
+    expect.stringContaining('Resolved: stage 3'),
+  ])
+})

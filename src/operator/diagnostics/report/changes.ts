@@ -19,7 +19,12 @@ const JOIN_PAUSE_MS = 60_000
 
 const NAMED_MAX = 4
 
-type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
+type Change = ReportChange & {
+  readonly isJoin?: boolean
+  readonly isBegun?: boolean
+  /** Changes with the same key share a row even if their texts differ, as the stages of one alert do. */
+  readonly key?: string
+}
 type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
 /**
@@ -40,18 +45,22 @@ export class Changes {
   addChange(change: Change): void {
     // The end of a command replaces its start. Other outcomes are different changes.
     const earlier = this.#list.find(
-      ({ what, why, atMs, isBegun }) =>
-        what === change.what && (why === change.why || isBegun) && change.atMs - atMs < HOUR_MS,
+      ({ key, what, why, atMs, isBegun }) =>
+        change.atMs - atMs < HOUR_MS &&
+        (key === undefined
+          ? what === change.what && (why === change.why || isBegun)
+          : key === change.key),
     )
     const others = this.#list.filter(listed => listed !== earlier)
     const isEnd = earlier?.isBegun && !change.isBegun
-    const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
+    const isRepeat = earlier?.what === change.what
+    const times = isRepeat ? earlier.times + (isEnd ? 0 : 1) : 1
     this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
   }
 
   list(nowMs: number): ReportChange[] {
     const known = this.#list.filter(({ atMs }) => atMs <= nowMs)
-    const counted = known.map(({ times, ...change }) =>
+    const counted = known.map(({ times, key: _, ...change }) =>
       times === 1 ? change : { ...change, what: `${change.what}, ${times} times`, isJoin: false },
     )
     return mergeJoins(counted).filter(
@@ -133,11 +142,15 @@ export class Changes {
 }
 
 function alertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atMs'> | undefined {
-  const { summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
+  const { id, summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
   if (summary === undefined || isInhibited === true) return undefined
-  return event === 'resolved'
-    ? { what: `Resolved: ${summary}`, why: `after ${formatAge(at - sinceMs)}`, who: '', isFault: false }
-    : { what: summary, why: severity === 'critical' ? severity : '', who: '', isFault: true }
+  if (event === 'resolved') {
+    const why = `after ${formatAge(at - sinceMs)}`
+    return { key: `resolved ${id}`, what: `Resolved: ${summary}`, why, who: '', isFault: false }
+  }
+  // A later warning with the same ID must not replace the row of an outage.
+  const change = { key: `${severity} ${id}`, what: summary, who: '', isFault: true }
+  return severity === 'critical' ? { ...change, why: severity, isOutage: true } : { ...change, why: '' }
 }
 
 /**

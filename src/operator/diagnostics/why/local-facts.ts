@@ -86,6 +86,8 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       failureCode: failure?.reason.code,
       ranMs: failure?.ranMs && Math.round(failure.ranMs),
       errorLine: failure?.reason.line,
+      loggedError: endpoint && service.state === 'ready' ? service.findLoggedError?.() : undefined,
+      checksPage: readinessOf(service.spec)?.kind === 'http' || undefined,
       replacement: replacement && toSentence(replacement),
       tooLarge: service.tooLarge && toSentence({ code: 'service-too-large', ...service.tooLarge }),
       pool: endpoint?.pool,

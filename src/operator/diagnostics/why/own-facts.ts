@@ -64,6 +64,7 @@ function withoutOutput(service: ServiceStatus): ServiceStatus {
   return {
     ...service,
     lastLines: [],
+    findLoggedError: undefined,
     reason: reason && withoutLine(reason),
     failure: failure && { ...failure, lines: [], reason: withoutLine(failure.reason) },
   }

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../../base/tools/index.ts'
 import type { BalancerStatus } from '../../../balancer/haproxy/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { findLoggedError } from '../../../host/supervisor/failure.ts'
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
 import { evidenceOf } from './evidence.ts'
@@ -22,7 +23,7 @@ const APP = {
   pid: undefined,
   reason: undefined,
   lastLines: [],
-  spec: { env: {} },
+  spec: { env: {}, ready: {} },
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 const STATUS = {
@@ -105,6 +106,35 @@ function sources(...others: SerfMember[]): Sources {
     fileProblem: async () => undefined,
   }
 }
+
+test('failing requests are a fault of their service, and the alert quotes its log (O41)', async () => {
+  const cause = { code: 'error-response', pool: 'web', requests: ['GET /'], tookMs: 5 } as const
+  const failing = {
+    code: 'requests-fail',
+    pool: 'web',
+    requests: 20,
+    failed: 20,
+    isWidespread: true,
+    cause,
+  } as const
+  const lines = [
+    'Error: connect ECONNREFUSED 10.0.0.31:5432',
+    '    at connect (net.js:1:1)',
+    'GET / 500',
+  ]
+  const app = {
+    ...APP,
+    spec: { env: {}, port: 3000, ready: { http: '/up' } },
+    findLoggedError: () => findLoggedError(lines),
+  } as unknown as ServiceStatus
+  const own = await whyReport({ ...sources(), services: () => [app], raised: () => [failing] }, 'app')
+  expect(own.alerts).toMatchObject([
+    { code: 'requests-fail', description: expect.stringContaining('ECONNREFUSED 10.0.0.31:5432') },
+  ])
+  // A standby load balancer sees no requests itself.
+  const standby = await whyReport({ ...sources(), reported: () => own.alerts }, 'app')
+  expect(standby.alerts).toMatchObject([{ code: 'requests-fail' }])
+})
 
 test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
   expect(await whyReport(sources(), 'app')).toMatchObject({

@@ -7,6 +7,7 @@ import {
   ifKnown,
   type NextStep,
   OF_POOL,
+  quoteLine,
   say,
   shell,
   valueFor,
@@ -61,8 +62,10 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   'error-response': {
     description: ({ requests, facts, pool }) => {
       const servers = facts.servers.filter(server => server.pool === pool)
-      const isUnchecked = servers.length > 0 && servers.every(checksOnlyPort)
-      return say`The application answers ${requests} with an error${isUnchecked ? '. The health check only tests the port' : ''}`
+      const isUnchecked = servers.length > 0 && servers.every(server => checksOnlyPort(server, facts))
+      const logged = facts.services.find(service => service.pool === pool && service.loggedError)
+      const line = ifKnown`. The last error in its log on ${logged?.node} is ${quoteLine(logged?.loggedError)}`
+      return say`The application answers ${requests} with an error${line}${isUnchecked ? '. The health check only tests the port' : ''}`
     },
     next: lookAtRequests,
   },

@@ -136,10 +136,10 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     summary: about => say`${serverText(about)} answers with errors`,
     description: about => {
       const { errors5xx, requests, connectErrors } = about.server.traffic ?? {}
-      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server) ? 'its port is open' : 'its checks pass'}, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
+      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its checks pass'}, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
     },
     next: about =>
-      checksOnlyPort(about.server)
+      checksOnlyPort(about.server, about.facts)
         ? say`The health check only tests the port; to test a page, set balancer.pools.${about.server.pool}.check.http`
         : withWhy('Look at the requests that fail', about),
   },
