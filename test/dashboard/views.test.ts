@@ -214,7 +214,7 @@ test('the counts of failed requests agree, and a failing server stays marked whi
   await page.locator('.changes', { hasText: 'web has no server' }).waitFor()
   const [headline = 0, chart, table] = await page.evaluate<number[]>(
     `['h1', '.metrics > :nth-child(2) > small', '.failures h2'].map(selector =>
-      parseInt(document.querySelector(selector).innerText.replaceAll(',', '')))`,
+      Number(/\\d+/.exec(document.querySelector(selector).innerText.replaceAll(',', ''))))`,
   )
   expect(table).toBe(chart)
   expect(table).toBeGreaterThanOrEqual(headline)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { Host } from '../booted/host.ts'
 import { folderOf, setUpLaptop } from '../booted/laptop.ts'
@@ -334,13 +334,15 @@ async function partial(): Promise<void> {
 /** Each host reboots in turn under load, and then the one without the data stays off (O30 to O32). */
 async function reboots(): Promise<void> {
   const messages: { text: string; firing: { next: { advice: string } }[] }[] = []
-  const provider = createServer(async (request, response) => {
+  const answer = async (request: IncomingMessage, response: ServerResponse) => {
     const body = await text(request)
     if (request.url === '/notify') messages.push(JSON.parse(body))
     else pointDnsTo(HOSTS.find(({ ip }) => body.includes(ip)) ?? Application.entrance)
     say(`${request.url}: ${request.url === '/notify' ? messages.at(-1)?.text : body}`)
     response.end()
-  }).listen(8080, '10.0.0.100')
+  }
+  const provider = createServer((request, response) => void answer(request, response))
+  provider.listen(8080, '10.0.0.100')
   const post = (path: string) =>
     `python3 -c 'import sys, urllib.request as r; r.urlopen("http://10.0.0.100:8080/${path}", sys.stdin.buffer.read())'`
   const hook = `[ $MUSTER_ACTION != activate ] || echo $MUSTER_PUBLIC_IPV4 | ${post('dns')}`

@@ -4,6 +4,7 @@
 import {
   type AlertTypes,
   count,
+  ifKnown,
   say,
   sentenceMaker,
   type Sentences,
@@ -75,7 +76,9 @@ export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({
   code: { ...DRAIN_ALERTS, ...DRAIN_SENTENCES },
 })
 
-/** Returns for example `2 uploads or downloads`. */
-export function describeTransfers(count: number): string {
-  return count === 1 ? '1 upload or download' : `${count} uploads or downloads`
+/** Returns for example `2 uploads or downloads`, or undefined if the number is not known. */
+export function describeTransfers(transfers: number | undefined): string | undefined {
+  return transfers === 1
+    ? '1 upload or download'
+    : ifKnown`${transfers} uploads or downloads` || undefined
 }

@@ -99,7 +99,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
   'rollout-done': ({ pool, unfinished, cutTransfers, failed, hasFixedPort }) =>
-    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${cutTransfers && describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
     say`an instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
   'rollout-drained': ({ member }) =>

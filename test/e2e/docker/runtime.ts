@@ -274,21 +274,25 @@ async function breakingSocket(
   return { path, isBroken: () => requests > lastRequest, break: breakNow }
 }
 
-test('a container can be killed while the engine does not answer, so that the agent can end', async () => {
-  const way = await breakingSocket(directory, 1_000)
-  const spec = KINDS.container('sleep 60')
-  const quickClock: Clock = {
-    ...systemClock,
-    nowMs: () => systemClock.nowMs() * 20,
-    after: (delayMs, callback) => systemClock.after(delayMs / 20, callback),
-  }
-  const { runtime, reasons } = agentFor(spec, directory, way.path, quickClock)
-  const { pid } = await runtime.start(spec, NEVER)
-  way.break()
-  runtime.signal('SIGKILL', 'all')
-  await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]), LONG_TIMEOUT)
-  await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
-})
+test.for(['SIGKILL', 'SIGTERM'] as const)(
+  'a container gets %s while the engine does not answer, so that the agent can end (O30)',
+  async signal => {
+    const way = await breakingSocket(directory, 1_000)
+    const spec = KINDS.container('trap exit TERM; sleep 600 & wait')
+    const quickClock: Clock = {
+      ...systemClock,
+      nowMs: () => systemClock.nowMs() * 20,
+      after: (delayMs, callback) => systemClock.after(delayMs / 20, callback),
+    }
+    const { runtime, reasons } = agentFor(spec, directory, way.path, quickClock)
+    const { pid } = await runtime.start(spec, NEVER)
+    way.break()
+    runtime.signal(signal, 'all')
+    if (signal === 'SIGKILL')
+      await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal }]), LONG_TIMEOUT)
+    await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
+  },
+)
 
 test('the next agent goes on, whichever request to the engine was the last one of a killed agent', {
   tags: 'slow',

@@ -15,7 +15,7 @@ import { TestProcess } from '../../harness/test-process.ts'
 import { eventually } from '../../harness/wait.ts'
 
 /** `direct` is the load balancer. `old` is another server, and `dead` is an address at which nothing listens. */
-type Address = 'direct' | 'cdn' | 'firewall' | 'old' | 'dead' | 'ipv6'
+type Address = 'direct' | 'cdn' | 'firewall' | 'old' | 'dead' | 'ipv6' | 'brokenCdn'
 type Status = 'ok' | 'degraded' | 'outage' | 'unknown'
 
 interface Row {
@@ -66,6 +66,32 @@ const ROWS: Record<string, Row> = {
   broken: { title: 'the login page returns 500 (O36)', mode: 'broken', status: 'outage' },
   closed: { title: 'the port closes (O37)', dns: [['firewall']], status: 'outage' },
   dead: { title: 'DNS points to a dead address (O38)', dns: [['direct'], ['dead']], status: 'outage' },
+  // These are from public reports.
+  hosts: {
+    title: 'ALLOWED_HOSTS makes every page a 400 (linuxserver/docker-healthchecks#120)',
+    mode: 'refuses',
+    status: 'outage',
+  },
+  local: {
+    title: 'every page redirects to localhost (parasew/instiki#61)',
+    mode: 'local',
+    status: 'outage',
+  },
+  expired: {
+    title: 'the domain has expired (gotham-rs/gotham#219)',
+    dns: [['direct'], []],
+    status: 'outage',
+  },
+  flexible: {
+    title: "a CDN's Flexible SSL redirects for ever (liferay/clay#528)",
+    dns: [['direct'], ['brokenCdn']],
+    status: 'outage',
+  },
+  waf: {
+    title: "a CDN answers 502 to everything (Cloudflare's post-mortem of 2 July 2019)",
+    dns: [['direct'], ['brokenCdn']],
+    status: 'outage',
+  },
 }
 
 const APPLICATION = `const { readFileSync } = require('node:fs')
@@ -75,6 +101,8 @@ require('node:http').createServer(({ url, headers }, response) => {
   const end = (status, more = {}) => response.writeHead(status, more).end()
   if (path === '/up' || mode === '') end(200)
   else if (mode === 'api') end(404)
+  else if (mode === 'refuses') end(400)
+  else if (mode === 'local') end(302, { location: 'http://localhost:2500/lab' })
   else if (mode === 'away') end(301, { location: 'http://other.invalid/' })
   else if (mode === 'loop') end(302, { location: url })
   else if (!headers.cookie) end(302, { location: url, 'set-cookie': 'session=1; Path=/' })
@@ -93,6 +121,10 @@ beforeAll(async () => {
   fleet = await DeployTier.open([1], { notify: 'cat >>/run/test/messages' })
   writeFileSync(pathOf('messages'), '')
   writeFileSync(pathOf('app.cjs'), APPLICATION)
+  // Without a DNS server, a name that /etc/hosts lacks must count as unknown, and not as unanswered.
+  const onlyFiles = 'passwd: files\ngroup: files\nhosts: files\n'
+  writeFileSync(pathOf('hosts.nss'), onlyFiles)
+  await fleet.machines.processes(1).exec('sh', '-c', 'printf %s "$0" >/etc/nsswitch.conf', onlyFiles)
   await startOtherServers()
   await setDns(0)
   for (const name of Object.keys(ROWS)) {
@@ -109,12 +141,8 @@ beforeAll(async () => {
   await setDns(1)
   servers.get('firewall')?.close().closeAllConnections()
   const failing = Object.keys(ROWS).filter(name => ROWS[name]?.status !== 'ok')
-  await eventually(
-    readMessages,
-    text => failing.every(name => text.includes(urlOf(name))),
-    1_000,
-    360_000,
-  )
+  const hasAll = (text: string) => failing.every(name => text.includes(urlOf(name)))
+  await eventually(readMessages, hasAll, 1_000, 300_000).catch(() => undefined) // the rows say what is missing
 }, 900_000)
 
 afterAll(async () => {
@@ -193,7 +221,8 @@ async function deploy(name: string, env: object, status: number): Promise<string
 
 /** Runs a command with the test's own /etc/hosts. */
 async function muster(name: string, ...args: string[]) {
-  const withHosts = ['unshare', '-m', 'sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"']
+  const mounts = 'mount --bind "$0" /etc/hosts && mount --bind "$0.nss" /etc/nsswitch.conf && exec "$@"'
+  const withHosts = ['unshare', '-m', 'sh', '-c', mounts]
   const running = new TestProcess([...withHosts, pathOf('hosts'), ...fleet.commandOf(name, args)])
   return { status: await running.exited, output: running.output }
 }
@@ -214,19 +243,20 @@ async function setDns(phase: 0 | 1): Promise<void> {
 async function startOtherServers(): Promise<void> {
   const { tier, machines } = fleet
   const { network } = machines
-  const [cdn, firewall, old, dead] = [201, 202, 203, 204].map(host => network.ip(host)) as [
-    string,
-    string,
-    string,
-    string,
-  ]
-  ips = { direct: tier.ip(1), cdn, firewall, old, dead, ipv6: '2001:db8::1' }
+  const others = {
+    cdn: network.ip(201),
+    firewall: network.ip(202),
+    old: network.ip(203),
+    dead: network.ip(204),
+    brokenCdn: network.ip(205),
+  }
+  ips = { ...others, direct: tier.ip(1), ipv6: '2001:db8::1' }
   const prefix = tier.ip(1).replace(/\d+$/, '')
   const [device = ''] =
     Object.entries(networkInterfaces()).find(([, all]) =>
       all?.some(({ address }) => address.startsWith(prefix)),
     ) ?? []
-  for (const ip of [cdn, firewall, old, dead])
+  for (const ip of Object.values(others))
     execFileSync('ip', ['address', 'add', `${ip}/24`, 'dev', device])
   // With a public address of its own, the load balancer knows that no router answers in its place.
   await network.exec(1, 'ip', 'address', 'add', '203.0.113.1/32', 'dev', 'lo')
@@ -242,6 +272,11 @@ async function startOtherServers(): Promise<void> {
   const listeners: [Address, RequestListener][] = [
     ['cdn', (got, response) => (got.url === '/' ? response.end('cached') : forward(got, response))],
     ['firewall', forward],
+    [
+      'brokenCdn',
+      ({ url: location, headers }, response) =>
+        response.writeHead(headers.host?.startsWith('waf') ? 502 : 302, { location }).end(),
+    ],
     [
       'old',
       ({ url = '' }, response) => response.writeHead(url.includes('well-known') ? 404 : 200).end(),

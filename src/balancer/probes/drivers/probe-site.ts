@@ -3,7 +3,8 @@ import { randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { get as getHttp, STATUS_CODES } from 'node:http'
 import { get as getHttps } from 'node:https'
-import { hasCode } from '../../../base/tools/index.ts'
+import { isIP } from 'node:net'
+import { hasCode, isLoopback, isWildcard } from '../../../base/tools/index.ts'
 import { PROBE_PATH } from '../../haproxy/index.ts'
 import type { Probe } from '../judge.ts'
 import { followRedirects, type ResponseHead } from '../redirects.ts'
@@ -25,6 +26,12 @@ const ADDRESSES_MAX = 8
 const UNTRUSTED = /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
 
 type End = Pick<Probe, 'outcome' | 'result' | 'status'>
+
+const REFUSES_ALL: End = {
+  status: 400,
+  outcome: 'bad',
+  result: "400 Bad Request for every page, as when the application doesn't allow this host name",
+}
 
 class NoResponseError extends Error {
   readonly outcome: Probe['outcome']
@@ -74,7 +81,12 @@ async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: 
     (url.hostname === first.hostname || sites.some(other => url.href.startsWith(`${other.url}/`)))
   const [end] = await Promise.all([
     followRedirects(first, send, follows).then(
-      last => describe(last, first),
+      async last => {
+        // An API may answer 400 for `/` alone, and a WebSocket server answers it with this header (RFC 6455, 4.2.2).
+        if (last.status !== 400 || last.headers['sec-websocket-version']) return describe(last, first)
+        const other = await send(new URL(random, first), '').catch(() => undefined)
+        return other?.status === 400 ? REFUSES_ALL : describe(last, first)
+      },
       (failure: unknown): End =>
         failure instanceof NoResponseError
           ? { outcome: failure.outcome, result: failure.message }
@@ -141,11 +153,19 @@ function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL)
   if (headers['muster-probe'])
     return { outcome: 'good', result: 'the balancer answers; no service was woken' }
   if (isLoop) return { status, outcome: 'bad', result: `a redirect loop at ${url.pathname}` }
+  const target = status >= 300 && status < 400 ? URL.parse(headers.location ?? '', url.href) : null
+  if (target !== null && isOnUsersMachine(target) && !isOnUsersMachine(first))
+    return { status, outcome: 'bad', result: `${status}, which sends users to ${target.host}` }
   // With that header, Cloudflare only wants to see a browser.
   const isGood = status < 500 || headers['cf-mitigated'] !== undefined
   const place = url.host + url.pathname === first.host + first.pathname ? '' : ` at ${url.pathname}`
   const result = `${status} ${STATUS_CODES[status] ?? ''}`.trim() + place
   return { status, outcome: isGood ? 'good' : 'bad', result }
+}
+
+function isOnUsersMachine(url: URL): boolean {
+  const host = hostnameOf(url)
+  return host === 'localhost' || (isIP(host) !== 0 && (isLoopback(host) || isWildcard(host)))
 }
 
 function hostnameOf({ hostname }: URL): string {

@@ -60,7 +60,7 @@ export class Changes {
 
   list(nowMs: number): ReportChange[] {
     const known = this.#list.filter(({ atMs }) => atMs <= nowMs)
-    const counted = known.map(({ times, key: _, ...change }) =>
+    const counted = known.map(({ times, ...change }) =>
       times === 1 ? change : { ...change, what: `${change.what}, ${times} times`, isJoin: false },
     )
     return mergeJoins(counted).filter(
@@ -171,7 +171,7 @@ function namesText(names: readonly string[]): string {
 /** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
 function mergeJoins(changes: readonly Change[]): ReportChange[] {
   const runs: { readonly newest: ReportChange; count: number }[] = []
-  for (const [index, { isJoin, isBegun: _, ...change }] of changes.entries()) {
+  for (const [index, { isJoin, isBegun: _, key: _key, ...change }] of changes.entries()) {
     const run = runs.at(-1)
     const later = changes[index - 1]
     if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++

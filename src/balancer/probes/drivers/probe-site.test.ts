@@ -1,0 +1,42 @@
+import { once } from 'node:events'
+import { createServer, type OutgoingHttpHeaders } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, test, vi } from 'vitest'
+import { probeSite } from './probe-site.ts'
+
+// A site with a loopback name may redirect to localhost, so these tests need a public name.
+vi.mock('node:dns/promises', () => ({ lookup: async () => [{ address: '127.0.0.1' }] }))
+
+type Application = (path: string, cookie: string | undefined) => [number, OutgoingHttpHeaders?]
+
+const APPLICATIONS: [string, 'good' | 'bad', Application][] = [
+  ['an API whose / returns 404', 'good', () => [404]],
+  ['an API whose / alone returns 400', 'good', path => [path === '/' ? 400 : 404]],
+  ['a WebSocket server', 'good', () => [400, { 'sec-websocket-version': '13' }]],
+  ['a redirect to another domain', 'good', () => [301, { location: 'https://example.com/' }]],
+  [
+    'a redirect that sets a cookie',
+    'good',
+    (_, cookie) => (cookie ? [200] : [302, { location: '/', 'set-cookie': 'a=1' }]),
+  ],
+  ['an application that refuses its host name', 'bad', () => [400]],
+  ['a redirect to localhost', 'bad', () => [302, { location: 'http://localhost:3000/' }]],
+  ['a redirect to 0.0.0.0', 'bad', () => [307, { location: 'http://0.0.0.0:3000/' }]],
+  ['a redirect loop (O36)', 'bad', () => [302, { location: '/' }]],
+  [
+    'a login page that fails (O36)',
+    'bad',
+    path => (path === '/' ? [302, { location: '/login' }] : [500]),
+  ],
+]
+
+test.for(APPLICATIONS)('%s is %s', async ([, outcome, application]) => {
+  const server = createServer(({ url = '', headers }, response) => {
+    const [status, more] = application(url.split('?')[0] ?? '', headers.cookie)
+    response.writeHead(status, more).end()
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  const probes = await probeSite(`http://shop.example.org:${port}`).finally(() => server.close())
+  expect(probes).toMatchObject([{ outcome }])
+})
