@@ -152,7 +152,10 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
       certificateSentence(isOwn(message) ? { ...message, also: undefined } : message),
     next: (message: CertificateMessage): NextStep =>
       isOwn(message)
-        ? ['Renew the file, then load it', 'muster apply']
+        ? [
+            'Renew the file, or remove it from tls.certificates if Muster has a certificate for its domains. Then run',
+            'muster apply',
+          ]
         : [
             'See the guide to HTTPS in the manual of Muster. To look again',
             shell`muster why ${message.name}`,
