@@ -161,6 +161,7 @@ const FOR_AGENTS = [
   'GET /internal/pool-traffic',
   'POST /internal/own-request',
   'POST /internal/pre-deploy',
+  'POST /internal/probe-log',
   'POST /internal/run',
   'POST /v1/restart',
 ]

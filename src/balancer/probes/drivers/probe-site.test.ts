@@ -1,11 +1,8 @@
 import { once } from 'node:events'
 import { createServer, type OutgoingHttpHeaders } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { probeSite } from './probe-site.ts'
-
-// A site with a loopback name may redirect to localhost, so these tests need a public name.
-vi.mock('node:dns/promises', () => ({ lookup: async () => [{ address: '127.0.0.1' }] }))
 
 type Application = (path: string, cookie: string | undefined) => [number, OutgoingHttpHeaders?]
 
@@ -37,6 +34,6 @@ test.for(APPLICATIONS)('%s is %s', async ([, outcome, application]) => {
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
-  const probes = await probeSite(`http://shop.example.org:${port}`).finally(() => server.close())
+  const probes = await probeSite(`http://127.0.0.1:${port}`).finally(() => server.close())
   expect(probes).toMatchObject([{ outcome }])
 })

@@ -154,7 +154,7 @@ function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL)
     return { outcome: 'good', result: 'the balancer answers; no service was woken' }
   if (isLoop) return { status, outcome: 'bad', result: `a redirect loop at ${url.pathname}` }
   const target = status >= 300 && status < 400 ? URL.parse(headers.location ?? '', url.href) : null
-  if (target !== null && isOnUsersMachine(target) && !isOnUsersMachine(first))
+  if (target !== null && isOnUsersMachine(target) && target.hostname !== first.hostname)
     return { status, outcome: 'bad', result: `${status}, which sends users to ${target.host}` }
   // With that header, Cloudflare only wants to see a browser.
   const isGood = status < 500 || headers['cf-mitigated'] !== undefined
