@@ -243,7 +243,9 @@ async function askBuild(
       ? commands
       : `(${[shell`cd ${path}`, ...commands].join(' && ')})`
   })
-  const runs = part.project.dockerfile('RUN').map(line => `\n  ${line.replace(/(?<=^.{300}).+/, '…')}`)
+  const runs = part.project
+    .dockerfile('RUN')
+    .map(line => `\n  ${line.replace(/ +/g, ' ').replace(/(?<=^.{300}).+/, '…')}`)
   const [example] = part.project.find(EXAMPLE_SETTINGS)
   const hints = [
     runs.length > 0 ? ` Its Dockerfile runs:${runs.slice(0, 12).join('')}\n` : '',

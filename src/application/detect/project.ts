@@ -1,5 +1,6 @@
 /** Reads what a folder of an application's code says about itself. It runs nothing, and follows no link. */
 import { posix } from 'node:path'
+import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 
 /** A version that a file asks for. */
@@ -136,8 +137,11 @@ export class Project {
 
   /** Returns the arguments of an instruction in the folder's Dockerfile. They also say what the code needs without Docker. */
   dockerfile(instruction: string): string[] {
-    const text = this.text(this.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? '')
-    return instructionsIn(text, instruction).map(line => line.replace(/^\w+\s+/, ''))
+    return instructionsIn(this.dockerfileText, instruction).map(line => line.replace(/^\w+\s+/, ''))
+  }
+
+  get dockerfileText(): string {
+    return this.text(this.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? '')
   }
 
   get manifest(): Manifest {
@@ -194,12 +198,11 @@ export class Project {
 
 /** Returns some instructions of a Dockerfile, each as one line. @param names such as `CMD|ENTRYPOINT` */
 export function instructionsIn(dockerfile: string, names: string): string[] {
-  const text = dockerfile
-    .replace(/^[ \t]+/gm, '')
-    .replace(/^#.*\n/gm, '')
-    .replace(/ ?\\\s*\n/g, ' ')
-    .replace(/<<-?["']?(\w+)[^]*?^\1$/gm, heredoc => heredoc.replaceAll('\n', ' '))
-  return text.match(new RegExp(`^(${names})[ \\t].*`, 'gim')) ?? []
+  return DockerfileParser.parse(dockerfile)
+    .getInstructions()
+    .filter(instruction => names.split('|').includes(instruction.getKeyword()))
+    .map(instruction => `${instruction.getKeyword()} ${instruction.getArgumentsContent() ?? ''}`)
+    .map(line => line.replaceAll('\n', ' '))
 }
 
 /** Returns the versions of a package manager that read a lock file without changing it. */

@@ -436,3 +436,9 @@ test('an example that contradicts the driver is a question', async () => {
   const { open } = await offerFor(express('express pg', { '.env.example': 'DB_DIALECT=mysql' }))
   expect(open).toContain('Which database does web use? Assumed: PostgreSQL')
 })
+
+test('the ENV of a Dockerfile is unquoted as Docker does it (P30)', async () => {
+  const Dockerfile = "FROM node\nENV STAGE='live' \\\n  TITLE=My\\ shop\nENV MOTTO two words"
+  const { web } = await offerFor(express('express', { Dockerfile }), undefined, { docker: undefined })
+  expect(web?.['env']).toMatchObject({ STAGE: 'live', TITLE: 'My shop', MOTTO: 'two words' })
+})

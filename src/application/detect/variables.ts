@@ -1,5 +1,6 @@
 /** Gives a value for production to each variable that a repository declares. */
 import { posix } from 'node:path'
+import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
 import type { Draft, Site } from './draft.ts'
 import type { Project } from './project.ts'
@@ -76,14 +77,18 @@ export function variablesIn(project: Project, path: string, { laptop }: Draft): 
 
 /** Reads the `ENV` of a Dockerfile. It leaves out what is only about the image: its tools, its user, its port and its folders of code. */
 export function variablesOfDockerfile(project: Project): Variables {
-  const pairs = project
-    .dockerfile('ENV')
-    .flatMap(line => [...line.replace(/^(\w+) +/, '$1=').matchAll(/(\w+)=(?:"([^"]*)"|(\S*))/g)])
+  const pairs = DockerfileParser.parse(project.dockerfileText)
+    .getENVs()
+    .flatMap(env => env.getProperties())
+    .map(property => [property.getName(), property.getValue() ?? ''] as const)
   const ofImage =
     /^(PYTHON|PIP|POETRY|UV_|NODE|NPM|PNPM|YARN|C?GO|JAVA|LANG|LC_|DEBIAN|APACHE|COMPOSER|BUNDLE|DJANGO_SETTINGS|P?[UG]ID$|USER$)|DOCKER|PORT$|VERSION$/
   return Object.fromEntries(
-    pairs.flatMap(([, name = '', quoted, value = quoted ?? '']) =>
-      ofImage.test(name) || /^$|\$/.test(value) || (value.startsWith('/') && !DATA_NAME.test(value))
+    pairs.flatMap(([name, value]) =>
+      !/^\w+$/.test(name) ||
+      ofImage.test(name) ||
+      /^$|\$/.test(value) ||
+      (value.startsWith('/') && !DATA_NAME.test(value))
         ? []
         : [[name, { value }]],
     ),
