@@ -100,6 +100,9 @@ export async function chooseDatabase(
   for (const kind of ['postgres', 'mysql'] as const)
     if (plan.database === undefined && drivers.length > 0 && !drivers.includes(kind))
       declared.delete(kind)
+  // Moving it to a file can break the application, for example because Spring runs schema.sql only in memory.
+  if (plan.isInMemory && named.every(({ value }) => kindIn(value) === undefined))
+    return await chooseInPlaceOfMemory(service, drivers, draft)
   const hasFile =
     drivers.includes('file') || (drivers.length !== 1 && libraries.some(name => MAPPERS.test(name)))
   const [likely = hasFile ? 'file' : drivers.length === 1 ? (drivers[0] as string) : 'none'] =
@@ -112,6 +115,24 @@ export async function chooseDatabase(
     question,
     isElsewhere || declared.size > 1 || (declared.size === 0 && isOpen),
   )) as DatabaseKind
+}
+
+/** Offers the servers for which the application has a driver. @returns `none` if the database stays in memory */
+async function chooseInPlaceOfMemory(
+  service: string,
+  drivers: readonly string[],
+  draft: Draft,
+): Promise<DatabaseKind> {
+  const servers = Object.entries(CHOICES).filter(([kind]) => kind in SERVERS && drivers.includes(kind))
+  const fact = `${service} keeps its database in memory, so its data won't survive a restart or a deploy.`
+  const choices = { none: 'Keep it in memory', ...Object.fromEntries(servers) }
+  const question = { text: `${fact} Which database should it use?`, choices, default: 'none' }
+  const kind = (await draft.ask(question, servers.length > 0)) as DatabaseKind
+  if (kind !== 'none') return kind
+  draft.notes.add(fact)
+  Object.assign(draft.services[service] ?? {}, { scale: 1 })
+  draft.comment(service, 'scale', 'Each replica would have a separate database, so only one runs.')
+  return kind
 }
 
 /** Adds the server of a database. @returns the values of the variables that are about it */

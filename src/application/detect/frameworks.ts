@@ -215,7 +215,8 @@ const FRAMEWORKS: readonly Framework[] = [
         web: { command: 'bin/server', ...ANY_PAGE },
         choosesPort: true,
         doubts: [
-          (mayGenerate || (folders.length > 1 && !hasProcfile)) && 'build',
+          (mayGenerate || (!hasProcfile && (folders.length > 1 || !/^(\.|cmd(\/.*)?)$/.test(main)))) &&
+            'build',
           (hasOptions || hasProcfile) && 'command',
         ],
       }

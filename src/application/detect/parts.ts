@@ -170,7 +170,13 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
     const isBuilt =
       part.language === node &&
       ('static' in part.plan.web || part.plan.doubts?.includes('command') || part.project.path === '.')
-    const likely = part === site ? 'site' : isBuilt && site.project.path === '.' ? 'build' : 'paths'
+    // A manifest alone doesn't declare a server: directories of scripts and tests have one too.
+    const isServer =
+      !part.isGeneric ||
+      (part.language === node && part.plan.web['command']) ||
+      part.project.has('Procfile')
+    const other = isBuilt && site.project.path === '.' ? 'build' : isServer ? 'paths' : 'none'
+    const likely = part === site ? 'site' : other
     const { site: _, ...others } = ROLES
     const isTaken = [...roles.values()].includes('site')
     const role = await draft.ask({

@@ -48,6 +48,8 @@ export interface Plan {
   readonly keyFile?: string
   /** The database that the framework's settings declare. */
   readonly database?: DatabaseKind | undefined
+  /** True if those settings declare a database in memory. */
+  readonly isInMemory?: boolean
   /** Returns the variables by which it finds a database, with examples of their values. */
   readonly databaseVariables?: (kind: DatabaseKind) => Record<string, string>
   /** Returns all files and folders that must outlast a deploy. */

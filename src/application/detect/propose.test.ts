@@ -321,12 +321,13 @@ test('WordPress serves its uploads, and runs the plugins that it installs', asyn
   })
 })
 
-test('Spring Boot neither keeps its database in memory, nor empties it at a start', async () => {
-  const { web } = await offerFor({
-    'pom.xml': `${SPRING}<artifactId>h2</artifactId>`,
-    'src/main/resources/application.yml':
-      'spring: { datasource.url: "jdbc:h2:mem:a", jpa.hibernate.ddl-auto: create-drop }\njwt: { secret: abc }',
-  })
+const springWith = (libraries: string, url: string) => ({
+  'pom.xml': SPRING + libraries.replace(/\w+/g, '<artifactId>$&</artifactId>'),
+  'src/main/resources/application.yml': `spring: { datasource.url: "${url}", jpa.hibernate.ddl-auto: create-drop }\njwt: { secret: abc }`,
+})
+
+test('Spring Boot does not empty a database in a file at each start', async () => {
+  const { web } = await offerFor(springWith('h2', 'jdbc:h2:file:./shop'))
   expect(web).toMatchObject({
     data: true,
     env: {
@@ -334,6 +335,29 @@ test('Spring Boot neither keeps its database in memory, nor empties it at a star
       SPRING_JPA_HIBERNATE_DDLAUTO: 'update',
       JWT_SECRET: '${SHOP_JWT_SECRET}',
     },
+  })
+})
+
+test.for([
+  ['H2', springWith('h2', 'jdbc:h2:mem:a')],
+  ["Spring's default", springWith('h2', '')],
+] as const)(
+  'an in-memory database stays in memory, and the file says so: %s (P28)',
+  async ([, files]) => {
+    const { web, text } = await offerFor(files)
+    expect(text).toContain("won't survive a restart")
+    expect(text).not.toMatch(/DATA_DIR|DDLAUTO/)
+    expect([web?.['data'], web?.['scale']]).toEqual([undefined, 1])
+  },
+)
+
+test('PostgreSQL is offered in place of an in-memory database, if its driver is there (P28)', async () => {
+  const { web } = await offerFor(springWith('h2 postgresql', 'jdbc:h2:mem:a'), {
+    'in memory': 'postgres',
+  })
+  expect(web?.['env']).toMatchObject({
+    SPRING_DATASOURCE_URL: expect.stringMatching(/^jdbc:postgresql:/),
+    SPRING_JPA_HIBERNATE_DDLAUTO: 'update',
   })
 })
 
@@ -441,4 +465,21 @@ test('the ENV of a Dockerfile is unquoted as Docker does it (P30)', async () => 
   const Dockerfile = "FROM node\nENV STAGE='live' \\\n  TITLE=My\\ shop\nENV MOTTO two words"
   const { web } = await offerFor(express('express', { Dockerfile }), undefined, { docker: undefined })
   expect(web?.['env']).toMatchObject({ STAGE: 'live', TITLE: 'My shop', MOTTO: 'two words' })
+})
+
+test.for([
+  ['scripts/requirements.txt', 'requests'],
+  ['_test/composer.json', '{}'],
+] as const)('a directory is not published only because it has %s (P33)', async ([path, content]) => {
+  const { services } = await offerFor({ ...express(), [path]: content })
+  expect(Object.keys(services)).toEqual(['web'])
+})
+
+test('a Go program outside the root and cmd is not built without a question (P33)', async () => {
+  const { open } = await offerFor({
+    'go.mod': GO['go.mod'],
+    'examples/server/main.go': GO['main.go'],
+    'tools/internal/gen/main.go': GO['main.go'],
+  })
+  expect(open).toContain('Which command builds web?')
 })

@@ -24,8 +24,11 @@ export function springPlan(project: Project): Plan {
   }
   const url = /jdbc:[^}]*/.exec(properties['SPRING_DATASOURCE_URL'] ?? '')?.[0] ?? ''
   const hasH2 = libraries.includes('h2')
+  const isInMemory = url === '' ? hasH2 : /:mem(ory)?:/.test(url)
   const migrates = libraries.some(name => /flyway|liquibase/.test(name))
   const schema = properties['SPRING_JPA_HIBERNATE_DDLAUTO'] ?? (hasH2 && !migrates ? 'create' : '')
+  // `create` and `create-drop` empty the database at each start.
+  const keepsTables = schema.includes('create') && { SPRING_JPA_HIBERNATE_DDLAUTO: 'update' }
   const inFile = url.startsWith('jdbc:sqlite') ? url : `jdbc:h2:file:app${/;.*/.exec(url)?.[0] ?? ''}`
   return {
     web: {
@@ -36,18 +39,18 @@ export function springPlan(project: Project): Plan {
     migration: '',
     env: {
       SERVER_FORWARD_HEADERS_STRATEGY: 'native',
-      // `create` and `create-drop` empty the database at each start.
-      ...(schema.includes('create') && { SPRING_JPA_HIBERNATE_DDLAUTO: 'update' }),
       ...(hasH2 && { SPRING_H2_CONSOLE_ENABLED: 'false' }),
     },
     variables,
-    database: kindIn(url),
+    database: isInMemory ? undefined : kindIn(url),
+    isInMemory,
     databaseVariables: kind =>
       kind === 'none'
         ? {}
         : kind === 'file'
-          ? { SPRING_DATASOURCE_URL: inFile }
+          ? { ...keepsTables, SPRING_DATASOURCE_URL: inFile }
           : {
+              ...keepsTables,
               SPRING_DATASOURCE_URL: url || 'jdbc:',
               SPRING_DATASOURCE_USERNAME: '',
               SPRING_DATASOURCE_PASSWORD: '',
