@@ -23,7 +23,7 @@ test("Muster's own request reaches its server past the pool's rules, and is neit
     extra,
   })
 
-  expect(await balancer.sendOwnRequest({ ...chosen, ...PAGE })).toBe(500)
+  expect(await balancer.sendOwnRequest({ ...chosen, ...PAGE })).toMatchObject({ status: 500 })
   expect(await curl('-H', `x-muster-server: web,::1,${chosen.port}`, http)).toBe('for visitors')
 
   expect(seen).toMatchObject([{ host: 'shop.test', 'x-forwarded-proto': 'https' }])
@@ -41,6 +41,8 @@ test("Muster's own request has the protocol of its pool, and a pool without doma
   endings.push(async () => void server.close())
   const pools = { web: {}, other: { domains: [] }, grpc: { domains: [], protocol: 'h2' as const } }
   const { balancer } = await siteWith([], { pools })
-  expect(await balancer.sendOwnRequest({ ...address, ...PAGE, pool: 'grpc' })).toBe(204)
+  expect(await balancer.sendOwnRequest({ ...address, ...PAGE, pool: 'grpc' })).toMatchObject({
+    status: 204,
+  })
   expect(await balancer.sendOwnRequest({ ...address, ...PAGE })).toBeUndefined()
 })

@@ -195,7 +195,7 @@ test("a deploy's own request passes all protections, and a visitor cannot pose a
   await balancer.setMaintenance(new Map([['web', undefined]]), OPERATOR)
   const { ip = '', port = 0 } = servers[0] ?? {}
   const own = { pool: 'web', ip, port, host: 'shop.test', path: '/', isHttps: true }
-  expect(await balancer.sendOwnRequest(own)).toBe(200)
+  expect(await balancer.sendOwnRequest(own)).toMatchObject({ status: 200 })
   const posing = ['-A', 'muster-deploy', '-H', `X-Muster-Server: web,${ip},${port}`]
   expect(await curl(...STATUS, ...posing, `${https}/.well-known/acme-challenge/x`)).toBe('403 ')
 })
