@@ -40,7 +40,7 @@ test('the status visits each domain, wakes no service, and takes an allow list f
   // The balancer is well, but the name leads elsewhere.
   await deploy('blog', { web: { ...web, domains: 'http://127.0.0.9' } }, {}, 1)
   expect(await muster('blog', 'status')).toMatch(/status: outage.*127\.0\.0\.9 +no connection/s)
-  expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: this computer has requested/m)
+  expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: this computer requested/m)
 })
 
 test("the hook gets the address from any application's deploy, and move-address runs it", {
