@@ -71,7 +71,7 @@ interface Session {
   intent: Intent
 }
 
-/** What one `muster receive` remembers. */
+/** The state that one `muster receive` process keeps in memory. */
 interface Receiver {
   /** Maps each release to the deploy that had last changed the volumes when it was stored. */
   readonly stored: Map<string, number>

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 
-/** What one load balancer knows of some probes. */
+/** A load balancer's answer about which probes appear in its access log. */
 export const ProbeLog = z.object({
   /** The marks that its access log has. */
   seen: z.array(z.string().max(128)).max(64).readonly(),

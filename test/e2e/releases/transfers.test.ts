@@ -1,4 +1,4 @@
-/** What happens to long uploads and downloads during `muster deploy` (O39). */
+/** Tests that `muster deploy` lets long uploads and downloads finish (O39). */
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
