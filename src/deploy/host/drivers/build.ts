@@ -25,6 +25,7 @@ import {
 import { AppDirectory, renameOrDelete } from '../../../host/volumes/index.ts'
 import { killInLayers } from '../../../replicas/applications/index.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
+import { adviseOnMissingPackage } from '../missing-packages.ts'
 import type { Disk } from './disk.ts'
 
 interface BuildOptions extends Pick<RunOptions, 'onLine'> {
@@ -179,12 +180,20 @@ async function runCommand(
   const onExit = () => killAll(application, user, BUILD_LABEL)
   const stop = () => void onExit().catch(() => undefined) // `run` tries again, and throws
   signal.addEventListener('abort', stop)
+  // The line that names the cause often comes long before the last ones, which the error shows.
+  let missingPackage: string | undefined
+  const readLine = (line: string) => {
+    missingPackage = adviseOnMissingPackage(line) ?? missingPackage
+    return onLine?.(line)
+  }
   try {
-    await run(argv, { env, signal, onLine, onExit, failure: heading })
+    await run(argv, { env, signal, onLine: readLine, onExit, failure: heading })
   } catch (failure) {
-    if (!(failure instanceof ProgramError) || !KILLED.includes(failure.status)) throw failure
-    const advice =
-      'It was killed. If memory is short, the kernel ends the build first: add swap, or build with a Dockerfile'
+    if (!(failure instanceof ProgramError)) throw failure
+    const advice = KILLED.includes(failure.status)
+      ? 'It was killed. If memory is short, the kernel ends the build first: add swap, or build with a Dockerfile'
+      : missingPackage
+    if (advice === undefined) throw failure
     throw new Error(`${failure.message}\n${advice}`, { cause: failure })
   } finally {
     signal.removeEventListener('abort', stop)
