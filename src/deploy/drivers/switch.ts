@@ -120,7 +120,9 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   output.say(`the deploy has failed: ${error?.message ?? stop}${hint ?? ''}`)
   if (preDeploy !== undefined)
     output.say(
-      `the migration (pre_deploy) ${preDeploy === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,
+      preDeploy === 'done'
+        ? 'the pre_deploy command has already run, and Muster does not undo its changes'
+        : 'if the pre_deploy command had already changed anything, Muster does not undo that',
     )
 }
 

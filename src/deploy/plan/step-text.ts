@@ -101,7 +101,7 @@ export function rolloutText({ service, state, sentence, output }: RolloutOutcome
 
 /** Returns the lines to print for one event of a `pre_deploy` command. */
 export function preDeployLines(event: PreDeployEvent): string[] {
-  const name = 'service' in event ? `${shortNameOf(event.service)}: its migration (pre_deploy)` : ''
+  const name = 'service' in event ? `${shortNameOf(event.service)}: its pre_deploy command` : ''
   switch (event.code) {
     case 'pre-deploy-begun':
       return [`${name} runs`]

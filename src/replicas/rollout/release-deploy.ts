@@ -283,7 +283,7 @@ export class ReleaseDeploy {
       })
       record.update({ preDeploy })
       if (preDeploy !== 'done')
-        throw new Error(`the pre_deploy of ${shortNameOf(service)} has not ended well`)
+        throw new Error(`the pre_deploy command of ${shortNameOf(service)} did not succeed`)
       this.#signal.throwIfAborted()
     }
   }
