@@ -58,6 +58,7 @@ export const SUITES = {
       'gallery',
       'nextjs',
       'runtimes',
+      'postgres-tls',
       'tutorial',
       'second-balancer',
       'any-host',
