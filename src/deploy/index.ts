@@ -9,11 +9,11 @@ export { execute, type Outcome, WentBackError } from './drivers/execute.ts'
 export { inspect, surveyCluster } from './drivers/inspect.ts'
 export { checkExportPath, checkImportPath } from './drivers/local-archives.ts'
 export { Session } from './drivers/session.ts'
-export { projectIn } from './drivers/source.ts'
+export { exportCommit, projectIn } from './drivers/source.ts'
 export { Connection, ConnectionError, hostnameOf } from './drivers/ssh.ts'
 export { StoredData } from './drivers/stored-data.ts'
 export { cacheFolder, type Output } from './drivers/work.ts'
-export { choiceText } from './plan/data-sentences.ts'
+export { choiceText, writtenPathText } from './plan/data-sentences.ts'
 export type { Intent, Restore } from './plan/facts.ts'
 export { outsideViewOf, type Visit } from './plan/outside-view.ts'
 export { planFor } from './plan/plan.ts'
@@ -21,6 +21,7 @@ export {
   DeployRefusedError,
   isLater,
   isRefusal,
+  type Note,
   type Refusal,
   releaseText,
   type Remark,
@@ -29,4 +30,5 @@ export {
 } from './plan/sentences.ts'
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
+export { findDataWithoutBackup } from './plan/written-files.ts'
 export { manualFolder, readServerFiles } from './protocol/drivers/own-files.ts'

@@ -18,6 +18,8 @@ interface Example {
   readonly generate?: string
   /** Runs after that copy. */
   readonly finish?: string
+  /** More options for the first deploy. */
+  readonly options?: string
   /** Runs on each host first. */
   readonly prepare?: string
   readonly images?: readonly (keyof typeof IMAGES)[]
@@ -27,6 +29,8 @@ interface Example {
   readonly needsMise?: true
   /** True if `POST /notes?id=` stores a word, and `GET /notes` lists all. */
   readonly hasNotes?: true
+  /** True if it writes files that nothing declares, so that the first deploy must find them. */
+  readonly writesFiles?: true
   /** More checks of the first version. */
   readonly check?: (site: Site) => Promise<void>
 }
@@ -62,8 +66,8 @@ const IMAGES = {
 const EXAMPLES: Readonly<Record<string, Example>> = {
   express: {
     finish: LOCK,
-    questions: 1,
     hasNotes: true,
+    writesFiles: true,
     async check({ ask, type }) {
       assert.match((await ask('/')).body, /Node v24\./)
       await ask('/notes?id=first', 'POST')
@@ -74,17 +78,19 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
         'another order of the hosts has MOVED the service',
       )
       assert.match(await type('muster run web -- hostname'), /^lb-1$/m)
-      const moved = `sed 's/^    data:/    hosts: [web-1]\\n&/' muster.yaml >moved && mv muster.yaml kept && mv moved muster.yaml`
-      assert.match(
-        await type(`${moved}; muster deploy && mv kept muster.yaml`),
-        /copy the volume DATA_DIR from lb-1 to web-1/,
-      )
+      const moved = `sed -i 's/^    hosts: .*/    hosts: [web-1]/' muster.yaml`
+      assert.match(await type(`${moved}; muster deploy`), /copy the volume DATA_DIR from lb-1 to web-1/)
       assert.match((await ask('/notes')).body, /first/, 'the data has NOT followed its service')
     },
   },
-  bun: { finish: `${NPX} bun@1 bun install --lockfile-only`, questions: 2, hasNotes: true },
+  bun: {
+    finish: `${NPX} bun@1 bun install --lockfile-only`,
+    questions: 1,
+    hasNotes: true,
+    writesFiles: true,
+  },
   vite: {
-    questions: 3,
+    questions: 2,
     generate: `${NPX} create-vite@9.4.1 create-vite client --template vanilla --no-interactive`,
     finish: `npm pkg set -w client 'dependencies.@shop/lib=*' && ${LOCK}`,
     async check({ ask, type }) {
@@ -143,7 +149,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       await eventually(() => ask('/notes'), hasBoth)
     },
   },
-  flask: { questions: 1, hasNotes: true },
+  flask: { hasNotes: true, writesFiles: true },
   fastapi: { finish: `${TOOLS}/uv lock ${PYTHON}`, needsMise: true },
   rails: {
     prepare: `${APT} git rails puma ruby-sqlite3 ruby-sass-rails ruby-jbuilder`,
@@ -152,7 +158,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     hasNotes: true,
   },
   php: {
-    questions: 1,
+    writesFiles: true,
     hasNotes: true,
     async check({ ask }) {
       assert.match((await ask('/a/page')).body, /HTTPS=on from 10\.0\.0\.100/)
@@ -164,7 +170,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
   spring: { needsMise: true, images: ['postgres:17'], hasNotes: true },
   dockerfile: { images: ['node:18'] },
   compose: {
-    questions: 1,
+    options: '--from compose',
     finish: 'npm install',
     images: ['node:18', 'postgres:17'],
     hasNotes: true,
@@ -207,10 +213,13 @@ async function tryExample(name: string, example: Example): Promise<void> {
 
   askRelay('clear table mise')
   const hosts = HOSTS.map(host => `--hosts ${host}`).join(' ')
-  await type(`muster deploy ${hosts} --domain ${domain} || grep '# OPEN:' muster.yaml`)
+  await type(
+    `muster deploy ${hosts} --domain ${domain} ${example.options ?? ''} || grep '# OPEN:' muster.yaml`,
+  )
   const file = join(folder, 'muster.yaml')
   const questions = readFileSync(file, 'utf8').match(/# OPEN:.*/g) ?? []
   if (questions.length > 0) await type(`sed -i '/# OPEN:/d' muster.yaml && muster deploy`)
+  if (example.hasNotes) await checkFirstBackup(name, example, site)
   const offered = readFileSync(file, 'utf8').trimStart()
   const firstPage = (await site.ask('/')).body
   assert.match(firstPage, /version-1/)
@@ -243,6 +252,29 @@ async function tryExample(name: string, example: Example): Promise<void> {
   await type('muster deploy --remove')
   for (const host of HOSTS)
     on(host, `rm -rf /var/lib/muster/apps/${name}/layers/build /var/lib/muster/apps/${name}/trees/*`)
+}
+
+/** A write that comes before the second deploy must be in a snapshot, or else the backup must fail. */
+async function checkFirstBackup(
+  name: string,
+  { writesFiles }: Example,
+  { ask, type }: Site,
+): Promise<void> {
+  const id = crypto.randomUUID()
+  assert.equal((await ask(`/notes?id=${id}`, 'POST')).status, 200)
+  if (writesFiles) {
+    assert.match(await type('! muster backup'), /INCOMPLETE/)
+    const enter = `until grep -qs 'keep them?' ../${name}.typed; do sleep 0.2; done; printf '\\r'`
+    await type(
+      `timeout 120 sh -c "${enter}" | script -qefc 'stty cols 200; muster deploy' ../${name}.typed`,
+    )
+  }
+  const { snapshots } = JSON.parse(await type('muster backup -o json 2>/dev/null'))
+  for (const { volume, id: snapshot } of snapshots as { volume: string; id: string }[])
+    await type(
+      `mkdir -p ../${name}.export && muster volumes export ${volume} ../${name}.export/${snapshot} --snapshot ${snapshot}`,
+    )
+  await type(`grep -rq ${id} ../${name}.export`)
 }
 
 /** Visitors load the page, and a moment later its scripts and styles. Others write. @param written gets the confirmed writes */

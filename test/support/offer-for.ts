@@ -44,6 +44,7 @@ export async function offerFor(
     ask: answers && ask,
     asksAll: false,
     docker: recordedDocker(folder, files),
+    files: project,
     isTracked: path => project.has(path),
     saved: [],
     exported: [],

@@ -73,8 +73,8 @@ export async function envFileFor(
     ...chosen,
   ])
   // Compose reads the other lines itself, and they can use these values.
-  const others = project
-    .text(...project.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
+  const others = draft.laptop.files
+    .text(...draft.laptop.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
     .replace(/(?<!\$\{)\b\w+(?=\s*[=:])/g, name =>
       own.has(name) || name.startsWith('COMPOSE_') ? `UNUSED_${name}` : name,
     )
@@ -211,10 +211,10 @@ async function passwordsOf(
 
 function renewalOf(place: string, isLikely: boolean): Question {
   return {
-    text: `The password in ${place} stands in the repository. Should it get a new value?`,
+    text: `The password in ${place} is in the repository, so others may know it. Should Muster replace it with a random one?`,
     choices: {
-      yes: 'Yes. Only the Compose file passes it on',
-      no: 'No. The code, a command or a file of settings may have it, too',
+      yes: 'Yes, the application gets it only from the Compose file',
+      no: 'No, it may also be written in the code or in a configuration file',
     },
     default: isLikely ? 'yes' : 'no',
   }
@@ -255,7 +255,7 @@ export async function secretOf(
 ): Promise<string> {
   const { file = '', environment = '' } = secrets?.[name] ?? {}
   const variable = variablesIn(project, '.env', draft)[environment]
-  const value = variable?.value ?? (file.startsWith('/') ? '' : project.text(file))
+  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.laptop.files.text(file))
   if (value !== '' && (variable?.isPrivate ?? !draft.laptop.isTracked(file)))
     return draft.secret(name, value)
   const users = Object.values(services).filter(keys =>

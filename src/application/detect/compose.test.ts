@@ -56,13 +56,13 @@ test('a password that only the database gets is not changed unasked, because the
   const { open } = await offerFor(
     compose(`web: { ${WEB} }, db: { image: mysql, environment: [MYSQL_ROOT_PASSWORD=in-the-code] }`),
   )
-  expect(open).toMatch(/MYSQL_ROOT_PASSWORD of db stands in the repository.*Assumed: No/)
+  expect(open).toMatch(/MYSQL_ROOT_PASSWORD of db is in the repository.*Assumed: No/)
 })
 
-test("a maker's Compose file with a published image is the default, and the code is a choice", async () => {
+test('a Compose file is the default if the framework is unknown, and the code is a choice', async () => {
   const files = { ...CODE, ...compose(`web: { ${WEB} }`) }
   expect(await offerFor(files)).toMatchObject({
-    open: expect.stringContaining('What should Muster deploy?'),
+    open: expect.stringContaining('should Muster deploy?'),
     web: { image: 'shop' },
   })
   expect(
@@ -78,6 +78,19 @@ test.each([
   const { web, text } = await offerFor({ ...CODE, ...compose(services) })
   expect(web).toMatchObject({ command: 'npm start' })
   expect(text).toContain('Not used: compose.yaml')
+})
+
+test.for([
+  ['compose.yaml', { command: 'npm start' }],
+  ['compose.prod.yaml', { image: 'shop' }],
+] as const)('next to a known framework, %s leads to %j by default (P33)', async ([name, web]) => {
+  const manifest = { ...CODE['package.json'], dependencies: { express: '*' } }
+  const files = {
+    ...CODE,
+    'package.json': manifest,
+    [name]: compose(`web: { ${WEB} }`)['compose.yaml'],
+  }
+  expect(await offerFor(files)).toMatchObject({ web })
 })
 
 test('a bundled Traefik is left out, and the service behind it gets the domain', async () => {
@@ -108,23 +121,21 @@ test('an env_file that has only its example gets its variables from there', asyn
   expect(web?.['env']).toEqual({ SECRET_KEY: '${SHOP_SECRET_KEY}', TITLE: 'Shop' })
 })
 
-test('only the ports that the user chooses are public', async () => {
+test('only the port with the domain is public', async () => {
   const files = compose('web: { image: forge, ports: ["222:22", "3000:3000", "53:53/udp"] }')
-  expect((await offerFor(files, { 'more ports': '222:22' })).web).toMatchObject({
-    port: 3000,
-    ports: ['222:22'],
-    public_ports: [222],
-  })
+  const { web, text } = await offerFor(files)
+  expect([web?.['port'], web?.['ports'], web?.['public_ports']]).toEqual([3000, undefined, undefined])
+  expect(text).toContain('Not published: 222:22, 53:53/udp of web')
 })
 
 test.each([
   ['privileged: true', 'OPEN: privileged of web is left out'],
-  ['volumes: [{ type: npipe, source: /, target: /host }]', 'OPEN: web mounts /.'],
+  ['volumes: [{ type: npipe, source: /, target: /host }]', 'OPEN: web mounts / from'],
   ['volumes: ["files:/a", "./files:/b"]', 'volumes: [files:/a, files-2:/b]'],
   ['command: serve --admin-password admin', 'OPEN: The command of web seems to have a secret'],
   ['environment: ["A=${OPTIONAL}"]', '# OPTIONAL has no value'],
   ['shm_size: 1g', '# shm_size of web is left out'],
-  ['volumes: ["/:/host"]', 'OPEN: web mounts /.'],
+  ['volumes: ["/:/host"]', 'OPEN: web mounts / from'],
   ['volumes: ["/run/docker.sock:/run/docker.sock"]', 'OPEN: web does not get /run/docker.sock'],
   ['env_file: /etc/os-release', 'OPEN: web has no variable from /etc/os-release'],
   ['environment: [TOKEN]', 'TOKEN of web is not set. Muster takes no value from your shell'],
@@ -162,7 +173,7 @@ test.each([
 ])('S59: Compose is not run on a file that uses %s: %j', async (key, lines) => {
   const inputs: unknown[] = []
   const docker = { image: async () => undefined, compose: async (files: unknown) => inputs.push(files) }
-  const { open } = await offerFor(
+  const { text } = await offerFor(
     {
       ...CODE,
       'compose.yaml': `services:\n  web: { image: shop }\n${lines}`,
@@ -173,7 +184,7 @@ test.each([
     { docker },
   )
   expect(inputs).toEqual([])
-  expect(open).toContain(`compose.yaml uses ${key}`)
+  expect(text).toContain(`compose.yaml uses ${key}`)
 })
 
 test.each(['\r', '\u0085', '\u2028'])(

@@ -8,7 +8,7 @@ import { aliasesOf, envsOf, envFileFor, secretOf, secretsPatternOf } from './com
 import { copyComposeFile } from './compose-input.ts'
 import { backendOf, type ComposeService, type Model, type Mount, unescaped } from './compose-model.ts'
 import { type Docker, type Draft, type Service, unlessEmpty, wordsOf } from './draft.ts'
-import { imageOf, stagesOf } from './image.ts'
+import { imageOf } from './image.ts'
 import { askDomains } from './parts.ts'
 import type { Project } from './project.ts'
 import { productionValueOf } from './variables.ts'
@@ -36,9 +36,8 @@ interface Reading {
   readonly draft: Draft
 }
 
-/** Returns the sets of Compose files that have an application. @param kind the source that the user has chosen */
-export async function composeSourcesOf(project: Project, kind: string | undefined, draft: Draft) {
-  const [isNeeded, isOptional] = [kind === 'compose', kind !== undefined]
+/** Returns the sets of Compose files that have an application. @param isNeeded true if nothing else can be deployed */
+export async function composeSourcesOf(project: Project, isNeeded: boolean, draft: Draft) {
   const all = project
     .list()
     .filter(name => /^(docker-)?compose([.-][\w.-]+)?\.ya?ml$/.test(name) && !project.isLink(name))
@@ -65,9 +64,7 @@ export async function composeSourcesOf(project: Project, kind: string | undefine
       else draft.notes.add(`Not used: ${name}, which has no application.`)
     } catch (cause) {
       if (isNeeded && name === (base ?? all[0])) throw cause
-      const problem = `${name} is not used, because ${messageOf(cause)}`
-      if (name === base && !isOptional) await draft.warn(problem)
-      else draft.notes.add(problem)
+      draft.notes.add(`${name} is not used, because ${messageOf(cause)}`)
     }
   // Compose always merges the override. Only one for development may stay away.
   const isMerged = sources.some(
@@ -80,19 +77,11 @@ function isDevelopment(
   { image = '', build, command, volumes = [] }: ComposeService,
   project: Project,
 ): boolean {
-  const mountsCode = volumes.some(mount => isCode(mount, project))
-  const ofImage =
-    build && !command
-      ? stagesOf(project.text(dockerfileOf(build)), build.target)
-          .join('')
-          .match(/^CMD\b.*/gim)
-          ?.at(-1)
-      : ''
   return (
     TOOLS.test(image) ||
-    (build !== undefined && mountsCode) ||
+    (build !== undefined && volumes.some(mount => isCode(mount, project))) ||
     build?.target?.startsWith('dev') === true ||
-    DEVELOPMENT.test(textsIn([command, ofImage]).join(' '))
+    DEVELOPMENT.test(textsIn(command).join(' '))
   )
 }
 
@@ -181,7 +170,7 @@ async function chooseServices(
   const likely = names.filter(name => !isNeedless(services[name]))
   const answer = await draft.ask(
     {
-      text: 'Which services should run? Muster is the proxy and gets the certificates, and tools for developers should not be public.',
+      text: 'Which services should run? Proxies are deselected because Muster does their job, and so are development tools, which should not be public.',
       choices: Object.fromEntries(
         names.map(name => [name, `${name} (${services[name]?.image ?? 'built'})`]),
       ),
@@ -257,15 +246,6 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     await draft.warn(
       `The command of ${name} seems to have a secret, which each reader of the repository knows.`,
     )
-  const stage =
-    target &&
-    (await draft.ask(
-      {
-        text: `Which stage of its Dockerfile should ${name} run? With no answer, it is the last.`,
-        default: target,
-      },
-      target.startsWith('dev'),
-    ))
   // Only `env` has secrets. So a shell puts them into a command.
   const lineOf = (words: readonly string[]) =>
     words
@@ -300,7 +280,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     build: build && {
       dockerfile: dockerfileOf(build),
       context: context === '.' ? undefined : posix.normalize(context),
-      target: stage || undefined,
+      target,
       args: mapOf(Object.entries(args)),
     },
     entrypoint: commandOf(entrypoint),
@@ -348,18 +328,8 @@ async function filesOf(reading: Reading, model: Model): Promise<Service> {
   // Compose keeps the image's own volumes, too. With a name, they are backed up.
   const { volumes: own, config } = await imageFor(reading)
   const { folder } = backendOf(keys) ?? {}
-  const isUnknown =
-    volumes.every(volume => parseMount(volume).isReadOnly) &&
-    own.length === 0 &&
-    (folder !== undefined || (config === undefined && !keys.build))
-  const folders = isUnknown
-    ? wordsOf(
-        await draft.ask({
-          text: `${name} has no volume. Which of its folders must outlast a deploy?`,
-          default: folder ?? '',
-        }),
-      )
-    : [...own]
+  const lacksVolume = own.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
+  const folders = lacksVolume && folder !== undefined ? [folder] : [...own]
   if (config === undefined && folder?.endsWith('postgresql/data')) folders.push(folder)
   const targets = volumes.map(volume => parseMount(volume).target)
   for (const path of [...new Set(folders)].filter(
@@ -406,13 +376,17 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
         ? 'code'
         : 'volume'
   const choices = {
-    volume: 'Data: a volume that begins empty',
-    ...(isSent && { code: 'Files of the repository, which it only reads' }),
-    ...(!isInside && { host: 'That path of the host' }),
-    none: 'Nothing: the image has these files',
+    volume: 'A volume for data, which starts empty and is backed up',
+    ...(isSent && { code: 'The files from the repository, read-only' }),
+    ...(!isInside && { host: 'The same path on the server' }),
+    none: 'Nothing, because the image already has these files',
   }
   const answer = await draft.ask(
-    { text: `${name} mounts ${source}. What should it get at ${target}?`, choices, default: likely },
+    {
+      text: `${name} mounts ${source} from your machine, but it will run on a server. What should be at ${target} there?`,
+      choices,
+      default: likely,
+    },
     !isInside || (hasFiles ? !isSettings : isReadOnly === true),
   )
   if (answer === 'code' || answer === 'host')
@@ -466,7 +440,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
   const entrances = await entrancesOf(readings.filter(({ keys }) => !backendOf(keys)))
   const answer = await draft.ask(
     {
-      text: `Which service and port get the domain? ${entrances.length > 1 ? `There are ${joinNames(entrances)}. ` : ''}Write SERVICE:PORT, or none.`,
+      text: `Which service should answer the requests for your domain? ${entrances.length > 1 ? `The Compose file has ${joinNames(entrances)}. ` : ''}Write SERVICE:PORT, or none.`,
       default: entrances[0] ?? 'none',
       check: text =>
         text === 'none' ||
@@ -495,18 +469,10 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
         ({ target, published = target, protocol }) =>
           `${published}:${target}${protocol === 'udp' ? '/udp' : ''}`,
       )
-    if (others.length === 0) continue
-    const choices = Object.fromEntries(others.map(port => [port, port]))
-    const open = wordsOf(
-      await draft.ask({
-        text: `Which more ports of ${name} should be open to everybody?`,
-        choices,
-        isMany: true,
-        default: '',
-      }),
-    )
-    const outside = open.map(port => port.replace(/:\d+/, '')).map(port => Number(port) || port)
-    Object.assign(service, { ports: unlessEmpty(open), public_ports: unlessEmpty(outside) })
+    if (others.length > 0)
+      draft.notes.add(
+        `Not published: ${others.join(', ')} of ${name}. To open ports, use "ports" and "public_ports".`,
+      )
   }
   const services = Object.values(draft.services)
   if (services.length === 1) return

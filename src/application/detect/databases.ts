@@ -5,10 +5,10 @@ import { go, ruby } from './languages.ts'
 import { askValue, isRemote, type Variables } from './variables.ts'
 
 const CHOICES: Record<DatabaseKind, string> = {
-  postgres: 'PostgreSQL, new and empty',
-  mysql: 'MariaDB (MySQL), new and empty',
-  file: 'SQLite, or other files',
-  elsewhere: 'One that runs elsewhere, such as your MongoDB',
+  postgres: 'A new PostgreSQL database, which Muster runs and backs up',
+  mysql: 'A new MariaDB (MySQL) database, which Muster runs and backs up',
+  file: 'SQLite or other local files',
+  elsewhere: 'An existing database server elsewhere',
   none: 'None',
 }
 
@@ -110,7 +110,8 @@ export async function chooseDatabase(
   const isOpen =
     drivers.some(kind => kind !== 'file') ||
     (!hasFile && (hasAddress(variables) || part.project.find(/\.sql$/).length > 0))
-  const question = { text: `Which database does ${service} use?`, choices: CHOICES, default: likely }
+  const text = `Which database should ${service} use? The repository doesn't settle that.`
+  const question = { text, choices: CHOICES, default: likely }
   return (await draft.ask(
     question,
     isElsewhere || declared.size > 1 || (declared.size === 0 && isOpen),
@@ -143,14 +144,11 @@ export async function addDatabase(
   draft: Draft,
 ): Promise<Record<string, string>> {
   const env: Record<string, string> = {}
-  const own = await variablesOfDatabase(kind, variables, draft)
+  const own = variablesOfDatabase(kind, variables)
   for (const [name, { value, isPrivate }] of kind === 'none' ? [] : own)
-    if (kind === 'elsewhere' ? !isPrivate : fieldOf(name) === 'TYPE' && kindIn(value) !== kind)
-      env[name] = await askValue(
-        name,
-        kind === 'elsewhere' ? '' : kind.replace('file', 'sqlite'),
-        draft,
-      )
+    if (kind === 'elsewhere' && !isPrivate) env[name] = await askValue(name, '', draft)
+    else if (kind !== 'elsewhere' && fieldOf(name) === 'TYPE' && kindIn(value) !== kind)
+      env[name] = await askValue(name, kind.replace('file', 'sqlite'), draft)
   for (const [name, { value }] of kind === 'file' ? own : [])
     if (value === '' && /PASS|USER/.test(name)) env[name] = ''
   if (kind !== 'postgres' && kind !== 'mysql') return env
@@ -183,24 +181,10 @@ export async function addDatabase(
   return env
 }
 
-/** An application can have the addresses of several databases. Muster runs one. */
-async function variablesOfDatabase(kind: DatabaseKind, variables: Variables, draft: Draft) {
-  const all = Object.entries(variables).filter(([name]) => fieldOf(name) !== undefined)
-  const hasSeveral = ['URL', 'HOST'].some(
-    field => all.filter(([name]) => fieldOf(name) === field).length > 1,
-  )
-  const isOther = ([name]: [string, unknown]) => (kindIn(name) ?? kind) !== kind
-  if (!(kind in SERVERS) || !(hasSeveral || all.some(isOther))) return all
-  const names = all.map(([name]) => name)
-  const answer = await draft.ask({
-    text: 'Which of these variables are about the new database?',
-    choices: Object.fromEntries(names.map(name => [name, name])),
-    isMany: true,
-    default: names
-      .filter(name => kindIn(name) === kind || /^(DB|DATABASE|DIRECT|SPRING|SQL)/.test(name))
-      .join(' '),
-  })
-  return all.filter(([name]) => answer.split(' ').includes(name))
+/** An application can have the addresses of several databases. Those that name another kind keep their values. */
+function variablesOfDatabase(kind: DatabaseKind, variables: Variables) {
+  const isOther = (name: string) => kind in SERVERS && (kindIn(name) ?? kind) !== kind
+  return Object.entries(variables).filter(([name]) => fieldOf(name) !== undefined && !isOther(name))
 }
 
 /** Each driver has its own form of an address. The declared one shows it best. */
@@ -241,24 +225,21 @@ export async function addRedis(
     hasHost ||
     all.some(([name, { value }]) => isUrl(name, value)) ||
     addonsOf(part).some(name => name.includes('redis'))
-  const isUsed =
-    part.libraries.some(name => /redis$|^(bullmq|bull|sidekiq|rq|celery)$/.test(name)) ||
+  const isNeeded =
+    part.libraries.some(name => /^(bullmq|bull|sidekiq|rq|celery)$/.test(name)) ||
     all.some(([, { value }]) => value === 'redis')
+  if (!isNeeded && !part.libraries.some(name => name.endsWith('redis'))) return {}
   const isElsewhere = all.some(([name, variable]) => /REDIS|BROKER/.test(name) && isRemote(variable))
-  const isOff = all.some(
-    ([name, { value }]) => /REDIS_ENABLE|(USE|ENABLE)_REDIS/.test(name) && /^(false|0)$/i.test(value),
-  )
   const isOpen = hasHost && !has(/REDIS_PASS/)
-  const yes = isOpen
-    ? 'Yes. It declares no password, so all applications of these hosts can use it'
-    : 'Yes'
+  const warning = isOpen
+    ? ' It has no setting for a password, so other applications on these hosts could use it too.'
+    : ''
   const question = {
-    text: `Does ${service} need a Redis of its own?`,
-    choices: { yes, no: 'No' },
-    default: isUsed && !isElsewhere && !isOff ? 'yes' : 'no',
+    text: `${service} can use Redis. Should Muster run a new Redis server for it?${warning}`,
+    choices: { yes: 'Yes', no: 'No' },
+    default: (isNeeded || isDeclared) && !isElsewhere ? 'yes' : 'no',
   }
-  if ((await draft.ask(question, isUsed !== isDeclared || isOpen || isElsewhere || isOff)) === 'no')
-    return {}
+  if ((await draft.ask(question, !isDeclared || isOpen || isElsewhere)) === 'no') return {}
   const password = isOpen ? '' : draft.newSecret('REDIS_PASSWORD')
   draft.services['redis'] = {
     image: 'redis:7',

@@ -9,7 +9,8 @@ import { celeryOf, GUNICORN, python } from './languages.ts'
 import type { Project } from './project.ts'
 
 /** Fails with Django's own words if SECRET_KEY is weak, DEBUG is on, or ALLOWED_HOSTS is empty. */
-const CHECK = "! python manage.py check --deploy 2>&1 | grep -E 'security.W0(09|18|20)'"
+const CHECK =
+  "if python manage.py check --deploy 2>&1 | grep -E 'security.W0(09|18|20)'; then echo 'Stopped before any migration, because these Django settings are unsafe in production.'; exit 1; fi"
 
 export function djangoPlan(project: Project): Plan | undefined {
   const [manage] = project.find(/^([\w-]+\/)?manage\.py$/)
@@ -29,7 +30,7 @@ export function djangoPlan(project: Project): Plan | undefined {
       'python manage.py collectstatic --noinput',
       CHECK,
     ].map(inFolder),
-    doubts: [unmigrated.length > 0 && 'build'],
+    buildComment: `The last step fails if DEBUG is on, SECRET_KEY is weak or ALLOWED_HOSTS is empty.${unmigrated.length > 0 ? ' Commit your migrations before you change a model, because makemigrations starts from nothing in each build.' : ''}`,
     web: {
       command: libraries.includes('daphne')
         ? `daphne --bind 0.0.0.0 --port $PORT ${module.replace(/wsgi$/, 'asgi')}:application`
@@ -65,23 +66,24 @@ async function addSettings(
     .map(path => path.slice(0, -3).replaceAll('/', '.'))
   const settings = await draft.ask(
     {
-      text: "Which module has Django's settings?",
+      text: "Muster can't tell which Python module has Django's settings for production. Which is it?",
       default: others[0] ?? named ?? '',
       check: text => (/^[\w.]+$/.test(text) ? undefined : 'Write, for example: mysite.settings'),
     },
     named === undefined || others.some(other => other !== named),
   )
-  const hasUploads =
-    code.has('media') ||
-    python.libraries(project).includes('pillow') ||
-    /\bupload/i.test(project.readme())
+  const hasUploads = code.has('media') || python.libraries(project).includes('pillow')
   const choices = {
-    public: 'Yes, and everybody may download them, under /media',
-    private: 'Yes, and only the application sends them',
+    public: 'Yes, and anyone may download them at /media',
+    private: 'Yes, but only the application may read them',
     no: 'No',
   }
   const uploads = await draft.ask(
-    { text: 'Do users upload files?', choices, default: hasUploads ? 'private' : 'no' },
+    {
+      text: "Django doesn't serve uploads in production, but Muster can. Do users upload files?",
+      choices,
+      default: hasUploads ? 'private' : 'no',
+    },
     hasUploads,
   )
   const media = posix.join(folder, 'media')

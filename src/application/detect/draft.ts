@@ -1,6 +1,7 @@
 /** An application's first file, while it is put together. */
 import { Document, isScalar, visit } from 'yaml'
 import type { Random } from '../../base/tools/index.ts'
+import type { Project } from './project.ts'
 
 export type Service = Record<string, unknown>
 
@@ -28,7 +29,9 @@ export interface Question {
   /** True if the answer is any number of the choices, with spaces between them. */
   readonly isMany?: boolean
   readonly isSecret?: boolean
-  /** Returns the fault of a text. */
+  /** True if it is about environment variables, which the user can review on their own. */
+  readonly isAboutVariables?: boolean
+  /** Returns what is wrong with an answer. */
   readonly check?: (answer: string) => string | undefined
 }
 
@@ -60,14 +63,16 @@ export interface Docker {
   image(dockerfile: string): Promise<ImageConfig | undefined>
 }
 
-/** The user, and his computer. */
+/** The user and their machine. */
 export interface Laptop {
   /** Undefined without a terminal. */
   readonly ask: ((question: Question) => Promise<string>) | undefined
-  /** True if he also wants the questions about which there is no doubt. */
+  /** True if the user also wants the questions that have a safe default. */
   readonly asksAll: boolean
   /** Undefined if it is not installed. */
   readonly docker: Docker | undefined
+  /** The working directory, for secrets and the examples of their files. Everything else is read from the files that a deploy sends. */
+  readonly files: Project
   readonly isTracked: (path: string) => boolean
   /** The names of the variables in `.env.muster`, and in the shell. */
   readonly saved: readonly string[]
@@ -98,7 +103,7 @@ export class Draft {
   readonly secrets: Record<string, string> = {}
   /** The questions that nobody has answered. No deploy runs while the file has one. */
   readonly open = new Set<string>()
-  /** Facts about what was declared, and is left out or changed. A doubt is a question instead. */
+  /** The comments at the top of the file: what Muster left out, changed or assumed. */
   readonly notes = new Set<string>()
   /** Maps the path that a volume stands for to its name. */
   readonly #volumes = new Map<string, string>()
@@ -109,20 +114,23 @@ export class Draft {
     this.laptop = laptop
   }
 
-  /** Without a terminal, the default counts, and the question stays open. @param isDoubt false if the default is declared */
-  async ask(question: Question, isDoubt = true): Promise<string> {
+  /** Without a terminal, the default applies and the question stays open. @param isRequired false if the default is safe */
+  async ask(question: Question, isRequired = true): Promise<string> {
     const { ask, asksAll } = this.laptop
-    if (ask !== undefined && (isDoubt || asksAll)) return (await ask(question)).trim()
+    if (ask !== undefined && (isRequired || asksAll)) return (await ask(question)).trim()
     const { text, choices, isMany, default: answer } = question
     const among = isMany ? ` (${Object.keys(choices ?? {}).join(', ')})` : ''
     const label = isMany ? answer : (choices?.[answer] ?? answer)
-    if (isDoubt) this.open.add(`${text}${among} Assumed: ${label || 'no answer'}`)
+    if (isRequired) this.open.add(`${text}${among} Assumed: ${label || 'no answer'}`)
     return answer
   }
 
   /** Asks about a problem that no answer can repair. */
   async warn(problem: string): Promise<void> {
-    const choices = { open: 'Mark it in the file. I will see to it', accept: 'Go on in spite of it' }
+    const choices = {
+      open: 'Stop before the deploy, so that I can fix this',
+      accept: 'Continue anyway',
+    }
     const answer = await this.laptop.ask?.({ text: problem, choices, default: 'open' })
     this[answer === 'accept' ? 'notes' : 'open'].add(problem)
   }
@@ -184,9 +192,9 @@ export class Draft {
     return name
   }
 
-  /** Says above a setting why it is there. */
-  comment(service: string, key: string, text: string): void {
-    this.#comments.set(`${service} ${key}`, text)
+  /** Adds a comment above a setting, if there is a text. */
+  comment(service: string, key: string, text: string | false | undefined): void {
+    if (text) this.#comments.set(`${service} ${key}`, text.replace(/\s+/g, ' '))
   }
 
   text(): string {

@@ -34,6 +34,7 @@ interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGe
 
 /** An API often has no page `/`. A deploy still asks for that page, and watches the real traffic. */
 const ANY_PAGE = { ready: { tcp: true } }
+const NO_COMMAND = "The repository doesn't declare a start command."
 const NODE_SERVERS = [
   'express',
   'fastify',
@@ -79,7 +80,6 @@ const FRAMEWORKS: readonly Framework[] = [
         `${name.toUpperCase()}_DATABASE_URL`,
         `\${DATABASE_URL}_${name}`,
       ])
-      const masterKey = project.text('config/master.key').trim()
       return {
         build: [
           node.isUsed(project) && node.install(project, []),
@@ -98,11 +98,8 @@ const FRAMEWORKS: readonly Framework[] = [
           RAILS_LOG_TO_STDOUT: '1',
           RAILS_SERVE_STATIC_FILES: '1',
         },
-        variables: {
-          SECRET_KEY_BASE: { value: '' },
-          ...(masterKey && { RAILS_MASTER_KEY: { value: masterKey, isPrivate: true } }),
-        },
-        keyFile: 'config/master.key',
+        variables: { SECRET_KEY_BASE: { value: '' } },
+        keyFile: { path: 'config/master.key', variable: 'RAILS_MASTER_KEY' },
         buildsPages: true,
         database,
         databaseVariables: kind =>
@@ -179,6 +176,7 @@ const FRAMEWORKS: readonly Framework[] = [
     plan: project =>
       pythonPlan(project, 'Flask', target => ({
         libraries: ['gunicorn'],
+        variables: { SECRET_KEY: { value: '' } },
         // As under `flask run`, all requests share one process, and so a key or a table that it makes at its start.
         web: {
           command: `${GUNICORN.replace('2 --threads 16', '1 --threads 64')} '${target}'`,
@@ -192,9 +190,12 @@ const FRAMEWORKS: readonly Framework[] = [
     language: go,
     isBackend: true,
     plan(project) {
-      const folders = [
-        ...new Set(project.search(/^func main\(\)/m).map(({ file }) => posix.dirname(file))),
-      ]
+      const mainsIn = (folder: string) =>
+        project
+          .in(folder)
+          .search(/^func main\(\)/m)
+          .map(({ file }) => posix.join(folder, posix.dirname(file)))
+      const folders = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
       const main = folders.find(folder => /^\.$|(server|web|api)$/.test(folder)) ?? folders[0]
       if (main === undefined) return undefined
       const hasProcfile = project.has('Procfile')
@@ -202,9 +203,6 @@ const FRAMEWORKS: readonly Framework[] = [
       const hasOptions =
         libraries.some(name => /^(cobra|cli|kong|pflag|pocketbase)$/.test(name)) ||
         project.in(main).search(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
-      const mayGenerate =
-        project.first('Makefile', 'Taskfile.yml', 'justfile', 'magefile.go') !== undefined ||
-        libraries.includes('templ')
       return {
         // A Procfile knows each program by the name that Go gives it.
         build: [
@@ -214,11 +212,15 @@ const FRAMEWORKS: readonly Framework[] = [
         ],
         web: { command: 'bin/server', ...ANY_PAGE },
         choosesPort: true,
-        doubts: [
-          (mayGenerate || (!hasProcfile && (folders.length > 1 || !/^(\.|cmd(\/.*)?)$/.test(main)))) &&
-            'build',
-          (hasOptions || hasProcfile) && 'command',
-        ],
+        unknown: {
+          build:
+            !hasProcfile &&
+            (folders.length > 1 || !/^(\.|cmd(\/.*)?)$/.test(main)) &&
+            `Muster can't tell which Go program is the server. It found: ${folders.join(', ')}.`,
+          command:
+            (hasOptions || hasProcfile) &&
+            'This program may need options or a subcommand, such as "serve".',
+        },
       }
     },
   },
@@ -320,7 +322,10 @@ const FRAMEWORKS: readonly Framework[] = [
       const web = ssr
         ? { command: `node ${base}/server/server.mjs` }
         : { static: posix.join(base, builder.endsWith(':application') ? browser : '') }
-      return { ...nodePlan(project, web), doubts: [(all.length !== 1 || !!ssr) && 'command'] }
+      return {
+        ...nodePlan(project, web),
+        unknown: { command: all.length !== 1 && 'angular.json has several projects, or none.' },
+      }
     },
   },
   {
@@ -341,7 +346,12 @@ const FRAMEWORKS: readonly Framework[] = [
       if (!project.has('index.html') || isServed) return undefined
       return {
         ...nodePlan(project, { static: folder ?? 'dist' }),
-        doubts: [folder === undefined && config.includes('outDir') && 'command'],
+        unknown: {
+          command:
+            folder === undefined &&
+            config.includes('outDir') &&
+            "Muster can't read outDir in Vite's configuration.",
+        },
       }
     },
   },
@@ -360,12 +370,15 @@ const FRAMEWORKS: readonly Framework[] = [
     plan(project) {
       const index =
         project.first('public/index.php', 'web/index.php', 'index.php') ??
-        project.find(/^[^/]+\.php$|(^|\/)index\.php$/)[0]
+        [...project.find(/\/index\.php$/), ...project.find(/^[^/]+\.php$/)][0]
       if (index === undefined) return undefined
       const web = { php: posix.dirname(index) }
       return {
         web,
-        doubts: [!/^(public\/|web\/)?index/.test(index) && 'command'],
+        unknown: {
+          command:
+            !/^(public\/|web\/)?index/.test(index) && 'There is no index.php in the usual places.',
+        },
         ...wordPressDataOf(project, web.php),
       }
     },
@@ -389,7 +402,11 @@ const FRAMEWORKS: readonly Framework[] = [
         ? undefined
         : {
             web: { static: project.has('index.html') ? '.' : 'public' },
-            doubts: [project.find(/\.(sql|db|sqlite3?|py|rb|go)$/).length > 0 && 'command'],
+            unknown: {
+              command:
+                project.find(/\.(sql|db|sqlite3?|py|rb|go)$/).length > 0 &&
+                'This looks like a static site, but it also has source code or a database.',
+            },
           },
   },
   { name: 'Node', language: node, isBackend: true, isGeneric: true, plan: nodeServerPlan },
@@ -417,7 +434,7 @@ export function unknownPart(project: Project): Part {
   const plan: Plan = {
     web: { command: '', ...ANY_PAGE },
     choosesPort: true,
-    doubts: ['build', 'command', 'data'],
+    unknown: { build: "Muster doesn't know this kind of project.", command: NO_COMMAND },
   }
   return {
     name: 'unknown to Muster',
@@ -436,7 +453,7 @@ function generic(name: string, language: Language, commandOf: (project: Project)
     build: [node.isUsed(project) && !project.manifest.scripts?.['build'] && node.install(project, [])],
     web: { command: commandOf(project), ...ANY_PAGE },
     choosesPort: true,
-    doubts: ['command'],
+    unknown: { command: NO_COMMAND },
   })
   return { name, language, isBackend: true, isGeneric: true, plan }
 }
@@ -479,7 +496,7 @@ function nodePlan(project: Project, web: Service): Plan {
   return {
     generate: hasPrisma && 'prisma generate',
     build: [scripts['build'] && scriptCommand(project, 'build')],
-    doubts: [!scripts['build'] && 'build'],
+    unknown: { build: !scripts['build'] && 'package.json has no "build" script.' },
     web,
     basePath: /^\s*base:\s*["'](\/[\w./-]+?)\/?["']/m.exec(
       configOf(project, 'vite') + configOf(project, 'astro'),
@@ -530,10 +547,13 @@ function nodeServerPlan(project: Project): Plan {
     // Node stops if this file is missing. The variables come from `env`.
     build: [...(plan.build ?? []), /--env-file[= ]\.env\b/.test(line) && 'touch .env'],
     choosesPort: !/^(react-router|remix)-serve/.test(line),
-    doubts: [
-      (!isDeclared || !script.startsWith('start')) && 'command',
-      !scripts['build'] && Object.keys(scripts).some(name => /build|compile/.test(name)) && 'build',
-    ],
+    unknown: {
+      command:
+        (!isDeclared || !script.startsWith('start')) &&
+        'package.json has no "start" script for production.',
+      build:
+        Object.keys(scripts).some(name => /build|compile/.test(name)) && (plan.unknown?.build ?? false),
+    },
   }
 }
 
@@ -564,7 +584,13 @@ function pythonPlan(
     migration: project.has('alembic.ini') ? 'alembic upgrade head' : undefined,
     env: paths,
     workers: celeryOf(project),
-    doubts: [(objects.length > 1 || /^\s+(?!print)[\w.]+\(.*\n/m.test(main)) && 'command'],
+    unknown: {
+      command:
+        (objects.length > 1 &&
+          `Several files create an application: ${objects.map(({ file }) => file).join(', ')}.`) ||
+        (/^\s+(?!print)[\w.]+\(.*\n/m.test(main) &&
+          'A production server skips the code below "if __name__ == \'__main__\'". If that code creates the database tables, call it before the server starts.'),
+    },
     ...planFor(target),
   }
 }

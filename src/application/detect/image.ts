@@ -5,7 +5,7 @@ import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft
 import type { Part } from './plan.ts'
 import { python } from './languages.ts'
 import { limitReplicas, migrationOf, needsOf } from './needs.ts'
-import { addWorkers, procfileOf } from './parts.ts'
+import { addWorkers, DATA_COMMENT, procfileOf } from './parts.ts'
 import { instructionsIn } from './project.ts'
 
 interface Image {
@@ -41,7 +41,7 @@ export async function imageOf(
 }
 
 /** Returns the lines with settings, for each stage up to the target. */
-export function stagesOf(dockerfile: string, target?: string): string[] {
+function stagesOf(dockerfile: string, target?: string): string[] {
   const lines = instructionsIn(dockerfile, 'FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT')
   const all = lines.join('\n').split(/^(?=\s*FROM)/im)
   return all.slice(
@@ -58,11 +58,11 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   draft.add('web', web)
   const port = await draft.ask(
     {
-      text: 'On which port does the container listen? It also gets that number as PORT.',
+      text: "The Dockerfile doesn't EXPOSE exactly one port. On which port does the container serve HTTP? It also gets that number as $PORT.",
       default: String(ports.find(each => each !== 443) ?? 8080),
       check: answer => (/^\d{1,5}$/.test(answer) ? undefined : 'Write a number'),
     },
-    ports.length !== 1 || config === undefined,
+    ports.length !== 1,
   )
   const ofImage = Object.fromEntries((config?.Env ?? []).map(pair => pair.split(/=(.*)/s)))
   const needs = await needsOf('web', part, draft, ofImage)
@@ -85,13 +85,11 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   const likely = /^\s*ENTRYPOINT\b|^\s*CMD.*migrat/im.test(text)
     ? undefined
     : [plan.check, plan.migration].filter(Boolean).join(' && ')
-  const migration = await migrationOf(
+  const migration = await migrationOf('web', part, needs.database, release ?? likely, draft)
+  draft.comment(
     'web',
-    part,
-    needs.database,
-    release ?? likely,
-    release === undefined && !!plan.migration,
-    draft,
+    'pre_deploy',
+    plan.check && "It first checks the framework's settings, and fails if they are unsafe.",
   )
   if (plan.check && !migration?.includes(plan.check)) await draft.warn(uncheckedText(part))
   const hasOnlyEntrypoint = /^\s*ENTRYPOINT\b/im.test(text) && !/^\s*CMD\b/im.test(text)
@@ -103,10 +101,8 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
     ready: { tcp: true },
     volumes,
   })
-  if (volumes !== undefined)
-    draft.comment('web', 'volumes', 'One replica runs, and stays on the host with this data.')
-  else if (needs.data === undefined) limitReplicas('web', part, draft)
-  else web['hosts'] = draft.site.hosts.slice(0, 1)
+  draft.comment('web', 'volumes', DATA_COMMENT)
+  if (volumes === undefined) limitReplicas('web', part, needs.database, draft)
   web['env'] = env
   const workerOf = (line: string) => ({
     build: { dockerfile },
@@ -128,20 +124,14 @@ async function foldersFor(
   draft: Draft,
 ): Promise<string[]> {
   const written = [...dockerfile.matchAll(/^\s*WORKDIR\s+(\/\S*)/gim)].at(-1)?.[1]
-  const question = {
-    text: 'Which folder of the image has the code?',
-    default: config?.WorkingDir || written || '/app',
-  }
-  const workdir = paths.every(path => path.startsWith('/'))
-    ? '/'
-    : await draft.ask(question, !config?.WorkingDir)
+  const workdir = config?.WorkingDir || written || '/'
   const folders = new Set(known)
   for (const path of paths) {
     const folder = posix.resolve('/', workdir, posix.extname(path) ? posix.dirname(path) : path)
     if (known.some(own => isWithin(own, folder))) continue
     if (isWithin(folder, workdir))
       await draft.warn(
-        `${path} is a file beside the code, which no volume can keep. Let the application keep it in a folder, or deploy with --from code.`,
+        `${path} is a file next to the code in the image, so no volume can keep it. Move it into a directory of its own, or deploy with --from code.`,
       )
     else folders.add(folder)
   }

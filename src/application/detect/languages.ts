@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { shell } from '../../base/tools/index.ts'
 import type { RuntimeName } from '../file/runtimes.ts'
-import type { Manifest, Project } from './project.ts'
+import { instructionsIn, type Manifest, type Project } from './project.ts'
 
 export interface Language {
   readonly runtime?: RuntimeName
@@ -206,7 +206,9 @@ export const php: Language = {
     'php-xml',
     'php-sqlite3',
     ...PHP_EXTENSIONS.flatMap(name =>
-      project.dockerfile('RUN').some(line => new RegExp(`php.*\\b${name}\\b`).test(line))
+      instructionsIn(project.dockerfileText, 'RUN').some(line =>
+        new RegExp(`php.*\\b${name}\\b`).test(line),
+      )
         ? `php-${name}`
         : [],
     ),

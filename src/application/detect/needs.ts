@@ -1,7 +1,6 @@
-/** Finds what an application needs besides its code: a database, variables, and files that must last. */
+/** Finds what an application declares besides its code: a database, environment variables and paths with data. */
 import { posix } from 'node:path'
 import { split } from 'shlex'
-import { shell } from '../../base/tools/index.ts'
 import { isWithin } from '../../host/volumes/index.ts'
 import {
   addDatabase,
@@ -12,7 +11,7 @@ import {
   hasAddress,
   kindIn,
 } from './databases.ts'
-import { type Draft, wordsOf } from './draft.ts'
+import type { Draft, Question } from './draft.ts'
 import type { DatabaseKind, Needs, Part } from './plan.ts'
 import type { Project } from './project.ts'
 import {
@@ -27,22 +26,12 @@ import {
   variablesOfDockerfile,
 } from './variables.ts'
 
-/** The variables that these libraries usually get their secrets from. */
-const LIBRARY_VARIABLES: readonly (readonly [RegExp, ...string[]])[] = [
-  [/^(jsonwebtoken|@nestjs\/jwt|@fastify\/jwt|jwt|pyjwt|python-jose|fastapi-users)$/, 'JWT_SECRET'],
-  [/^(express-session|cookie-session|sessions)$/, 'SESSION_SECRET'],
-  [/^(flask|pyjwt|python-jose|itsdangerous)$/, 'SECRET_KEY'],
-  [/^flask-jwt-extended$/, 'JWT_SECRET_KEY'],
-  [/^next-auth$/, 'NEXTAUTH_SECRET', 'NEXTAUTH_URL'],
-  [/^better-auth$/, 'BETTER_AUTH_SECRET', 'BETTER_AUTH_URL'],
-]
-export const EXAMPLE_SETTINGS =
-  /(conf|settings)[^/]*[._-](example|sample|skeleton|dist)\b|(example|sample)[._-](conf|settings)/
-const READS_VARIABLES =
-  /dotenv$|decouple|environ$|^(pydantic-settings|viper|envconfig|@nestjs\/config)$/
+/** An application with one of these libraries reads settings or a secret key, but only its code has their names. */
+const NEEDS_VARIABLES =
+  /dotenv$|decouple|environ$|jwt|^(pydantic-settings|viper|envconfig|@nestjs\/config|jsonwebtoken|python-jose|(express|cookie)-session|(next|better)-auth|flask-(login|wtf))$/
+/** These libraries usually save uploads on the local disk. */
 const TAKES_UPLOADS =
   /^(multer|formidable|busboy|express-fileupload|@fastify\/multipart|flask-(re)?uploads?|pillow)$/
-const HAS_ACCOUNTS = /bcrypt|argon2|^(flask-login|passlib|passport-local)$/
 const INSIDE = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
 
 /**
@@ -57,12 +46,7 @@ export async function needsOf(
 ): Promise<Needs> {
   const { project, plan, libraries } = part
   const { declared, portVariable } = declaredBy(part, draft)
-  const isDeclared = Object.keys(declared).length > 0
-  const usual = LIBRARY_VARIABLES.flatMap(([pattern, ...names]) =>
-    libraries.some(name => pattern.test(name)) ? names : [],
-  )
   const variables: Variables = {
-    ...Object.fromEntries(usual.map(name => [name, { value: '' }])),
     ...(!ofImage && variablesOfDockerfile(project)),
     ...declared,
   }
@@ -71,38 +55,37 @@ export async function needsOf(
   for (const [name, value] of Object.entries(ofImage ?? {}))
     if (name in variables || (isSecret(name, value) && !/GPG/.test(name))) variables[name] = { value }
 
-  if (
-    plan.keyFile &&
-    project.has(plan.keyFile) &&
-    draft.laptop.isTracked(posix.join(project.path, plan.keyFile))
-  )
-    await draft.warn(
-      `${plan.keyFile} is in git, so each reader of the repository can decrypt its secrets.`,
-    )
+  const key = plan.keyFile && draft.laptop.files.in(project.path).text(plan.keyFile.path).trim()
+  if (plan.keyFile && key) {
+    const { path, variable } = plan.keyFile
+    variables[variable] = { value: key, isPrivate: true }
+    if (draft.laptop.isTracked(posix.join(project.path, path)))
+      await draft.warn(
+        `${path} is in git, so anyone who can read the repository can decrypt its secrets.`,
+      )
+  }
 
   const database = await chooseDatabase(service, part, variables, draft)
   const hasServer = database !== 'file' && database !== 'none'
   for (const [name, value] of Object.entries(plan.databaseVariables?.(database) ?? {}))
     if (!variables[name]?.isPrivate) variables[name] = { value }
-  const told = [...new Set(project.readme().match(/\b[A-Z]{2,}(_[A-Z]+)+\b(?!\.\w)/g))].filter(
-    name => !(name in variables) && name !== 'NODE_ENV',
-  )
   const lacksAddress = hasServer && !hasAddress(variables)
+  const lacksExample =
+    Object.keys(declared).length === 0 && libraries.some(name => NEEDS_VARIABLES.test(name))
+  const reason = lacksAddress
+    ? `Muster doesn't know in which environment variables ${service} expects the database's address. Name them, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME, and Muster fills in the values. You can add others too.`
+    : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
   const answer = await draft.ask(
     {
-      text: `Which ${isDeclared ? 'other ' : ''}variables does ${service} need? Write NAME=VALUE. For a secret, or one about the database, NAME is enough.${told.length > 0 ? ` The README names, among others: ${told.slice(0, 12).join(' ')}` : ''}`,
+      text: `${reason} Write NAME=VALUE, or only NAME for a secret, with spaces between them.`,
       default: lacksAddress ? 'DATABASE_URL' : '',
+      isAboutVariables: true,
       check: text =>
         /^(\s*[A-Za-z_]\w*(=([^\s"'\\]|"[^"\\]*"|'[^']*')*)?(\s|$))*$/.test(text.trimEnd())
           ? undefined
           : 'Write, for example: DB_HOST JWT_KEY TITLE="My shop"',
     },
-    lacksAddress ||
-      told.length > 0 ||
-      project.find(EXAMPLE_SETTINGS).length > 0 ||
-      (!isDeclared &&
-        (libraries.some(name => READS_VARIABLES.test(name)) ||
-          /environment variable|\.env\b|\bexport [A-Z]/i.test(project.readme()))),
+    lacksAddress || lacksExample,
   )
   const typed: Record<string, string> = {}
   for (const [name = '', value] of split(answer).map(word => word.split(/=(.*)/))) {
@@ -121,12 +104,12 @@ export async function needsOf(
     ...places.env,
   }
   const env = await envFor(service, variables, decided, draft)
-  return {
-    database,
-    env,
-    portVariable,
-    data: await askData(service, part, database, places, ofImage !== undefined, draft),
-  }
+  const paths = [
+    ...(plan.data?.(database) ?? []),
+    ...places.paths.filter(path => !hasCode(project, path)),
+  ].map(path => posix.normalize(path).replace(/\/$/, ''))
+  const hasData = paths.length > 0 || Object.values(env).some(text => text.includes('${DATA_DIR}'))
+  return { database, env, portVariable, data: hasData ? [...new Set(paths)] : undefined }
 }
 
 /** A folder also has the variables of the root. Muster sets the port by itself. */
@@ -168,7 +151,6 @@ function placesIn(
 ) {
   const env: Record<string, string> = {}
   const paths: string[] = []
-  let hasDatabase = false
   for (const [name, variable] of Object.entries(variables)) {
     const value = variable.value.includes(':memory:') ? '' : variable.value
     const isUrl = fieldOf(name) === 'URL'
@@ -184,7 +166,6 @@ function placesIn(
       )
     )
       continue
-    hasDatabase ||= isFile || /DATA_/.test(name)
     const usual = libraries.includes('prisma')
       ? 'file:'
       : libraries.includes('aiosqlite')
@@ -203,94 +184,31 @@ function placesIn(
       env[name] =
         `${scheme}\${DATA_DIR}${isFile || !/DATA|data\/?$/.test(name + value) ? escaped(`/${isFile ? posix.basename(path) : name.toLowerCase()}${options}`) : ''}`
   }
-  return { env, paths, hasDatabase }
+  return { env, paths }
 }
 
-async function askData(
-  service: string,
-  part: Part,
-  database: DatabaseKind,
-  places: ReturnType<typeof placesIn>,
-  isImage: boolean,
-  draft: Draft,
-): Promise<Needs['data']> {
-  const { project, plan, libraries } = part
-  const ofRow = plan.data?.(database)
-  const known = [...(ofRow ?? []), ...places.paths].map(path =>
-    posix.normalize(path).replace(/\/$/, ''),
-  )
-  const hasPlace = known.length + Object.keys(places.env).length > 0
-  const lacksFile = database === 'file' && !places.hasDatabase
-  const likely = ofRow
-    ? []
-    : likelyDataOf(part, lacksFile).filter(path => !known.some(own => isWithin(own, path)))
-  const isUnknown =
-    ofRow === undefined &&
-    (lacksFile || !hasPlace) &&
-    (lacksFile ||
-      libraries.some(
-        name => TAKES_UPLOADS.test(name) || (database === 'none' && HAS_ACCOUNTS.test(name)),
-      ) ||
-      (database === 'none' &&
-        (project.find(/\.php$/).length > 1 ||
-          /sqlite|\bupload|\bpersist|\b(stored|saved) (in|as|on|to)\b|flat.file/i.test(
-            project.readme(),
-          ))))
-  const answer = await draft.ask(
-    {
-      text: `Which files and folders of ${service} must outlast a deploy? Say none, or ? if you do not know: then the next deploy shows what it has written outside of /tmp.`,
-      default: [...new Set([...known, ...likely])].join(' ') || (isUnknown || hasPlace ? '?' : 'none'),
-      check: text =>
-        isImage || wordsOf(text).every(path => INSIDE.test(path))
-          ? undefined
-          : 'Name paths inside of its folder, or below ~/',
-    },
-    isUnknown ||
-      (!isImage && plan.doubts?.includes('data')) ||
-      likely.length > 0 ||
-      places.paths.some(path => hasCode(project, path)),
-  )
-  const paths = wordsOf(answer).filter(word => !/^(none|\?)$/.test(word))
-  return answer === 'none' &&
-    database !== 'file' &&
-    !Object.values(places.env).some(text => text.includes('${DATA_DIR}'))
-    ? undefined
-    : paths.map(path => posix.normalize(path).replace(/\/$/, ''))
-}
-
-/** Returns the paths that git ignores or keeps empty, if their names are those of data. @param lacksFile true if the file of a database is sought */
-function likelyDataOf({ project, libraries }: Part, lacksFile: boolean): string[] {
-  const prefix = `${project.path}/`
-  const lines = (folder: Project) =>
-    folder
-      .text('.gitignore')
-      .split('\n')
-      .map(line => line.trim().replace(/^\/|\/(\*[*.\w]*)?$/g, ''))
-  const ignored = [
-    ...lines(project),
-    ...lines(project.root).flatMap(line => (line.startsWith(prefix) ? line.slice(prefix.length) : [])),
-  ]
-  const empty = project.find(/\/\.(git)?keep$/).map(path => posix.dirname(path))
-  const all = [
-    // The files that generators write have these lines, whatever the application does.
-    ...ignored.filter(line => /^[\w./-]+$/.test(line) && !/^\.|^db\.sqlite3$|thumbs|test/i.test(line)),
-    ...empty,
-    ...project.find(/(^|\/)uploads$/),
-    ...(lacksFile ? project.find(/(?<!thumbs)\.(db|sqlite3?)$/i) : []),
-  ].filter(path => DATA_NAME.test(path) && INSIDE.test(path))
-  if (lacksFile && libraries.includes('flask')) all.push('instance')
-  const usable = [...new Set(all)].filter(path => !hasCode(project, path))
-  return usable.filter(path => !usable.some(other => other !== path && isWithin(other, path)))
-}
-
-/** No deploy renews a folder that is kept. */
+/** A directory with code can't be a volume, because deploys would no longer update it. */
 function hasCode(project: Project, folder: string): boolean {
   return project.in(folder).find(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
 }
 
-/** Lets only one replica run, if a library keeps its state in the process. */
-export function limitReplicas(service: string, { libraries }: Part, draft: Draft): void {
-  const has = (pattern: RegExp) => libraries.find(name => pattern.test(name))
+/**
+ * Limits a service without volumes to one host or one replica, unless its state is known to be in a database server.
+ * Replicas on several hosts would each write their own files, and those can't be merged afterwards.
+ */
+export function limitReplicas(name: string, part: Part, database: DatabaseKind, draft: Draft): void {
+  const service = draft.services[name] ?? {}
+  const has = (pattern: RegExp) => part.libraries.find(library => pattern.test(library))
+  const mayWriteFiles =
+    database === 'file' ||
+    has(TAKES_UPLOADS) ||
+    (database === 'none' && (part.isBackend || service['php'] !== undefined))
+  if (mayWriteFiles && draft.site.hosts.length > 1) {
+    service['hosts'] = draft.site.hosts.slice(0, 1)
+    const text =
+      'It runs on one host, because it may keep data in local files. Delete this line only if it keeps none.'
+    return draft.comment(name, 'hosts', text)
+  }
   const sockets =
     !has(/^@socket\.io\/.*adapter$|^channels-redis$/) &&
     has(/^(socket\.io|flask-socketio|python-socketio|ws|express-ws|channels|streamlit)$/)
@@ -298,38 +216,52 @@ export function limitReplicas(service: string, { libraries }: Part, draft: Draft
     !has(/^connect-(?!flash)|session-store|^spring-session/) &&
     has(/^(express-session|flask-session|scs|spring-boot-starter-(security|thymeleaf))$/)
   const reason =
-    (sockets && `With ${sockets}, clients reach each other only within one process.`) ||
-    (sessions && `With ${sessions}, sessions may be in one process.`) ||
-    (has(/^(node-cron|node-schedule|cron|apscheduler)$/) && 'Each replica would run the timed jobs.') ||
-    (draft.services[service]?.['php'] !== undefined && 'PHP keeps its sessions on one host.')
+    (sockets && `${sockets} connects only the clients of one process`) ||
+    (sessions && `${sessions} may keep sessions in memory`) ||
+    (has(/^(node-cron|node-schedule|cron|apscheduler)$/) &&
+      'each replica would run the scheduled jobs') ||
+    (service['php'] !== undefined && 'PHP keeps its sessions on the local disk')
   if (!reason) return
-  Object.assign(draft.services[service] ?? {}, { scale: 1 })
-  draft.comment(service, 'scale', `${reason} So one replica runs.`)
+  service['scale'] = 1
+  draft.comment(name, 'scale', `Only one replica runs, because ${reason}.`)
 }
 
-/** Asks how the database gets its tables. @param isDoubt true also asks about a command that is known */
+/**
+ * Returns the question about the directories that users may download from, because Apache serves no data by default.
+ * @param root the directory that a `php` service serves
+ */
+export function publicDataQuestion(root: unknown, data: readonly string[]): Question | undefined {
+  const served = data.filter(
+    path =>
+      typeof root === 'string' && isWithin(root, path) && /^[^~]/.test(path) && !posix.extname(path),
+  )
+  if (served.length === 0) return undefined
+  return {
+    text: 'Which of these directories have files that anyone may download by URL, such as uploaded images? Only the application can read the others.',
+    choices: Object.fromEntries(served.map(path => [path, path])),
+    isMany: true,
+    default: served.filter(path => /(uploads?|media|images?|avatars)$/.test(path)).join(' '),
+  }
+}
+
+/** Asks how the database gets its tables. @param known the command that the repository or its framework declares */
 export async function migrationOf(
   service: string,
   { project }: Part,
   database: DatabaseKind,
   known: string | undefined,
-  isDoubt: boolean,
   draft: Draft,
 ): Promise<string | undefined> {
-  const text = `Which command migrates the database of ${service}, if any? It runs before EACH deploy, so it must keep the data. Run a first set-up later, with: ${shell`muster run ${service} -- COMMAND`}`
   const hasServer = database === 'postgres' || database === 'mysql'
+  const scripts = project.find(/^(?!.*migrat)[^:]*\.sql$/).map(path => posix.join(project.path, path))
+  const text = `Does ${service} need a command to create or update its database tables? Press Enter if it does that by itself${hasServer && scripts.length > 0 ? ', or if a SQL file has the tables' : ''}. The command runs before every deploy, so it must keep existing data.`
   const isLikely =
     hasServer || (database !== 'none' && project.find(/(^|\/)(migrations?|drizzle)$|\.sql$/).length > 0)
-  const command = await draft.ask(
-    { text, default: known ?? '' },
-    isDoubt || (known === undefined && isLikely),
-  )
-  const scripts = project.find(/^(?!.*migrat)[^:]*\.sql$/).map(path => posix.join(project.path, path))
+  const command = await draft.ask({ text, default: known ?? '' }, known === undefined && isLikely)
   if (command !== '' || !hasServer || scripts.length === 0) return command || undefined
-  const choices = { none: 'None', ...Object.fromEntries(scripts.map(path => [path, path])) }
   const script = await draft.ask({
-    text: 'Which file should the new database load at its first start?',
-    choices,
+    text: 'The new database starts empty. Should it load one of these SQL files, once, to create its tables?',
+    choices: { none: 'No', ...Object.fromEntries(scripts.map(path => [path, path])) },
     default: 'none',
   })
   const { volumes } = draft.services[database] ?? draft.services['db'] ?? {}

@@ -1,9 +1,6 @@
 /** Finds the applications in a repository, and makes processes of them. */
 import { posix } from 'node:path'
-import minVersion from 'semver/ranges/min-version.js'
-import validRange from 'semver/ranges/valid.js'
 import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
-import { isWithin } from '../../host/volumes/index.ts'
 import { textsIn } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
 import { type Draft, type Service, unlessEmpty, wordsOf } from './draft.ts'
@@ -18,7 +15,7 @@ import {
   workspaceBuildsFor,
   workspaceOf,
 } from './languages.ts'
-import { declaredBy, EXAMPLE_SETTINGS, limitReplicas, migrationOf, needsOf } from './needs.ts'
+import { declaredBy, limitReplicas, migrationOf, needsOf, publicDataQuestion } from './needs.ts'
 import type { Part } from './plan.ts'
 import type { Project } from './project.ts'
 import { envFor } from './variables.ts'
@@ -38,12 +35,15 @@ const PROGRAMS = {
   java: 'java|mvnw?|gradlew?',
 }
 const ROLES = {
-  site: 'It gets the domain',
-  paths: 'It gets some paths of the domain, or a name of its own',
-  build: 'It is only built, and another part serves its files',
-  worker: 'It runs, and takes no requests',
-  none: 'It is left out',
+  site: 'serves the domain',
+  paths: 'serves some paths of the domain, such as /api',
+  build: 'is only built, and another part serves its files',
+  worker: 'runs in the background, and gets no requests',
+  none: 'is left out',
 }
+export const DATA_COMMENT =
+  'This data survives deploys and is backed up. It ties the service to one host.'
+type Role = keyof typeof ROLES
 /** Matches the ways in which an entry point gets its port: from the variable, or as a number. */
 const READS_PORT = /\benv\.PORT\b|["']PORT["']|\bPORT\b.*\}\s*=\s*process\.env/
 const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:)\s*(\d{4,5})\b/i
@@ -152,45 +152,59 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
     if (workspaceOf(project) !== undefined && (builder ??= service) !== service)
       builder['env'] = unlessEmpty({ ...(service['env'] as object), ...(builder['env'] as object) })
   }
-  await addRuntimes(used, draft)
+  addRuntimes(used, draft)
 }
 
 function labelOf({ project, name }: Part): string {
-  return `${project.path === '.' ? 'the root folder' : project.path} (${name})`
+  return `${project.path === '.' ? 'the top directory' : `${project.path}/`} (${name})`
 }
 
-async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part, string>> {
-  const roles = new Map<Part, string>()
-  const [first] = parts as [Part]
-  if (parts.length === 1) return roles.set(first, 'site')
-  const isPages = (part: Part) => part.language === node && !part.isBackend
-  // A server in the root usually serves the pages that are below it.
-  const site = first.project.path === '.' ? first : (parts.find(isPages) ?? first)
-  for (const part of parts) {
-    const isBuilt =
-      part.language === node &&
-      ('static' in part.plan.web || part.plan.doubts?.includes('command') || part.project.path === '.')
-    // A manifest alone doesn't declare a server: directories of scripts and tests have one too.
-    const isServer =
-      !part.isGeneric ||
-      (part.language === node && part.plan.web['command']) ||
-      part.project.has('Procfile')
-    const other = isBuilt && site.project.path === '.' ? 'build' : isServer ? 'paths' : 'none'
-    const likely = part === site ? 'site' : other
-    const { site: _, ...others } = ROLES
-    const isTaken = [...roles.values()].includes('site')
-    const role = await draft.ask({
-      text: `This repository has several parts: ${parts.map(labelOf).join(', ')}. What about ${labelOf(part)}?`,
-      choices: isTaken ? others : ROLES,
-      default: isTaken && likely === 'site' ? 'build' : likely,
-    })
-    if (role === 'none') draft.notes.add(`Left out: ${labelOf(part)}.`)
-    roles.set(part, role)
+async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part, Role>> {
+  const roles = proposeRoles(parts)
+  const lines = [...roles].map(([part, role]) => `\n  ${labelOf(part)} ${ROLES[role]}`)
+  const question = {
+    text: `This repository has several parts, and Muster proposes:${lines.join('')}\nIs that right?`,
+    choices: { yes: 'Yes', no: 'No, let me choose for each part' },
+    default: 'yes',
   }
+  const isUnclear = parts.filter(part => roles.get(part) !== 'none' || canRun(part)).length > 1
+  if (parts.length > 1 && (await draft.ask(question, isUnclear)) === 'no') {
+    const choices: Partial<typeof ROLES> = { ...ROLES }
+    for (const [part, proposed] of roles) {
+      const text = `Complete the sentence: ${labelOf(part)} …`
+      const role = await draft.ask({ text, choices, default: proposed in choices ? proposed : 'none' })
+      roles.set(part, role as Role)
+      if (role === 'site') delete choices.site
+    }
+  }
+  for (const [part, role] of roles) if (role === 'none') draft.notes.add(`Left out: ${labelOf(part)}.`)
   return roles
 }
 
-async function addRuntimes(parts: readonly Part[], draft: Draft): Promise<void> {
+/** Publishes one part, and a second one only if the first is a frontend that needs an API. */
+function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
+  const root = parts.find(({ project }) => project.path === '.')
+  const frontend = parts.find(part => part.language === node && !part.isBackend)
+  const site = root ?? frontend ?? parts.find(canRun) ?? parts[0]
+  const api = site === frontend ? parts.find(part => part.isBackend && canRun(part)) : undefined
+  // A server in the top directory usually serves the pages that a directory below it builds.
+  const isBuilt = ({ project, language, plan, isGeneric }: Part) =>
+    site === root &&
+    site !== frontend &&
+    language === node &&
+    project.manifest.scripts?.['build'] !== undefined &&
+    ('static' in plan.web || isGeneric || project.path === '.')
+  const roleOf = (part: Part) =>
+    part === site ? 'site' : part === api ? 'paths' : isBuilt(part) ? 'build' : 'none'
+  return new Map(parts.map(part => [part, roleOf(part)]))
+}
+
+/** A manifest alone doesn't declare a server, because directories of scripts and tests have one too. */
+function canRun({ isGeneric, language, plan, project }: Part): boolean {
+  return !isGeneric || (language === node && plan.web['command'] !== '') || project.has('Procfile')
+}
+
+function addRuntimes(parts: readonly Part[], draft: Draft): void {
   for (const { project, language, libraries } of parts) {
     const native = libraries.flatMap(
       name => (Object.hasOwn(language.native, name) && language.native[name]) || [],
@@ -214,22 +228,7 @@ async function addRuntimes(parts: readonly Part[], draft: Draft): Promise<void> 
       !declared.some(({ language }) => language === name)
     )
       continue
-    const range = runtimeFor(name, folders, draft.laptop.nodeMajor)
-    const [, told = ''] =
-      new RegExp(`\\b${name}(?:\\.?js)?\\W{0,9}v?(\\d\\d|[13]\\.\\d+)\\b`, 'i').exec(
-        folders[0]?.readme() ?? '',
-      ) ?? []
-    const files = folders.map(folder => folder.text('mise.toml', '.mise.toml', '.tool-versions'))
-    const isMoving = new RegExp(`^${name}\\w*\\W+(latest|lts)`, 'm').test(files.join('\n'))
-    draft.runtimes[name] = await draft.ask(
-      {
-        text: `Which version of ${name} does it need?`,
-        default: range,
-        check: text =>
-          /\d/.test(text) && validRange(text) ? undefined : 'Write, for example: 22, 3.13 or >=1.22',
-      },
-      isMoving || told.localeCompare(String(minVersion(range)), 'en', { numeric: true }) > 0,
-    )
+    draft.runtimes[name] = runtimeFor(name, folders, draft.laptop.nodeMajor)
   }
 }
 
@@ -249,29 +248,22 @@ async function askBuild(
       ? commands
       : `(${[shell`cd ${path}`, ...commands].join(' && ')})`
   })
-  const runs = part.project
-    .dockerfile('RUN')
-    .map(line => `\n  ${line.replace(/ +/g, ' ').replace(/(?<=^.{300}).+/, '…')}`)
-  const [example] = part.project.find(EXAMPLE_SETTINGS)
-  const hints = [
-    runs.length > 0 ? ` Its Dockerfile runs:${runs.slice(0, 12).join('')}\n` : '',
-    example ? ` It can copy ${example}, but everybody knows the secrets in that file.` : '',
-  ].join('')
-  const isDoubt = hints !== '' || helpers.length > 0 || part.plan.doubts?.includes('build') === true
+  const reason = part.plan.unknown?.build
   const build = await draft.ask(
-    { text: `Which command builds ${service}?${hints}`, default: steps.join(' && ') },
-    isDoubt,
+    {
+      text: `${reason || ''} Which command builds ${service} on the host?`.trim(),
+      default: steps.join(' && '),
+    },
+    !!reason,
   )
+  draft.comment(service, 'build', part.plan.buildComment)
   const packages = await draft.ask(
     {
-      text: `Which more packages of Debian does ${service} need?`,
+      text: `Which other Debian packages does ${service} need on the hosts? Press Enter for none.`,
       default: /(^|[ (])make\b/.test(build) ? 'make' : '',
       check: text => (/^[a-z0-9+.,\s-]*$/.test(text) ? undefined : 'Write their names, as for apt'),
     },
-    build !== steps.join(' && ') ||
-      /\b(apt|apk)\b/.test(hints) ||
-      (part.isGeneric === true && part.language !== node) ||
-      part.libraries.some(name => /^(puppeteer|playwright)$|ffmpeg/.test(name)),
+    part.language === html && part.isGeneric === true,
   )
   const declared = part.project.text('Aptfile').match(/^[a-z0-9][a-z0-9+.-]+$/gm) ?? []
   for (const name of [...declared, ...wordsOf(packages)]) draft.packages.add(name)
@@ -309,35 +301,28 @@ async function askStart(
   draft: Draft,
 ): Promise<Service> {
   const { web: declared, release: _, ...workers } = procfileOf(project, language)
-  const askFolder = async (key: string, isDoubt: boolean) => ({
-    [key]: await draft.ask(
-      {
-        text: `Which folder of ${service} do visitors get?`,
-        default: String(plan.web[key] ?? 'public'),
-      },
-      isDoubt,
-    ),
-  })
+  const reason = plan.unknown?.command || ''
+  const askDirectory = async (key: string, isRequired: boolean) => {
+    const text = `${key in plan.web ? reason : ''} Which directory of ${service} should be served? Anyone can download its files.`
+    const question = { text: text.trim(), default: String(plan.web[key] ?? 'public') }
+    return { [key]: await draft.ask(question, isRequired) }
+  }
   const server = ['static', 'php'].find(key => key in plan.web)
   if (server !== undefined) {
     if (declared)
       draft.notes.add(
-        'The command web of the Procfile is left out, because Muster serves these files itself.',
+        'The "web" command of the Procfile is left out, because Muster serves these files itself.',
       )
-    return { ...plan.web, ...(await askFolder(server, plan.doubts?.includes('command') === true)) }
+    return { ...plan.web, ...(await askDirectory(server, reason !== '')) }
   }
-  const isDoubt = declared === undefined && plan.doubts?.includes('command') === true
-  const [script] = /[\w.-]+\.sh\b/.exec(project.dockerfile('ENTRYPOINT|CMD').join()) ?? []
-  const hint = script
-    ? ` Its Dockerfile runs ${script}. If that writes variables into a file of settings, this command must do so, too.`
-    : ''
-  if (isDoubt && Object.keys(workers).length > 0) return {}
-  const text = `Which command starts ${service}? It must listen on 0.0.0.0, and $PORT has a free port. For a static site, give none.${hint}`
+  const isUnknown = declared === undefined && reason !== ''
+  if (isUnknown && Object.keys(workers).length > 0) return {}
+  const text = `${reason} Which command starts ${service}? It must listen on all addresses (0.0.0.0), and you can write $PORT for its port. For a static site, leave this empty.`
   const command = await draft.ask(
-    { text, default: declared ?? String(plan.web['command'] ?? '') },
-    isDoubt || hint !== '',
+    { text: text.trim(), default: declared ?? String(plan.web['command'] ?? '') },
+    isUnknown,
   )
-  return /^(none)?$/.test(command) ? askFolder('static', true) : { ...plan.web, command }
+  return /^(none)?$/.test(command) ? askDirectory('static', true) : { ...plan.web, command }
 }
 
 /** Asks for the entries of `domains`. */
@@ -350,12 +335,9 @@ export async function askDomains(
     wordsOf(answer).map(word =>
       word.startsWith('/') ? draft.site.domain + word.replace(/\/$/, '') : word,
     )
-  const isTaken = Object.values(draft.services).some(
-    ({ domains }) => Array.isArray(domains) && domains.includes(draft.site.domain + likely),
-  )
   const answer = await draft.ask({
-    text: `Which paths or names lead visitors to ${service}? For example: /api /uploads admin.example.org. It gets the whole path.`,
-    default: isTaken && likely ? `/${service}` : likely,
+    text: `Which requests should go to ${service}? Name the beginnings of their paths, or a separate domain, for example: /api /uploads admin.example.org`,
+    default: likely,
     check: text =>
       entriesOf(text).every(isDomainWithPath) ? undefined : 'Write paths that begin with /, or domains',
   })
@@ -393,12 +375,12 @@ async function addProcess(
     draft.comment(
       name,
       'port',
-      'If it reads the variable PORT instead, remove this line, and deploys need no pause.',
+      'For zero-downtime deploys, make it listen on the port in $PORT, and delete this line.',
     )
   } else if (port !== 'PORT' && port !== 'none') {
     service['command'] = `env ${port}=$PORT ${String(service['command'])}`
   }
-  service['pre_deploy'] = await migrationOf(name, part, needs.database, release, false, draft)
+  service['pre_deploy'] = await migrationOf(name, part, needs.database, release, draft)
   const isWorker = domains === undefined || port === 'none'
   Object.assign(service, isWorker ? { ready: undefined } : { domains }, {
     data: needs.data && (unlessEmpty(needs.data) ?? true),
@@ -408,20 +390,22 @@ async function addProcess(
     draft.packages.add(needs.database === 'mysql' ? 'php-mysql' : 'php-pgsql')
   const data = service['data'] && true
   if (data) {
-    draft.comment(name, 'data', 'One replica runs, and stays on the host with this data.')
-    service['public_data'] =
-      plan.publicData ?? (await askPublicData(service['php'], needs.data ?? [], draft))
-    draft.comment(name, 'public_data', 'Each visitor can download these files.')
+    draft.comment(name, 'data', DATA_COMMENT)
+    const question = plan.publicData ? undefined : publicDataQuestion(service['php'], needs.data ?? [])
+    service['public_data'] = question
+      ? unlessEmpty(wordsOf(await draft.ask(question)))
+      : plan.publicData
+    draft.comment(name, 'public_data', 'Anyone can download these files.')
     service['executable_data'] = plan.executableData
   } else if (isWorker) service['scale'] = 1
-  else limitReplicas(name, part, draft)
+  else limitReplicas(name, part, needs.database, draft)
   // With this, gunicorn and uvicorn believe that a request came by HTTPS.
   const env = (service['env'] = unlessEmpty({
     ...ofBuild,
     ...(language === python && { FORWARDED_ALLOW_IPS: '*' }),
     ...needs.env,
   }))
-  const { cwd, build, pre_deploy } = service
+  const { cwd, build, pre_deploy, hosts } = service
   const hasWeb = (service['command'] ?? service['php']) !== undefined
   if (!hasWeb) delete draft.services[name]
   addWorkers(
@@ -431,6 +415,7 @@ async function addProcess(
       cwd,
       ...(!hasWeb && index === 0 && { build, pre_deploy }),
       command,
+      hosts: hosts && structuredClone(hosts),
       data: hasWeb || index > 0 ? data : service['data'],
       env,
     }),
@@ -454,7 +439,7 @@ function askPort(
   const known = variable ?? (project.search(READS_PORT).length > 0 ? 'PORT' : undefined)
   return draft.ask(
     {
-      text: `On which port does ${service} listen? Give the number, or the variable that it reads, or none if it takes no requests.`,
+      text: `Muster found no sign that ${service} reads the PORT environment variable. On which port does it listen? Give the number, the environment variable that sets it, or "none" if it isn't a web server.`,
       default: known ?? project.search(FIXED_PORT)[0]?.match[1] ?? 'PORT',
       check: text =>
         /^(\d{2,5}|[A-Za-z_]\w*)$/.test(text.trim())
@@ -463,25 +448,6 @@ function askPort(
     },
     known === undefined,
   )
-}
-
-/** Apache serves no data, unless the file says so. */
-async function askPublicData(
-  root: unknown,
-  data: readonly string[],
-  draft: Draft,
-): Promise<string[] | undefined> {
-  const served = data.filter(
-    path => typeof root === 'string' && isWithin(root, path) && posix.extname(path) === '',
-  )
-  if (served.length === 0) return undefined
-  const answer = await draft.ask({
-    text: 'From which of these folders may each visitor download files?',
-    choices: Object.fromEntries(served.map(path => [path, path])),
-    isMany: true,
-    default: served.filter(path => /(uploads?|media|images?|avatars)$/.test(path)).join(' '),
-  })
-  return unlessEmpty(wordsOf(answer))
 }
 
 /** Adds one replica of each worker, and the jobs of `app.json`, as Dokku has them. */

@@ -35,8 +35,10 @@ export interface Plan {
   readonly choosesPort?: boolean
   /** The path in which a static site's pages look for their files. */
   readonly basePath?: string | undefined
-  /** The things that no file declares, so that the user is asked. */
-  readonly doubts?: readonly ('build' | 'command' | 'data' | false)[]
+  /** The reasons why a setting has no safe default. Each one begins a question. */
+  readonly unknown?: Readonly<Partial<Record<'build' | 'command', string | false>>>
+  /** The comment above `build`. */
+  readonly buildComment?: string | false
   /** Empty if it migrates at its start. Undefined if that is unknown. */
   readonly migration?: string | undefined
   /** The framework's check of its own settings, for an image. */
@@ -45,14 +47,14 @@ export interface Plan {
   /** More variables, which count as if `.env.example` had them. */
   readonly variables?: Variables
   /** A file with a key that cannot be replaced, because other files are encrypted with it. */
-  readonly keyFile?: string
+  readonly keyFile?: { readonly path: string; readonly variable: string }
   /** The database that the framework's settings declare. */
   readonly database?: DatabaseKind | undefined
   /** True if those settings declare a database in memory. */
   readonly isInMemory?: boolean
   /** Returns the variables by which it finds a database, with examples of their values. */
   readonly databaseVariables?: (kind: DatabaseKind) => Record<string, string>
-  /** Returns all files and folders that must outlast a deploy. */
+  /** Returns the paths in which the framework keeps data. */
   readonly data?: (kind: DatabaseKind) => readonly string[]
   readonly publicData?: readonly string[]
   readonly executableData?: readonly string[] | undefined
@@ -69,7 +71,7 @@ export interface Plan {
 export interface Needs {
   readonly database: DatabaseKind
   readonly env: Record<string, string>
-  /** The paths that must outlast a deploy. Undefined if it keeps no files; empty if they are in DATA_DIR, or unknown. */
+  /** The declared paths with data. Undefined if there are none, and empty if all data is in DATA_DIR. */
   readonly data: readonly string[] | undefined
   /** The declared variable that takes its port. */
   readonly portVariable: string | undefined

@@ -128,18 +128,6 @@ export class Project {
     })
   }
 
-  /** Returns the README. Its words can raise a question, but answer none. */
-  readme(): string {
-    return [this, this.root]
-      .map(folder => folder.text(...folder.list().filter(name => /^readme/i.test(name))))
-      .join()
-  }
-
-  /** Returns the arguments of an instruction in the folder's Dockerfile. They also say what the code needs without Docker. */
-  dockerfile(instruction: string): string[] {
-    return instructionsIn(this.dockerfileText, instruction).map(line => line.replace(/^\w+\s+/, ''))
-  }
-
   get dockerfileText(): string {
     return this.text(this.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? '')
   }

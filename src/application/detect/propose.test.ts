@@ -1,5 +1,8 @@
 /** test/package/gallery.ts deploys one application of each framework. These tests have the variants. */
+import { spawnSync } from 'node:child_process'
+import { chmodSync } from 'node:fs'
 import { expect, test } from 'vitest'
+import { folderWith } from '../../../test/support/folder-with.ts'
 import { offerFor, SITE } from '../../../test/support/offer-for.ts'
 
 const SERVER = { 'server.js': 'app.listen(process.env.PORT)' }
@@ -56,7 +59,7 @@ test('a domain with its subdomains gets both routes, and a question about its DN
     domains: ['shop.example.org', '*.shop.example.org'],
     env: { ALLOWED_HOSTS: '.shop.example.org' },
   })
-  expect(open).toMatch(/^The certificate .* Assumed: dns-hook.sh$/)
+  expect(open).toMatch(/^A certificate .* Assumed: dns-hook.sh$/)
   expect(text).toContain('dns_hook: ./dns-hook.sh')
 })
 
@@ -69,13 +72,13 @@ test('the words of the code name no data', async () => {
 
 test('a monitor with several drivers is asked for its database, and gets none by default', async () => {
   const { open, services } = await offerFor(express('express pg mongodb'))
-  expect(open).toBe('Which database does web use? Assumed: None')
+  expect(open).toMatch(/^Which database.* Assumed: None$/)
   expect(Object.keys(services)).toEqual(['web'])
 })
 
 test('the user names the variables that a library reads, and Muster knows their values', async () => {
   const { open, web } = await offerFor(express('express pg'), {
-    'Which variables': 'SHOP_DB_HOST SHOP_DB_PORT JWT_KEY TITLE="My $ shop"',
+    'environment variables': 'SHOP_DB_HOST SHOP_DB_PORT JWT_KEY TITLE="My $ shop"',
   })
   expect(open).toBe('')
   expect(web?.['env']).toEqual({
@@ -133,21 +136,30 @@ test('app.json declares variables, a database and jobs, and the rest is named', 
   expect((await offerFor(express('express', { 'app.json': app }))).text).toMatchSnapshot()
 })
 
-test.each([
-  [
-    { '.gitignore': 'node_modules\n/shop.db\nThumbs.db\npublic/uploads/*' },
-    ['shop.db', 'public/uploads'],
-  ],
-  [{ 'data/.gitkeep': '', 'db/.gitkeep': '', 'db/index.js': '' }, ['data']],
-  [{}, true],
-])(
-  'with SQLite and %j, the user is asked about the data, and the default is %j',
-  async (files, data) => {
-    const { open, web } = await offerFor(express('express better-sqlite3', files))
-    expect(open).toContain('must outlast a deploy')
-    expect(web?.['data']).toEqual(data)
-  },
-)
+test.for([
+  { '.gitignore': '/shop.db\npublic/uploads/*' },
+  { 'data/.gitkeep': '', 'README.md': 'Notes are stored in SQLite.' },
+])('with SQLite and %j, no volume is guessed, and the service runs on one host (P27)', async files => {
+  const { open, web, text } = await offerFor(express('express better-sqlite3', files))
+  expect([open, web?.['data'], web?.['hosts']]).toEqual(['', undefined, ['a']])
+  expect(text).not.toContain('backed up')
+})
+
+test("a database server's directory in .gitignore doesn't tie the application to one host (P32)", async () => {
+  const files = {
+    '.gitignore': 'postgres_data/',
+    '.env.example': 'DATABASE_URL=postgres://localhost/shop',
+  }
+  const { web } = await offerFor(express('express pg', files), {})
+  expect([web?.['data'], web?.['hosts']]).toEqual([undefined, undefined])
+})
+
+test('a worker runs on the same host as an application that may have local files', async () => {
+  const Procfile = 'web: node server.js\nworker: node worker.js'
+  expect((await offerFor(express('express', { Procfile }))).services['worker']).toMatchObject({
+    hosts: ['a'],
+  })
+})
 
 test.each([
   ['DB_FILE=./data/shop.db', { data: ['data'], env: { DB_FILE: './data/shop.db' } }],
@@ -168,7 +180,7 @@ test('a server with only a script prod does not vanish beside a site', async () 
     'admin/.env.example': 'VITE_API_URL=http://localhost:4000/api',
     'server/package.json': { scripts: { prod: 'node dist/main.js' } },
   })
-  expect(open).toContain('What about server')
+  expect(open).toContain('server/ (Node) serves some paths')
   expect(services).toMatchObject({
     web: { env: { VITE_API_URL: `${SITE.origin}/api` } },
     api: { command: 'npm run prod' },
@@ -219,7 +231,7 @@ test('an unknown framework gets a file from the answers, or one with open points
   const { web, text } = await offerFor(files, { builds: 'hugo', packages: 'hugo' })
   expect(web).toMatchObject({ build: 'hugo', static: 'public' })
   expect(text).toContain('packages: [hugo]')
-  expect((await offerFor(files)).text).toContain('# OPEN: Which command builds web?')
+  expect((await offerFor(files)).text).toMatch(/# OPEN: .*Which command builds web/)
 })
 
 test.each([
@@ -233,8 +245,8 @@ test.each([
 })
 
 test('socket.io gets one replica, and the file says why', async () => {
-  expect((await offerFor(express('express socket.io'))).text).toMatch(
-    /# With socket\.io, .*\n {4}scale: 1\n/,
+  expect((await offerFor(express('express socket.io pg'))).text).toMatch(
+    /# .*socket\.io.*\n {4}scale: 1\n/,
   )
 })
 
@@ -305,7 +317,10 @@ test.each([
 })
 
 test('the uploads of plain PHP are public, and its other data is not', async () => {
-  const { web } = await offerFor({ 'index.php': '', 'save.php': '' }, { outlast: 'uploads data' })
+  const { web } = await offerFor({
+    'index.php': '',
+    '.env.example': 'UPLOAD_DIR=uploads\nDATA_DIR=data',
+  })
   expect(web).toMatchObject({ data: ['uploads', 'data'], public_data: ['uploads'] })
 })
 
@@ -374,8 +389,8 @@ test('Rails with its Dockerfile gets its worker', async () => {
 })
 
 test('a volume of a Dockerfile does not hide a database outside of it', async () => {
-  const files = express('express sqlite3', { Dockerfile: 'WORKDIR /app\nVOLUME /app/logs' })
-  expect((await offerFor(files, { outlast: 'shop.db' })).open).toContain('a file beside the code')
+  const files = { ...DJANGO, Dockerfile: 'WORKDIR /app\nVOLUME /app/logs' }
+  expect((await offerFor(files)).open).toContain('db.sqlite3 is a file next to the code')
 })
 
 test.each([
@@ -405,14 +420,12 @@ test("the servers in the user's own .env are not replaced by empty ones", async 
   })
   const { services, open } = await offerFor(files, undefined, { isTracked: () => false })
   expect(Object.keys(services)).toEqual(['web'])
-  expect(open).toMatch(/Which database[^]*a Redis/)
+  expect(open).toMatch(/Which database[^]*Redis/)
 })
 
-test.each([
-  ['UPLOAD_DIR=uploads', /OPEN: Which files/],
-  ['DB_PATH=:memory:', /DB_PATH: \$\{DATA_DIR\}/],
-])('with %s, the file of SQLite is not forgotten', async (line, pattern) => {
-  expect((await offerFor(express('express sqlite3', { '.env.example': line }))).text).toMatch(pattern)
+test('an example with DB_PATH=:memory: gets a file in the volume', async () => {
+  const { text } = await offerFor(express('express sqlite3', { '.env.example': 'DB_PATH=:memory:' }))
+  expect(text).toContain('DB_PATH: ${DATA_DIR}')
 })
 
 test('the name of a folder gets no variable of the shell unnoticed', async () => {
@@ -420,12 +433,11 @@ test('the name of a folder gets no variable of the shell unnoticed', async () =>
   expect(open).toContain('would take TOKEN from your shell')
 })
 
-test('a Dockerfile that is passed over still declares variables and extensions, and its steps are shown', async () => {
+test('a Dockerfile that is passed over still declares variables and extensions', async () => {
   const Dockerfile = 'FROM php\nENV NOTES_PATH=/data LANG=C\nRUN docker-php-ext-install \\\n gd'
-  const { web, text, open } = await offerFor({ 'index.php': '', 'docker/Dockerfile': Dockerfile })
+  const { web, text } = await offerFor({ 'index.php': '', 'docker/Dockerfile': Dockerfile })
   expect([web?.['data'], web?.['env']]).toEqual([true, { NOTES_PATH: '${DATA_DIR}' }])
   expect(text).toContain('php-gd')
-  expect(open).toContain('docker-php-ext-install gd')
 })
 
 test("Flask's manage.py makes no Django", async () => {
@@ -434,11 +446,9 @@ test("Flask's manage.py makes no Django", async () => {
   )
 })
 
-test('a variable that only the README names raises the question', async () => {
-  const { open } = await offerFor(
-    express('express', { '.env.example': 'TITLE=a', 'README.md': 'Set `SHOP_OWNER`.' }),
-  )
-  expect(open).toMatch(/Which other variables.*SHOP_OWNER/)
+test("the README's words raise no question (P36)", async () => {
+  const readme = 'Set `LC_ALL` as an environment variable. Needs Node 24. Uploads are stored on disk.'
+  expect((await offerFor(express('express', { 'README.md': readme }))).open).toBe('')
 })
 
 test('requirements with hashes are installed by a command of their own', async () => {
@@ -450,15 +460,9 @@ test('a crontab does not vanish', async () => {
   expect((await offerFor({ ...FLASK, crontab: '' })).open).toContain('The jobs in crontab do not run')
 })
 
-test('the version "latest" is a question, because the file needs a number', async () => {
-  expect((await offerFor({ ...FLASK, '.tool-versions': 'python latest' })).open).toContain(
-    'Which version of python',
-  )
-})
-
 test('an example that contradicts the driver is a question', async () => {
   const { open } = await offerFor(express('express pg', { '.env.example': 'DB_DIALECT=mysql' }))
-  expect(open).toContain('Which database does web use? Assumed: PostgreSQL')
+  expect(open).toMatch(/Which database.* Assumed: A new PostgreSQL/)
 })
 
 test('the ENV of a Dockerfile is unquoted as Docker does it (P30)', async () => {
@@ -481,5 +485,64 @@ test('a Go program outside the root and cmd is not built without a question (P33
     'examples/server/main.go': GO['main.go'],
     'tools/internal/gen/main.go': GO['main.go'],
   })
-  expect(open).toContain('Which command builds web?')
+  expect(open).toMatch(/tools\/internal\/gen, examples\/server.* Assumed: .*examples\/server/)
+})
+
+test.for(['scripts', '_test'])(
+  'a server in %s is not published next to the application (P33)',
+  async name => {
+    const other = { [`${name}/package.json`]: manifest('express'), [`${name}/server.js`]: '' }
+    expect(Object.keys((await offerFor({ ...express(), ...other })).services)).toEqual(['web'])
+  },
+)
+
+test('a library for tokens gets no secret by itself, but raises the question about variables (P33)', async () => {
+  const { secrets, open } = await offerFor(express('express jsonwebtoken'))
+  expect(secrets).toEqual({})
+  expect(open).toContain('no .env.example')
+})
+
+test.for([
+  ['COPY bin/shop /shop', false],
+  ['COPY ["dist/*.js", "/app/"]', false],
+  ['COPY go.* ./\nCOPY --chown=1 . .\nCOPY --from=build /shop /shop', true],
+] as const)('a Dockerfile with %j is the default: %s (P33)', async ([line, isDefault]) => {
+  const { web } = await offerFor({ ...GO, Dockerfile: `FROM x\nEXPOSE 80\n${line}` })
+  expect(typeof web?.['build']).toBe(isDefault ? 'object' : 'string')
+})
+
+test('an ordinary application with a database gets one question before the confirmation (P36)', async () => {
+  const { open } = await offerFor(
+    express('express pg jsonwebtoken multer', {
+      '.env.example':
+        'DATABASE_URL=postgres://localhost/a\nADMIN_PASSWORD=a\nSMTP_HOST=localhost\nREDIS_HOST=localhost',
+      'README.md': 'Set LC_ALL and TZ_NAME.',
+      '.gitignore': 'uploads/',
+      '_test/mysql.conf.php.dist': '',
+      '_test/composer.json': '{}',
+      'docker/Dockerfile': 'FROM node\nRUN apt-get install curl',
+    }),
+  )
+  expect(open.split('\n')).toEqual([expect.stringContaining('database tables')])
+})
+
+test("Django's check in an image says that it stopped before the migration (P34)", async () => {
+  const { web } = await offerFor({
+    ...DJANGO,
+    'requirements.txt': 'django\npsycopg',
+    Dockerfile: 'FROM x\nEXPOSE 80',
+  })
+  const [shell = '', ...args] = web?.['pre_deploy'] as string[]
+  const cwd = folderWith({
+    python: '#!/bin/sh\n[ "$2" = check ] && echo "(security.W018) DEBUG" || echo MIGRATED',
+  })
+  chmodSync(`${cwd}/python`, 0o755)
+  const { status, stdout } = spawnSync(shell, args, {
+    env: { PATH: `${cwd}:/usr/bin:/bin` },
+    encoding: 'utf8',
+  })
+  expect([status, stdout]).toEqual([
+    1,
+    expect.stringMatching(/W018.*\nStopped before any migration.*\n$/),
+  ])
 })

@@ -1,4 +1,5 @@
 /** Proposes an application's first file, from what its repository declares and what the user answers (docs/decisions/0077). */
+import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { APPLICATION_FILE, readApplication } from '../file/file.ts'
 import { withSecrets } from '../release/secrets.ts'
@@ -14,6 +15,7 @@ import { instructionsIn, type Project } from './project.ts'
 export const SOURCE_KINDS = ['compose', 'dockerfile', 'code'] as const
 export type SourceKind = (typeof SOURCE_KINDS)[number]
 
+const FOR_DEVELOPMENT = 'seems to be for development'
 const OF_OTHER_TOOLS =
   /^(\.envrc.*|(fly|netlify|nixpacks)\.toml|(vercel|railpack|railway)\.json|render\.yaml|Caddyfile|Staticfile)$/
 
@@ -21,7 +23,8 @@ const OF_OTHER_TOOLS =
 interface Source {
   readonly kind: SourceKind
   readonly label: string
-  readonly isForDevelopment: boolean
+  /** The reason why it is unlikely to work in production. */
+  readonly flaw: string | undefined
   /** True for a Compose file that builds the code. */
   readonly builds?: boolean
   readonly add: () => Promise<void>
@@ -35,11 +38,15 @@ interface Source {
 export async function propose(project: Project, draft: Draft, kind?: SourceKind): Promise<void> {
   const parts = partsOf(project, draft)
   const hasCode = parts.some(part => part.language !== html || !part.isGeneric)
-  const all = await sourcesOf(project, parts, kind, draft)
+  const needsCompose = kind ? kind === 'compose' : !hasCode && !project.has('Dockerfile')
+  const all = await sourcesOf(project, parts, needsCompose, draft)
   const isUsable = (source: Source) =>
     source.kind === 'code' ? hasCode || all.length === 1 : !hasCode || draft.laptop.docker !== undefined
-  const rankOf = ({ label, isForDevelopment }: Source) =>
-    isForDevelopment ? 2 : Number(!label.includes('prod'))
+  const isKnown = parts.some(part => !part.isGeneric)
+  // Most Compose files are written for development, so the name of one must say otherwise.
+  const ranks = { dockerfile: 1, code: isKnown ? 2 : 4, compose: 3 }
+  const rankOf = (source: Source) =>
+    source.flaw ? 5 : source.label.includes('prod') ? 0 : ranks[source.kind]
   const sources = all
     .filter(source => (kind === undefined ? isUsable(source) : source.kind === kind))
     .sort((a, b) => rankOf(a) - rankOf(b))
@@ -47,18 +54,13 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
   if (best === undefined)
     throw new UsageError('--from: this folder has no such file with an application')
   const choices = Object.fromEntries(
-    sources.map(({ label, isForDevelopment }) => [
-      label,
-      isForDevelopment ? `${label} (seems to be for development)` : label,
-    ]),
+    sources.map(({ label, flaw }) => [label, flaw ? `${label} (${flaw})` : label]),
   )
+  const text = 'This repository can be run in several ways. Which one should Muster deploy?'
   const label =
-    others.length === 0
-      ? best.label
-      : await draft.ask({ text: 'What should Muster deploy?', choices, default: best.label })
+    others.length === 0 ? best.label : await draft.ask({ text, choices, default: best.label })
   const chosen = sources.find(source => source.label === label) ?? best
-  if (others.length === 0 && best.isForDevelopment)
-    await draft.warn(`${label} seems to be for development.`)
+  if (others.length === 0 && best.flaw) await draft.warn(`${label} ${best.flaw}.`)
   for (const source of all.filter(
     each =>
       each !== chosen &&
@@ -83,7 +85,7 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
         domains.push(own.replace(hostname, '*.$&'))
   if (!origin.startsWith('https')) return
   const hook = await draft.ask({
-    text: `The certificate for *.${hostname} needs a TXT record in DNS. Which script of this repository sets it, as for lego's provider exec?`,
+    text: `A certificate for *.${hostname} needs a TXT record in DNS. Which script in this repository sets that record? It is called like the "exec" provider of lego.`,
     default: 'dns-hook.sh',
     check: path => (project.text(path) === '' ? 'There is no such file' : undefined),
   })
@@ -112,31 +114,47 @@ function checkFile(draft: Draft): void {
 async function sourcesOf(
   project: Project,
   parts: readonly Part[],
-  kind: SourceKind | undefined,
+  needsCompose: boolean,
   draft: Draft,
 ): Promise<Source[]> {
   const server = parts.find(({ plan }) => !('static' in plan.web)) ?? unknownPart(project)
   const dockerfiles = project.list().filter(name => /^Dockerfile([.-](?!.*ignore)[\w.-]+)?$/.test(name))
-  const composed = await composeSourcesOf(project, kind, draft)
+  const composed = await composeSourcesOf(project, needsCompose, draft)
   return [
     ...composed.map(source => ({
       ...source,
       kind: 'compose' as const,
+      flaw: source.isForDevelopment ? FOR_DEVELOPMENT : undefined,
       add: () => addCompose(project, source.files, draft),
     })),
     ...dockerfiles.map(name => ({
       kind: 'dockerfile' as const,
       label: name,
-      isForDevelopment:
-        /dev|test/.test(name) ||
-        DEVELOPMENT.test(instructionsIn(project.text(name), 'CMD').at(-1) ?? ''),
+      flaw: findFlaw(project, name),
       add: () => addImage(server, name, draft),
     })),
     {
       kind: 'code',
       label: `The code, without Docker: ${[...new Set(parts.map(({ name }) => name))].join(', ')}`,
-      isForDevelopment: false,
+      flaw: undefined,
       add: () => addParts(parts, draft),
     },
   ]
+}
+
+function findFlaw(project: Project, dockerfile: string): string | undefined {
+  const text = project.text(dockerfile)
+  if (/dev|test/.test(dockerfile) || DEVELOPMENT.test(instructionsIn(text, 'CMD').at(-1) ?? ''))
+    return FOR_DEVELOPMENT
+  const copies = DockerfileParser.parse(text)
+    .getCOPYs()
+    .filter(copy => copy.getFromFlag() === null)
+  const missing = copies
+    .flatMap(copy =>
+      (copy.getOpeningBracket() ? copy.getJSONStrings() : copy.getArguments()).slice(0, -1),
+    )
+    // Only the directories before a wildcard or a variable can be checked.
+    .map(source => source.getValue().replace(/"|[^/"]*[*?[$<].*/g, ''))
+    .find(path => !project.has(path))
+  return missing && `copies ${missing}, which a deploy doesn't send`
 }

@@ -35,7 +35,7 @@ export function springPlan(project: Project): Plan {
       command: `java -jar target/*.${/<packaging>war/.test(project.text('pom.xml')) ? 'war' : 'jar'} --server.port=$PORT`,
       ready: { tcp: true, timeout: '3m' },
     },
-    doubts: /<modules>/.test(project.text('pom.xml')) ? ['command'] : [],
+    unknown: { command: /<modules>/.test(project.text('pom.xml')) && 'pom.xml has several modules.' },
     migration: '',
     env: {
       SERVER_FORWARD_HEADERS_STRATEGY: 'native',

@@ -2,7 +2,7 @@
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
-import type { Draft, Site } from './draft.ts'
+import { type Draft, type Site, unlessEmpty, wordsOf } from './draft.ts'
 import type { Project } from './project.ts'
 
 export interface Variable {
@@ -56,7 +56,10 @@ export function isRemote({ value, isPrivate }: Variable): boolean {
 
 /** Reads a file of variables, over its example. A value that the example has is published, wherever it is. */
 export function variablesIn(project: Project, path: string, { laptop }: Draft): Variables {
-  const [folder, name] = [project.in(posix.dirname(path)), posix.basename(path)]
+  const [folder, name] = [
+    laptop.files.in(posix.join(project.path, posix.dirname(path))),
+    posix.basename(path),
+  ]
   const isExample = (file: string) =>
     name === '.env'
       ? EXAMPLE_FILE.test(file)
@@ -125,7 +128,7 @@ export async function envFor(
   draft: Draft,
 ): Promise<Record<string, string>> {
   const env = { ...decided }
-  const doubts: Record<string, string> = {}
+  const settable: Record<string, string> = {}
   for (const [name, variable] of Object.entries(variables)) {
     if (name in env) continue
     const { value, isPrivate, isGenerated, isRequired } = variable
@@ -137,34 +140,41 @@ export async function envFor(
       (secret || (forSite === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)))
     ) {
       env[name] = draft.secret(name, value)
-      draft.notes.add(`${name} has the value from a file on this computer.`)
+      draft.notes.add(`${name} has the value from a file on your machine.`)
     } else if (isGenerated || (secret && OWN_SECRET.test(name)) || draft.hasSecret(name))
       env[name] = draft.newSecret(name, value)
-    else if ((secret && LOGIN_PASSWORD.test(name)) || (isRequired && forSite === ''))
-      env[name] = await askValue(name, value, draft)
+    else if (isRequired && forSite === '') env[name] = await askValue(name, value, draft)
     else {
       env[name] = escaped(forSite)
-      if (secret || URL_PASSWORD.test(value))
-        doubts[name] = `${name} (${value ? 'gets a random secret' : 'is empty'})`
-      else if (draft.laptop.asksAll || (forSite === value && PLACEHOLDER.test(value)))
-        doubts[name] = `${name}=${forSite}`
+      settable[name] = secret || URL_PASSWORD.test(value) ? name : `${name}=${forSite}`
     }
   }
-  const text = `These variables of ${owner} may need a value of yours. Which do you want to set?`
-  const chosen =
-    Object.keys(doubts).length === 0
-      ? ''
-      : await draft.ask({ text, choices: doubts, isMany: true, default: '' })
-  for (const name of Object.keys(doubts)) {
+  const text = `Select the environment variables of ${owner} that you want to set yourself.`
+  const question = { text, choices: settable, isMany: true, isAboutVariables: true, default: '' }
+  const chosen = wordsOf(unlessEmpty(settable) ? await draft.ask(question, false) : '')
+  const random: string[] = []
+  const placeholders: string[] = []
+  for (const name of Object.keys(settable)) {
     const { value = '' } = variables[name] ?? {}
-    if (chosen.split(' ').includes(name)) env[name] = await askValue(name, value, draft)
-    // Many libraries refuse to start with an empty key.
-    else if (isSecret(name, value)) env[name] = value && draft.newSecret(name, value)
+    const before = env[name] ?? ''
+    if (chosen.includes(name)) env[name] = await askValue(name, value, draft)
+    // An empty password may let everyone in. Any other empty secret usually turns a feature off.
+    else if (isSecret(name, value) && (value !== '' || LOGIN_PASSWORD.test(name)))
+      env[name] = draft.newSecret(name, value)
     else
-      env[name] = (env[name] ?? '').replace(URL_PASSWORD, password =>
+      env[name] = before.replace(URL_PASSWORD, password =>
         password.includes('${') ? password : draft.newSecret(`${name}_PASSWORD`),
       )
+    if (chosen.includes(name)) continue
+    if (env[name] !== before) random.push(name)
+    else if (before === escaped(value) && PLACEHOLDER.test(value)) placeholders.push(name)
   }
+  if (random.length > 0)
+    draft.notes.add(
+      `Random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
+    )
+  if (placeholders.length > 0)
+    draft.notes.add(`Check whether ${owner} needs real values for: ${placeholders.join(', ')}.`)
   for (const [name, own] of Object.entries(env))
     if (!(name in decided))
       env[name] = own.replace(
@@ -179,14 +189,15 @@ export async function envFor(
 export async function askValue(name: string, example: string, draft: Draft): Promise<string> {
   if (draft.hasSecret(name)) return draft.newSecret(name)
   if (isSecret(name, '')) {
-    const text = `What is the value of ${name}? With no answer, it gets a random one, in .env.muster.`
-    const answer = await draft.ask({ text, default: '', isSecret: true })
+    const text = `What is the value of ${name}? Press Enter for a random one, which Muster saves in .env.muster.`
+    const answer = await draft.ask({ text, default: '', isSecret: true, isAboutVariables: true })
     return answer === '' ? draft.newSecret(name, example) : draft.secret(name, answer)
   }
   return textFor(
     name,
     await draft.ask({
-      text: `What is the value of ${name}?`,
+      text: `What is the value of the environment variable ${name}?`,
+      isAboutVariables: true,
       default: URL_PASSWORD.test(example) ? '' : example,
     }),
     draft,

@@ -6,8 +6,10 @@ import {
   Deployment,
   DeployRefusedError,
   execute,
+  findDataWithoutBackup,
   type Goal,
   type Intent,
+  type Note,
   type Outcome,
   type Plan,
   planFor,
@@ -42,7 +44,7 @@ import { formatOf, interruptSignal, type OutputOptions, print, printJson } from 
 import { filesOf, loadApplication, variables } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
 import { askForConsent, canAsk, findImpliedTokens, offerHostsLine } from './consent.ts'
-import { settleWrittenFiles } from './written-files.ts'
+import { canOfferToKeep, isAboutWrittenFiles, offerToKeep } from './written-files.ts'
 
 export const IGNORE_ERRORS = option(
   '--ignore-errors',
@@ -79,6 +81,8 @@ interface DeployOptions extends OutputOptions {
   readonly yes?: boolean
   /** True if this command has written the file. Its name is then only that of the folder. */
   readonly isFirst?: boolean
+  /** True if this attempt moves the files that the command found after its deploy. It then offers that no second time. */
+  readonly isKeeping?: boolean
   readonly dirty?: boolean
   readonly clean?: boolean
   readonly force?: boolean
@@ -92,19 +96,22 @@ interface DeployOptions extends OutputOptions {
 
 /** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
 export async function deploy(options: DeployOptions, file = loadApplication(options)): Promise<void> {
-  const accepted = await attempt(options, file)
-  if (accepted === undefined) return
-  await deploy({ ...options, accept: [...(options.accept ?? []), ...accepted] })
+  const next = await attempt(options, file)
+  if (next === undefined) return
+  await deploy({ ...options, ...next, accept: [...(options.accept ?? []), ...(next.accept ?? [])] })
 }
 
-/** @returns the tokens for another attempt, after the operator has answered the refusals. Undefined if the command is over */
-async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<string[] | undefined> {
+/** @returns the options that change for another attempt, after the operator has answered a question. Undefined if the command is over */
+async function attempt(
+  options: DeployOptions,
+  file: ApplicationSpec,
+): Promise<DeployOptions | undefined> {
   const { rollbackTo, remove, restore, imports, clean: isClean = false, isFirst = false } = options
-  const written = { ...file, serverFiles: readServerFiles() }
+  const declared = { ...file, serverFiles: readServerFiles() }
   const { application, unset } =
     rollbackTo || remove || restore
-      ? { application: written, unset: [] }
-      : withSecrets(written, variables(), path => readFileSync(path, 'utf8'))
+      ? { application: declared, unset: [] }
+      : withSecrets(declared, variables(), path => readFileSync(path, 'utf8'))
   const common = commonIntentOf(application, options)
   const [pace, signal] = [paceOf(options), interruptSignal()]
   process.umask(0o022) // the modes of the code must not depend on this computer
@@ -123,8 +130,9 @@ async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<s
     return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, imports }
   }
   let result: Awaited<ReturnType<typeof execute>>
+  let intent: Intent
   try {
-    const intent = await readIntent()
+    intent = await readIntent()
     if (options.dryRun) {
       printPlan(planFor(intent, await deployment.observe(intent)), options, terminal)
       return undefined
@@ -134,15 +142,49 @@ async function attempt(options: DeployOptions, file: ApplicationSpec): Promise<s
     printSwaps(deployment, terminal)
     if (failure instanceof WentBackError && failure.cause instanceof DeployRefusedError)
       for (const refusal of failure.cause.refusals) terminal.remark(refusal)
-    if (failure instanceof DeployRefusedError)
-      return await answer(failure.refusals, deployment.begun, options, file, terminal)
+    if (failure instanceof DeployRefusedError) {
+      const accept = await answer(failure.refusals, deployment.begun, options, file, terminal)
+      return accept && { accept }
+    }
     printFailure(failure, signal.aborted, deployment.begun, terminal)
     return undefined
   }
-  await printEnd(result.outcome, result.goal, deployment, options, terminal)
+  const end = await finish(result.outcome, result.goal, deployment, options, terminal)
+  const unprotected = end.isActive ? await lookForData(intent, deployment, terminal) : []
+  const written = unprotected.filter(isAboutWrittenFiles)
+  const offers = !options.isKeeping && !imports && !signal.aborted && canOfferToKeep(written, file)
+  for (const note of unprotected) terminal[offers ? 'explain' : 'remark'](note)
+  terminal.clearProgress()
+  printData({ ...end.data, ...(unprotected.length > 0 && { notes: unprotected }) }, options, terminal)
+  if (formatOf(options) === 'text') for (const address of end.data.addresses) print(address)
   for (const note of result.outcome === 'complete' ? deployment.notes : [])
     if (note.code === 'hosts-overridden') await offerHostsLine([note.service], note.to, file)
+  if (!offers) return undefined
+  const accept = await offerToKeep(written, file)
+  if (accept !== undefined) return { accept, isKeeping: true, isFirst: false, clean: false }
+  terminal.say('These files still have no backup. To be asked again, run: muster deploy')
   return undefined
+}
+
+/** Returns the warnings about data that the deployed release has written outside its volumes. Never rejects. */
+async function lookForData(
+  intent: Intent,
+  deployment: Deployment,
+  terminal: Terminal,
+): Promise<Note[]> {
+  if (intent.kind !== 'deploy') return []
+  const warn = (problem: string) =>
+    terminal.say(
+      `warning: could not check whether all data is in volumes, where it is backed up: ${problem}`,
+    )
+  try {
+    const facts = await deployment.observe(intent)
+    for (const { host, problem } of facts.failures) warn(`${host}: ${problem}`)
+    return findDataWithoutBackup(intent, facts)
+  } catch (failure) {
+    warn(errorText(failure))
+    return []
+  }
 }
 
 /** Prints the refusals, and asks about them in a terminal. @returns as `attempt` does */
@@ -163,13 +205,14 @@ async function answer(
     printRefusals(refusals, steps, options, terminal)
     return undefined
   }
-  const written = refusals.filter(({ code }) => code === 'written-files')
+  const written = refusals.filter(isAboutWrittenFiles)
   written.forEach(show)
-  if (file.secondFile === undefined && (await settleWrittenFiles(written))) return []
+  const setAside = canOfferToKeep(written, file) ? await offerToKeep(written, file) : undefined
+  if (setAside !== undefined) return setAside
   const tokens = await askForConsent(
     refusals,
     file,
-    refusal => written.includes(refusal) || show(refusal),
+    refusal => isAboutWrittenFiles(refusal) || show(refusal),
   )
   if (tokens === undefined) printRefusals([], steps, options, terminal)
   return tokens
@@ -290,14 +333,14 @@ function isLostConnection(failure: unknown): boolean {
   )
 }
 
-/** Says what runs now, and what to do next. */
-async function printEnd(
+/** Says what runs now, checks that the site works, and sets the exit status. @returns `data` for `-o json` */
+async function finish(
   outcome: Outcome,
   { id, commit, former, entrance }: Goal,
   deployment: Deployment,
   options: DeployOptions,
   terminal: Terminal,
-): Promise<void> {
+) {
   const { application, fileOption } = terminal.wording
   const runs = `${application} runs ${releaseText({ release: id, commit })}`
   const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
@@ -328,12 +371,8 @@ async function printEnd(
     isActive && entrance ? await deployment.visit(entrance, outcome === 'unchanged') : {}
   if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
-  printData(
-    { outcome, release: releaseNameOf(id), commit, addresses, steps: deployment.begun, ...kept },
-    options,
-    terminal,
-  )
-  if (formatOf(options) === 'text') for (const address of addresses) print(address)
+  const release = releaseNameOf(id)
+  return { isActive, data: { outcome, release, commit, addresses, steps: deployment.begun, ...kept } }
 }
 
 /** Prints the result for `-o json`. Each refusal and note also gets its sentence, as `text`. */

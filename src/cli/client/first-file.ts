@@ -25,7 +25,17 @@ import {
   systemRandom,
   UsageError,
 } from '../../base/tools/index.ts'
-import { dockerIn, hostnameOf, projectIn, surveyCluster } from '../../deploy/index.ts'
+import {
+  DeployRefusedError,
+  dockerIn,
+  exportCommit,
+  hostnameOf,
+  manualFolder,
+  projectIn,
+  remarkText,
+  Session,
+  surveyCluster,
+} from '../../deploy/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
@@ -36,10 +46,14 @@ export interface FirstFileOptions {
   readonly domain?: string
   readonly from?: string
   readonly dryRun?: boolean
+  readonly dirty?: boolean
 }
 
+/** The first round asks only what has no safe default. The user can then review the environment variables, or everything. */
+type Round = 'first' | 'variables' | 'all'
+
 const EXAMPLE = { hosts: 'root@203.0.113.10', domain: 'shop.example.org' }
-const NO_DOMAIN = `is not one domain, such as ${EXAMPLE.domain}. You can add more to the file later. If you have none, say: none`
+const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, write: none`
 
 /**
  * Writes `muster.yaml`, and its secrets into `.env.muster`. With `dryRun`, it only prints the file.
@@ -49,66 +63,90 @@ const NO_DOMAIN = `is not one domain, such as ${EXAMPLE.domain}. You can add mor
 export async function writeFirstFile(
   options: FirstFileOptions,
 ): Promise<{ isFirst: boolean } | undefined> {
-  const project = projectIn('.')
   const kind = options.from === undefined ? undefined : toChoice('--from', options.from, SOURCE_KINDS)
-  printMessage(`There is no ${APPLICATION_FILE} here, so Muster writes one.`)
-  const laptop = await laptopOf(project)
+  printMessage(`There is no ${APPLICATION_FILE} here yet, so Muster will propose one.`)
+  using session = new Session()
+  const project = await readSentFiles(`${session.folder}/code`, options.dirty === true)
+  const laptop = await readLaptop()
+  const askIn = rememberAnswers()
   const { site, isInUse } = await siteOf(options)
-  for (let asksAll = false; ; asksAll = true) {
-    const draft = new Draft(site, { ...laptop, asksAll })
+  for (let round: Round = 'first'; ; ) {
+    const draft = new Draft(site, { ...laptop, ask: askIn(round), asksAll: round !== 'first' })
     await propose(project, draft, kind)
     const secrets = await secretsToSave(draft, isInUse)
     for (const [path, text] of Object.entries(draft.files))
-      printMessage(printableLines(`\n# ${path}\n${project.text(path) || text}`))
+      printMessage(printableLines(`\n# ${path}\n${laptop.files.text(path) || text}`))
     if (options.dryRun) {
       print(printableLines(draft.text().trimEnd()))
       return undefined
     }
     printMessage(printableLines(`\n# ${APPLICATION_FILE}\n${draft.text()}`))
     const answer = hasTerminal() ? await ask(lastQuestionOf(draft)) : 'deploy'
-    if (answer === 'again') continue
-    await write(draft, secrets, project)
+    if (answer === 'variables' || answer === 'all') {
+      round = answer
+      continue
+    }
+    await write(draft, secrets, laptop.files)
     return answer === 'deploy' ? { isFirst: !isInUse } : undefined
   }
 }
 
-async function laptopOf(project: Project) {
-  const tracked = (
-    await run(['git', 'ls-files', '-z'], {
-      failure: 'muster deploy sends the last commit, but git finds none here:',
-    })
-  )
-    .split('\0')
-    .filter(Boolean)
+/** Returns exactly the files that the deploy will send, and says which others it won't. */
+async function readSentFiles(folder: string, isDirty: boolean): Promise<Project> {
+  const { changed } = await exportCommit(folder, isDirty).catch((failure: unknown) => {
+    if (!(failure instanceof DeployRefusedError)) throw failure
+    const wording = { application: '', file: APPLICATION_FILE, fileOption: '', manual: manualFolder() }
+    throw new UsageError(failure.refusals.map(refusal => remarkText(refusal, wording)).join('\n'))
+  })
+  const unsent = changed.filter(path => !/^\.(env|gitignore)/.test(path))
+  if (!isDirty && unsent.length > 0)
+    printMessage(
+      printableLines(
+        `Muster reads and deploys the last commit, so it ignores your changes to ${joinNames(unsent.length > 5 ? [...unsent.slice(0, 5), 'others'] : unsent)}. To include them, commit them or add --dirty.`,
+      ),
+    )
+  return projectIn(folder)
+}
+
+/** Returns the function that asks in each round. A later round offers the earlier answers, and keeps those that it doesn't review. */
+function rememberAnswers() {
   const answers = new Map<string, string>()
-  // A second round begins with the answers of the first.
-  const askAgain = async (question: Question) => {
-    const earlier = answers.get(question.text)
-    const answer = await ask({ ...question, default: earlier ?? question.default })
+  const askIn = (round: Round) => async (question: Question) => {
+    const earlier = answers.get(question.text) ?? question.default
+    if (round === 'variables' && !question.isAboutVariables) return earlier
+    const answer = await ask({ ...question, default: earlier })
     answers.set(question.text, answer)
     return answer
   }
+  return (round: Round) => (hasTerminal() ? askIn(round) : undefined)
+}
+
+async function readLaptop() {
+  const files = projectIn('.')
+  const tracked = (await run(['git', 'ls-files', '-z'])).split('\0').filter(Boolean)
   return {
-    ask: hasTerminal() ? askAgain : undefined,
+    files,
     docker: (await succeeds(['docker', '--version'])) ? dockerIn('.', printMessage) : undefined,
     isTracked: (path: string) =>
-      tracked.length === 0 ||
       tracked.some(file => `${file}/`.startsWith(posix.join('/', path, '/').slice(1))),
-    saved: Object.keys(parseEnvFile(project.text(VARIABLES_FILE))),
+    saved: Object.keys(parseEnvFile(files.text(VARIABLES_FILE))),
     exported: Object.keys(process.env),
     nodeMajor: String(Number.parseInt(process.versions.node, 10)),
     random: systemRandom,
   }
 }
 
-function lastQuestionOf({ services, open }: Draft): Question {
-  const keeps = Object.values(services).some(({ data, volumes }) => data ?? volumes)
+function lastQuestionOf({ open }: Draft): Question {
   return {
-    text: `Is this file right?${keeps ? '' : ' It keeps no data.'}`,
+    text:
+      open.size === 0
+        ? `Deploy with this ${APPLICATION_FILE}? Afterwards, Muster looks for files that the application has written, and offers to keep them.`
+        : `The lines marked OPEN must be resolved before a deploy. What do you want to do?`,
     choices: {
-      ...(open.size === 0 && { deploy: 'Yes, deploy it' }),
-      again: 'No. Ask me everything: the commands, the database, the variables and the data',
-      write: 'Only write it',
+      ...(open.size === 0 && { deploy: 'Yes, deploy' }),
+      variables: 'Add or change environment variables first',
+      all: 'Review all settings first, such as the commands and the database',
+      write: `Only write ${APPLICATION_FILE}, so that I can edit it`,
     },
     default: open.size === 0 ? 'deploy' : 'write',
   }
@@ -122,8 +160,11 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
     draft.notes.add(`The value of ${name} comes from your shell.`)
   const lacking = names.filter(name => !saved.includes(name))
   const question = {
-    text: `${draft.site.name} may use other values of ${joinNames(lacking)} now. Which should count?`,
-    choices: { old: `Those in use. I will copy them into ${VARIABLES_FILE}`, new: 'The new ones' },
+    text: `${draft.site.name} may use other values of ${joinNames(lacking)} now, and new ones could lock it out of its data. Which values should it use?`,
+    choices: {
+      old: `The current ones, which I will copy into ${VARIABLES_FILE}`,
+      new: 'New random ones',
+    },
     default: 'old',
   }
   if (isInUse && lacking.length > 0 && (await draft.ask(question)) === 'old') return []
@@ -182,7 +223,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
     options.hosts?.join(' ') ||
       (await answerTo(
         EXAMPLE.hosts,
-        'The hosts, as for ssh (root@203.0.113.10 root@203.0.113.11)',
+        'Which servers should run the application? Write them as you would for ssh, for example: root@203.0.113.10 root@203.0.113.11',
         text => (wordsOf(text).length > 0 ? undefined : 'Name at least one'),
       )),
   )
@@ -190,8 +231,10 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
   if (wrong !== undefined) throw new UsageError(`${wrong} is no host. Nothing was written`)
   const answer =
     options.domain ??
-    (await answerTo(EXAMPLE.domain, 'The domain (none: plain HTTP, under any name)', text =>
-      domainOf(text) ? undefined : `That ${NO_DOMAIN}`,
+    (await answerTo(
+      EXAMPLE.domain,
+      'Which domain should it have? Muster gets a certificate for it. Press Enter to use plain HTTP without a domain.',
+      text => (domainOf(text) ? undefined : `That ${NO_DOMAIN}`),
     ))
   const domain = domainOf(answer)
   if (domain === undefined) throw new UsageError(`"${answer}" ${NO_DOMAIN}`)

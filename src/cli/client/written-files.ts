@@ -1,65 +1,144 @@
-/** Asks about the files that a deploy would leave behind, and puts the answer into the application's file. */
+/** Offers to keep the files that an application wrote outside its volumes, and puts the answer into `muster.yaml`. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { isMap, parseDocument } from 'yaml'
-import { APPLICATION_FILE } from '../../application/index.ts'
-import { groupBy, joinNames } from '../../base/tools/index.ts'
-import type { Refusal } from '../../deploy/index.ts'
-import { PROCESSES } from '../../replicas/applications/index.ts'
+import {
+  APPLICATION_FILE,
+  type ApplicationSpec,
+  labelOf,
+  publicDataQuestion,
+  wordsOf,
+} from '../../application/index.ts'
+import { formatBytes, groupBy } from '../../base/tools/index.ts'
+import { type Remark, writtenPathText } from '../../deploy/index.ts'
+import { compareImportance, type WrittenPath } from '../../host/volumes/index.ts'
+import { adviceFor, PROCESSES } from '../../replicas/applications/index.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
 
-/** @returns true if it has changed the file, so that the deploy can begin again */
-export async function settleWrittenFiles(refusals: readonly Refusal[]): Promise<boolean> {
-  const all = refusals.flatMap(refusal =>
-    refusal.code === 'written-files' && refusal.advice ? { ...refusal, ...refusal.advice } : [],
+/** The files of one replica, or of all processes on one host. */
+type Found = Extract<Remark, { code: 'written-files' | 'written-files-found' }>
+type Service = ApplicationSpec['services'][number]
+
+const PATHS_SHOWN_MAX = 12
+/** An application chooses the names of its files, and a compromised one must not write anything else into `muster.yaml`. */
+const PLAIN_PATH = /^(?!.*\.\.)[\w~./@+-]*\w$/
+
+export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & Found {
+  return remark.code === 'written-files' || remark.code === 'written-files-found'
+}
+
+/** True if an answer in a terminal can settle all of these files. */
+export function canOfferToKeep(found: readonly Found[], application: ApplicationSpec): boolean {
+  const canKeep = ({ host, paths, advice }: Found) => {
+    const service = application.services.find(({ name }) => name === advice?.service)
+    if (service === undefined || advice?.loose.length !== 0) return false
+    const hosts = service.hosts.map(labelOf)
+    // Keeping files ties a service to one host. A host must not gain a service that way, nor may another lose a volume.
+    const mayPin =
+      hosts.includes(host) && (hosts.length === 1 || !(service.data || service.settings.volumes))
+    return mayPin && paths.every(({ path }) => PLAIN_PATH.test(path))
+  }
+  return (
+    hasTerminal() && application.secondFile === undefined && found.length > 0 && found.every(canKeep)
   )
-  // A file that no volume can keep needs a change to the application. A compromised one chooses its paths.
-  const isPlain = all.every(
-    ({ loose, paths }) =>
-      loose.length === 0 && paths.every(({ path }) => /^(?!.*\.\.)[\w~./@+-]*\w$/.test(path)),
-  )
-  if (!hasTerminal() || all.length === 0 || !isPlain) return false
+}
+
+/**
+ * Asks about the files of each service. Call it only if `canOfferToKeep`.
+ * @returns the tokens with which the next attempt sets the files of other hosts aside, or undefined if `muster.yaml` is unchanged
+ * @throws UsageError after Ctrl-C
+ */
+export async function offerToKeep(
+  found: readonly Found[],
+  application: ApplicationSpec,
+): Promise<string[] | undefined> {
   const document = parseDocument(readFileSync(APPLICATION_FILE, 'utf8'))
-  for (const [service, own] of groupBy(all, each => each.service)) {
-    const settings = document.getIn(['services', service])
-    if (!isMap(settings)) return false
-    const set = (key: string, list: readonly string[]) =>
+  const tokens: string[] = []
+  for (const [name, own] of groupBy(found, ({ advice }) => advice?.service)) {
+    const settings = document.getIn(['services', name])
+    const service = application.services.find(each => each.name === name)
+    if (!isMap(settings) || service === undefined) return undefined
+    const answer = await askAbout(service, own)
+    if (answer === undefined) return undefined
+    const changes = await settingsFor(service, own[0]?.replica ?? PROCESSES, answer)
+    for (const [key, list] of Object.entries(changes))
       settings.set(key, document.createNode([...new Set(list)], { flow: true }))
-    const hosts = [...new Set(own.map(({ host }) => host))]
-    // A host must not get a service by its own word. Only one that runs everywhere is chosen here.
-    if (hosts.length > 1 && ['hosts', 'data', 'volumes'].some(key => settings.has(key))) return false
-    const isBuilt = own.some(({ paths }) =>
-      paths.some(({ path }) => /\b(dist|build|assets)\b/.test(path)),
-    )
-    const labelOf = (host: string) =>
-      hosts.length > 1
-        ? `Yes: keep those of ${host}, and run ${service} only there. The others are set aside`
-        : `Yes: keep them, and run ${service} on one host`
-    const answer = await ask({
-      text: `Must ${joinNames([...new Set(own.flatMap(({ paths }) => paths.map(({ path }) => path)))])} outlast a deploy? Do not keep what the application makes anew at each start: no deploy renews a path that is kept.`,
-      choices: {
-        ...Object.fromEntries(hosts.map(host => [host, labelOf(host)])),
-        '-no': 'No: each deploy may DELETE them',
-        '-stop': `Stop. I will change ${APPLICATION_FILE} myself`,
-      },
-      default: hosts.length === 1 && !isBuilt ? (hosts[0] as string) : '-stop',
-    })
-    if (answer === '-stop') return false
-    if (answer === '-no')
-      set(
-        'ephemeral',
-        own.flatMap(({ ephemeral }) => ephemeral),
-      )
-    else {
-      set(
-        own[0]?.replica === PROCESSES ? 'data' : 'volumes',
-        own.flatMap(({ keep }) => keep),
-      )
-      set('hosts', [answer])
-      settings.delete('scale')
-    }
+    if (answer.kept.length === 0) continue
+    settings.delete('scale')
+    tokens.push(...own.flatMap(({ host, token }) => (host === answer.host ? [] : token)))
   }
   writeFileSync(APPLICATION_FILE, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
-  printMessage(`${APPLICATION_FILE} has your answer. Commit it.`)
-  return true
+  printMessage(`Your answer is now in ${APPLICATION_FILE}, so remember to commit that file.`)
+  return tokens
+}
+
+interface Answer {
+  /** The host whose files are kept. */
+  readonly host: string
+  readonly kept: readonly WrittenPath[]
+  readonly ephemeral: readonly WrittenPath[]
+}
+
+async function askAbout(
+  { name, hosts }: Service,
+  found: readonly Found[],
+): Promise<Answer | undefined> {
+  const sorted = found.flatMap(({ paths }) => paths).sort(compareImportance)
+  const paths = [...groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
+  const labels = paths.map(
+    path => writtenPathText(path) + (path.bytes ? `, ${formatBytes(path.bytes)}` : ''),
+  )
+  const more = labels.length > PATHS_SHOWN_MAX ? [`and ${labels.length - PATHS_SHOWN_MAX} more`] : []
+  const choice = await ask({
+    text: [
+      `${name} has written these files. They have no backup, and the next release would start without them:`,
+      ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
+      `Should Muster keep them? It stops the application for a moment, and moves them into a volume, which is backed up.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
+    ].join('\n'),
+    choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
+    default: 'all',
+  })
+  if (choice === 'none') return undefined
+  const all = paths.map(({ path }) => path).join(' ')
+  const chosen =
+    choice === 'all'
+      ? all
+      : await ask({
+          text: 'Select the files to keep. Any deploy may DELETE the others, so deselect only what the application recreates by itself.',
+          choices: Object.fromEntries(paths.map(({ path }, index) => [path, labels[index] ?? path])),
+          isMany: true,
+          default: all,
+        })
+  const kept = paths.filter(({ path }) => wordsOf(chosen).includes(path))
+  const holders = found.filter(each => each.paths.some(({ path }) => wordsOf(chosen).includes(path)))
+  const host = await askForHost(name, [...new Set(holders.map(each => each.host))])
+  return { host, kept, ephemeral: paths.filter(path => !kept.includes(path)) }
+}
+
+async function askForHost(service: string, hosts: readonly string[]): Promise<string> {
+  const [first = ''] = hosts
+  if (hosts.length < 2) return first
+  return await ask({
+    text: `Each host has its own copy of these files, and Muster can't merge them. Whose files should ${service} continue with? The other copies are saved as snapshots, which "muster backup --list" shows.`,
+    choices: Object.fromEntries(hosts.map(host => [host, host])),
+    default: first,
+  })
+}
+
+/** Returns the complete new value of each setting that changes. */
+async function settingsFor(
+  service: Service,
+  replica: string,
+  { host, kept, ephemeral }: Answer,
+): Promise<Record<string, readonly string[]>> {
+  const advise = (paths: readonly WrittenPath[]) => adviceFor([service], [], replica, paths)
+  const keep = advise(kept)?.keep ?? []
+  const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
+  const question = publicDataQuestion(service.php, added)
+  const served = question ? wordsOf(await ask(question)) : []
+  return {
+    ...(kept.length > 0 && { [replica === PROCESSES ? 'data' : 'volumes']: keep, hosts: [host] }),
+    ...(served.length > 0 && { public_data: [...(service.publicData ?? []), ...served] }),
+    ...(ephemeral.length > 0 && { ephemeral: advise(ephemeral)?.ephemeral ?? [] }),
+  }
 }

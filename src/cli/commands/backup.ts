@@ -13,7 +13,8 @@ export const command: CommandSpec = {
   options: [option('--list', 'only list the snapshots, on the hosts and in backup.repository')],
   notes: `The agents do the work, so Ctrl-C ends only the wait. A volume that has not changed keeps its snapshot.
 NUMBER is a snapshot's generation and sequence number, which give the order of snapshots.
-Exit status 0: the latest snapshot of each volume is on its host, on the other host and in backup.repository.`,
+Exit status 0: the latest snapshot of each volume is on its host, on the other host and in backup.repository,
+and the application has written no data outside its volumes.`,
   examples: ['muster backup', 'muster backup --list'],
   connection: 'api',
   remote: { takesApplication: 'always' },
@@ -39,12 +40,12 @@ Exit status 0: the latest snapshot of each volume is on its host, on the other h
     const snapshots = (options.list ? all : latest)
       .toReversed()
       .sort((a, b) => a.volume.localeCompare(b.volume))
-    for (const line of [...problems, ...report.warnings.map(text => `warning: ${text}`)])
-      printMessage(printable(line))
     if (formatOf(options) === 'json')
       printJson({ snapshots, problems: [...problems], warnings: report.warnings })
     else if (snapshots.length === 0) print(`${application} has no snapshots`)
     else print(formatTable([SNAPSHOT_COLUMNS, ...snapshots.map(snapshotRow)]))
+    for (const line of [...problems, ...report.warnings.map(text => `warning: ${text}`)])
+      printMessage(printable(line))
     if (!options.list && (problems.size > 0 || snapshots.length === 0)) process.exitCode = EXIT.failed
   },
 }
@@ -87,6 +88,10 @@ async function collectReports(
   )
   for (const { host, problems: own } of reports)
     problems.push(...own.map(({ task, text }) => `${host}: the ${task} failed: ${text}`))
+  for (const { host } of reports.filter(({ isIncomplete }) => isIncomplete))
+    problems.push(
+      `${host}: the backup is INCOMPLETE, because no snapshot has the data outside the volumes`,
+    )
   const places = [
     ...reports.map(({ host, snapshots }) => ({ host, isOffsite: false, snapshots })),
     ...offsite.map(({ host, snapshots }) => ({ host, isOffsite: true, snapshots })),

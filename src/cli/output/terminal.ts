@@ -74,6 +74,11 @@ export class Terminal implements Output, Disposable {
     else this.#showProgress(this.#log(text, label))
   }
 
+  /** Erases the line of progress, so that other output doesn't continue it. */
+  clearProgress(): void {
+    this.#showProgress('')
+  }
+
   /** Prints a refusal that the operator is about to answer, so it is not an error. */
   explain(remark: Remark): void {
     this.say(
@@ -90,6 +95,7 @@ export class Terminal implements Output, Disposable {
 
   [Symbol.dispose](): void {
     clearInterval(this.#heartbeat)
+    this.clearProgress()
   }
 
   #log(text: string, label: string | undefined): string {

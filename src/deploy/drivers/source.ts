@@ -57,31 +57,8 @@ export async function collectSource(
     isDirty,
   }: { folder: string; applicationFiles: readonly string[]; isDirty: boolean },
 ): Promise<SourceFiles> {
-  const git = (...args: string[]) => run(['git', ...args])
-  const list = async (...args: string[]) => (await git(...args)).split('\0').filter(Boolean)
-  const failure = 'muster deploy sends the last commit, but git finds none here:'
-  const commit = (await run(['git', 'rev-parse', '--short', 'HEAD'], { failure })).trim()
   const own = applicationFiles.map(path => relative('.', path))
-  const changed = [
-    ...(await list('diff', '-z', '--name-only', '--relative', 'HEAD')),
-    ...(await list('ls-files', '-z', '--others', '--exclude-standard')),
-  ].filter(path => !own.includes(path))
-  mkdirSync(folder)
-  await git('-c', 'tar.umask=022', 'archive', '-o', `${folder}.tar`, 'HEAD')
-  await run(['tar', '-xf', `${folder}.tar`, '-C', folder])
-  // `git archive` leaves submodules empty.
-  for (const entry of (await list('ls-files', '-z', '--stage')).filter(line =>
-    line.startsWith('160000'),
-  )) {
-    const path = entry.slice(entry.indexOf('\t') + 1)
-    if (!existsSync(join(path, '.git'))) throw new DeployRefusedError({ code: 'submodule-empty', path })
-    for (const file of await list('-C', path, 'ls-files', '-z', '--recurse-submodules'))
-      copy('.', folder, join(path, file))
-  }
-  for (const path of isDirty ? changed : []) {
-    remove(folder, path)
-    copy('.', folder, path)
-  }
+  const { commit, changed } = await exportCommit(folder, isDirty, own)
   for (const path of application.include) {
     refuseLink('include', linkOn('.', dirname(path)))
     if (!existsSync(path)) throw new DeployRefusedError({ code: 'include-missing', path })
@@ -105,6 +82,43 @@ export async function collectSource(
     uncommitted: isDirty ? [] : changed.filter(isUnsent),
   }
   return { code, secrets, source }
+}
+
+/**
+ * Copies the last commit of the current directory into a new one, without what `.gitattributes` marks as `export-ignore`.
+ * @param isDirty true also copies the changes that are not committed
+ * @param own paths that don't count as changed
+ * @returns the commit's short hash, and the paths that have changed since. @throws DeployRefusedError, ProgramError
+ */
+export async function exportCommit(folder: string, isDirty: boolean, own: readonly string[] = []) {
+  const list = async (...args: string[]) => (await git(...args)).split('\0').filter(Boolean)
+  const failure = 'muster deploy sends the last commit, but git finds none here:'
+  const commit = (await run(['git', 'rev-parse', '--short', 'HEAD'], { failure })).trim()
+  const changed = [
+    ...(await list('diff', '-z', '--name-only', '--relative', 'HEAD')),
+    ...(await list('ls-files', '-z', '--others', '--exclude-standard')),
+  ].filter(path => !own.includes(path))
+  mkdirSync(folder)
+  await git('-c', 'tar.umask=022', 'archive', '-o', `${folder}.tar`, 'HEAD')
+  await run(['tar', '-xf', `${folder}.tar`, '-C', folder])
+  // `git archive` leaves submodules empty.
+  for (const entry of (await list('ls-files', '-z', '--stage')).filter(line =>
+    line.startsWith('160000'),
+  )) {
+    const path = entry.slice(entry.indexOf('\t') + 1)
+    if (!existsSync(join(path, '.git'))) throw new DeployRefusedError({ code: 'submodule-empty', path })
+    for (const file of await list('-C', path, 'ls-files', '-z', '--recurse-submodules'))
+      copy('.', folder, join(path, file))
+  }
+  for (const path of isDirty ? changed : []) {
+    remove(folder, path)
+    copy('.', folder, path)
+  }
+  return { commit, changed }
+}
+
+function git(...args: string[]): Promise<string> {
+  return run(['git', ...args])
 }
 
 /** Asks git how the commit that runs relates to the last one here. */

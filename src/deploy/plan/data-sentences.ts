@@ -17,6 +17,7 @@ type Consent = { token: string }
 type Doubt<Fields = object> = Named & Consent & Fields
 type Writer<Fields> = { host: string; replica: string } & Fields
 type Written = Writer<{ paths: readonly WrittenPath[] }>
+type Advised = Written & Consent & { advice: Advice | undefined }
 type Carried = { carryOver?: CarryOver }
 
 const OBSTACLES: Record<Obstacle, string> = {
@@ -226,16 +227,15 @@ export const DATA_REFUSALS = {
   },
   'database-restarts': (restart: Consent & { services: Names; stopsAll: boolean }) =>
     `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
-  'written-files': (written: Written & Consent & { advice: Advice | undefined }, wording: Wording) =>
+  'written-files': (written: Advised, wording: Wording) =>
     [
       `${writtenText(written)}, which no volume of the application keeps`,
-      ...(written.advice ? adviceText(written, written.advice, wording) : []),
+      ...adviceText(written, wording),
       `To go on WITHOUT these files, ${consentText(written)}. They are kept as a snapshot`,
     ].join('\n'),
   'link-replaced': (written: Written & Consent) =>
     [
-      `${writtenText(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
-      'A program that saves a file by renaming another one does that. To keep the files, put their parent directory in "data" instead',
+      replacedLinkText(written),
       `To go on with the older files in the volume, ${consentText(written)}. The newer ones are kept as a snapshot, which you can export and import`,
     ].join('\n'),
   'written-files-differ': ({
@@ -279,7 +279,7 @@ export const DATA_NOTES = {
       places.length > 0
         ? `, with a copy in ${joinNames(places)}`
         : ', but ONLY ON THAT HOST. That does not cover the loss of the host or its disk. Deploy with a second host, or set backup.repository'
-    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}`
+    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}. Backups don't include files outside the volumes`
   },
   'path-without-backup': (path: Named) =>
     `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. For one, write: backup: { include: ${yamlList([path.volume])} }`,
@@ -304,6 +304,15 @@ export const DATA_NOTES = {
     `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml, or the next deploy will ask to move the data: hosts: ${yamlList([to])}`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
     `warning: this release goes on without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
+  'written-files-found': (written: Advised, wording: Wording) =>
+    [
+      `warning: ${writtenText(written)} outside its volumes, so this data has NO BACKUP`,
+      ...(wording.isAnswered ? [] : adviceText(written, wording)),
+    ].join('\n'),
+  'link-replaced-found': (written: Written) =>
+    `warning: this data has NO BACKUP: ${replacedLinkText(written)}`,
+  'written-files-unchecked': ({ replica, problem }: Writer<{ problem: string }>) =>
+    `warning: ${writerText(replica)} may have data without a backup, because the search for files outside its volumes failed: ${printable(problem)}`,
   'written-files-aside': (written: Written) =>
     `warning: ${writtenText(written)}. That is kept as a snapshot, and the next release starts without it`,
   'written-files-unknown': ({ replica, problem }: Writer<{ problem: string }>) =>
@@ -312,11 +321,15 @@ export const DATA_NOTES = {
     'note: the volumes stay as they are. Look there for what an intruder has left',
 }
 
-function adviceText(
-  { replica, host, token }: Written & Consent,
-  advice: Advice,
-  { fileOption }: Wording,
-): string[] {
+function replacedLinkText(written: Written): string {
+  return [
+    `${writtenText(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
+    'A program that saves a file by renaming another one does that. To keep the files, put their parent directory in "data" instead',
+  ].join('\n')
+}
+
+function adviceText({ replica, host, token, advice }: Advised, { fileOption }: Wording): string[] {
+  if (advice === undefined) return []
   const { service, keep, ephemeral, loose, hasScale, isServed } = advice
   const [firstLoose] = loose
   const lines: string[] = []
@@ -431,11 +444,13 @@ function writerText(replica: string): string {
 }
 
 function writtenText({ replica, paths }: Written): string {
-  const names = paths
-    .slice(0, 8)
-    .map(({ path, example, kind }) =>
-      kind === 'file' ? path : `${path} (${example.slice(path.length + 1)}…)`,
-    )
-    .map(name => printable(shorten(name, 300))) // a newline in a name must not start a line of its own
+  const names = paths.slice(0, 8).map(writtenPathText)
   return `${writerText(replica)} has written ${joinNames([...names, ...(paths.length > 8 ? ['more'] : [])])}`
+}
+
+/** Returns a text such as `store (notes.db…)`. A newline in a name can't start a line of its own. */
+export function writtenPathText({ path, example, kind }: WrittenPath): string {
+  return printable(
+    shorten(kind === 'file' ? path : `${path} (${example.slice(path.length + 1)}…)`, 300),
+  )
 }

@@ -20,8 +20,9 @@ import {
 } from '../../replicas/applications/index.ts'
 import type { WrittenFiles } from '../../replicas/applications/schema.ts'
 import { aboutVolume, isAccepted, tokenFor } from './consent.ts'
-import type { Member } from './facts.ts'
-import type { Site } from './site.ts'
+import type { Facts, Intent, Member } from './facts.ts'
+import type { Note } from './sentences.ts'
+import { type Site, siteOf } from './site.ts'
 import type { Findings, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
@@ -103,19 +104,45 @@ export function* checkWrittenFiles(
         yield setsAside || isClean
           ? { code: 'written-files-unknown', host, replica, problem }
           : { code: 'written-files-unread', host, replica, problem, token }
-      const running = Object.keys(member.agent.running?.settings.services ?? {}).map(shortNameOf)
       const unlinked = replica === PROCESSES ? open.filter(({ path }) => isKept(site, path)) : []
       const others = open.filter(path => !unlinked.includes(path))
       if (unlinked.length > 0) yield { code: 'link-replaced', host, replica, paths: unlinked, token }
       if (others.length > 0) {
         const advice =
           intent.kind === 'deploy'
-            ? adviceFor(application.services, running, replica, others)
+            ? adviceFor(application.services, runningOn(member), replica, others)
             : undefined
         yield { code: 'written-files', host, replica, paths: others, advice, token }
       }
       if (aside.length > 0) yield { code: 'written-files-aside', host, replica, paths: aside }
     }
+}
+
+/**
+ * Lists the data that the running release has written outside its volumes, for the end of a deploy. Each `token` is the
+ * one with which the next deploy continues without those files.
+ */
+export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
+  const site = siteOf(intent, facts)
+  return site.members.flatMap(member =>
+    member.agent.written.flatMap(({ replica, paths, problem }): Note[] => {
+      const host = member.label
+      if (problem !== undefined) return [{ code: 'written-files-unchecked', host, replica, problem }]
+      const token = tokenFor(site, 'written-files', host, replica)
+      const unlinked = replica === PROCESSES ? paths.filter(({ path }) => isKept(site, path)) : []
+      const others = paths.filter(path => !unlinked.includes(path))
+      const advice = adviceFor(site.application.services, runningOn(member), replica, others)
+      const notes = [
+        { code: 'link-replaced-found', host, replica, paths: unlinked },
+        { code: 'written-files-found', host, replica, paths: others, advice, token },
+      ] as const
+      return notes.filter(note => note.paths.length > 0)
+    }),
+  )
+}
+
+function runningOn({ agent }: Member): string[] {
+  return Object.keys(agent.running?.settings.services ?? {}).map(shortNameOf)
 }
 
 /** True if a volume at `target` is the place for a written path. A volume above an image's own one doesn't get its files. */

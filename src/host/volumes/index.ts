@@ -68,6 +68,7 @@ export {
 } from './mounts.ts'
 export {
   classifyPath,
+  compareImportance,
   directoriesAbove,
   groupData,
   type NamedPaths,

@@ -5,8 +5,10 @@ import { isWithin } from './mounts.ts'
 /** A directory or a single file with data. */
 export interface WrittenPath {
   readonly path: string
-  /** One of its files. */
+  /** One of its files: a database if it has one. */
   readonly example: string
+  /** The size of the files that the search measured, which may not be all of them. */
+  readonly bytes?: number | undefined
   /** A `file` is in a directory that also has code. A `volume` is an image's own `VOLUME`. */
   readonly kind: 'file' | 'folder' | 'volume'
 }
@@ -79,9 +81,19 @@ export function groupData(
     file
   const groups = groupBy(files.filter(isData).sort(), file => pathOf(mainFileOf(file)))
   return [...groups].map(([path, own]) => {
-    const [example = ''] = own
-    return { path, example, kind: path === mainFileOf(example) ? 'file' : 'folder', files: own }
+    const sorted = own.toSorted((a, b) => compareImportance({ example: a }, { example: b }))
+    const [example = ''] = sorted
+    return { path, example, kind: path === mainFileOf(example) ? 'file' : 'folder', files: sorted }
   })
+}
+
+/** Sorts what a person would miss most to the front: databases, and then the largest files. */
+export function compareImportance(
+  a: Pick<WrittenPath, 'example' | 'bytes'>,
+  b: Pick<WrittenPath, 'example' | 'bytes'>,
+): number {
+  const rank = ({ example }: typeof a) => Number(DATABASE_NAME.test(example))
+  return rank(b) - rank(a) || (b.bytes ?? 0) - (a.bytes ?? 0)
 }
 
 /** Lists the directories above a path, from the top, but at most `DEPTH_MAX` of them. */

@@ -228,7 +228,12 @@ export const WrittenFiles = z.object({
   /** Such as `web.2`, or `PROCESSES`. */
   replica: z.string(),
   paths: z.array(
-    z.object({ path: z.string(), example: z.string(), kind: z.enum(['file', 'folder', 'volume']) }),
+    z.object({
+      path: z.string(),
+      example: z.string(),
+      bytes: z.int().min(0).optional(),
+      kind: z.enum(['file', 'folder', 'volume']),
+    }),
   ),
   /** The reason why nobody knows its files. */
   problem: z.string().optional(),

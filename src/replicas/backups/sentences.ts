@@ -12,12 +12,10 @@ export type BackupAlert = { readonly application: string } & (
   | { readonly code: 'backup-in-future'; readonly id: string; readonly atMs: number }
   | { readonly code: 'snapshots-large'; readonly bytes: number }
   | { readonly code: 'volume-lost'; readonly volume: string }
-  /** `line` is the setting that keeps the data. Without it, the application must write somewhere else. */
   | {
       readonly code: 'data-outside-volume'
       readonly service: string
       readonly paths: readonly string[]
-      readonly line: string | undefined
     }
   | {
       readonly code: 'data-host-silent'
@@ -118,10 +116,10 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     summary: ({ application }) => say`${application} has data that is not backed up`,
     description: ({ application, service, node, paths }) =>
       say`${service} of ${application} on ${node} wrote ${paths} outside its volumes, so this data has no backup`,
-    next: ({ service, line }) =>
-      line
-        ? say`To keep it, give ${service} this line in muster.yaml, and deploy: ${line} (If it is not data, add the paths to "ephemeral" instead)`
-        : say`No volume can keep a file there. Make ${service} write it into a volume, and run muster deploy, which explains how to carry it over (If it is not data, add the paths to "ephemeral" instead)`,
+    next: () => [
+      "To keep it, run this in a terminal, in the application's directory. It lists the files, and asks before it moves them",
+      'muster deploy',
+    ],
   },
   'data-host-silent': {
     ...OF_BACKUP,

@@ -14,6 +14,9 @@ import { folderWith } from '../../support/folder-with.ts'
 /** Its lock keeps a second process from starting, as that of a database does. */
 const SERVER = `const fs = require('fs')
 const file = 'notes.db'
+fs.appendFileSync(file, '')
+fs.mkdirSync('generated', { recursive: true })
+fs.writeFileSync('generated/types.txt', 'a file that is larger than the database')
 const lock = require('net').createServer().listen('\\0shop-lock')
 require('http').createServer((request, response) => {
   if (request.method === 'POST') fs.appendFileSync(file, 'x')
@@ -21,9 +24,12 @@ require('http').createServer((request, response) => {
   const { SOURCE_COMMIT: commit } = process.env
   response.end(JSON.stringify({ node: process.version, commit, count: fs.existsSync(file) && fs.statSync(file).size }))
 }).listen(process.env.PORT)`
+const DOWN = '\x1b[B'
 const BUILD = `const fs = require('fs'), name = 'assets/index-' + fs.readFileSync('../version') + '-12345678.js'
 fs.mkdirSync('dist/assets', { recursive: true })
 for (const file of ['index.html', name]) fs.writeFileSync('dist/' + file, name)`
+
+type Steps = [question: string, keys: string][]
 
 test('the proposed file serves a static site, and an API whose data stays on its host', async () => {
   await using fleet = await DeployTier.open([1, 2])
@@ -38,7 +44,6 @@ test('the proposed file serves a static site, and an API whose data stays on its
     'site/build.js': BUILD,
     'api/package.json': { name: 'api', scripts: { start: 'node server.js' } },
     'api/server.js': SERVER,
-    'api/.gitignore': 'notes.db',
     'api/.env.example': 'SESSION_SECRET=published',
   }
   cpSync(folderWith(files), folder, { recursive: true })
@@ -47,48 +52,51 @@ test('the proposed file serves a static site, and an API whose data stays on its
     expect(ended.status, ended.output).toBe(status)
     return ended.output
   }
-  /** Deploys in a terminal. Each step waits for a question, and presses keys. */
-  const answer = async (status: number, args: string[], steps: [string, string][]) => {
-    const line = fleet
-      .commandOf('shop', ['deploy', '--watch-for', '0', ...args])
-      .map(shellQuote)
-      .join(' ')
-    const child = spawn('script', ['-qec', `stty cols 400 rows 50; exec ${line}`, '/dev/null'])
-    onTestFinished(() => void child.kill())
-    const closed = once(child, 'close')
-    let output = ''
-    child.stdout.on('data', text => (output += text))
-    for (const [question, keys] of steps) {
-      await eventually(
-        () => output,
-        text => text.includes(question),
-      )
-      child.stdin.write(keys)
-    }
-    expect((await closed)[0], output).toBe(status)
-  }
+  const answer = (status: number, args: string[], steps: Steps) => answerIn(fleet, status, args, steps)
   const api = async (path = '') => JSON.parse((await get(`${site}api${path}`)).body)
 
   fleet.commit('shop', 'v1')
   const path = join(folder, 'muster.yaml')
   const place = ['--hosts', `${fleet.destination(2)},${fleet.destination(1)}`, '--domain', 'none']
-  expect(await deploy(2, ...place)).toMatch(/has open points[^]*must outlast a deploy/)
+  expect(await deploy(2, ...place)).toMatch(/has open points[^]*several parts/)
   expect(await deploy(2)).toContain('has open points')
   rmSync(path)
-  await answer(2, place, [['What about api', '\x03']])
+  await answer(2, place, [['several parts', '\x03']])
   expect(existsSync(path)).toBe(false)
-  const questions = [
-    'What about api',
-    'What about site',
-    'Which paths',
-    'must outlast',
-    'Is this file right',
-  ]
+  const first = await answer(0, place, [
+    ['several parts', '\r'],
+    ['Which requests', '\r'],
+    ['Deploy with this', `${DOWN}\r`],
+    ['Which environment variables', 'COLOR=blue\r'],
+    ['COLOR: blue', ''],
+    ['Only write muster.yaml', '\r'],
+    ['Should Muster keep them?', `${DOWN}${DOWN}\r`],
+  ])
+  expect(first).toMatch(/written these files.*\r\n.*api\/notes\.db.*\r\n.*api\/generated/)
+  expect(first, 'the address continues a line of progress').toMatch(/(\n|\x1b\[K)http:\/\/\S+\r\n/)
+  expect(readFileSync(path, 'utf8')).toContain('COLOR: blue')
+
+  // P27: until the files are in a volume, no command reports that all is well.
+  await fetch(`${site}api`, { method: 'POST' })
+  expect(await deploy(0)).toMatch(/NO BACKUP[^]*data: \[notes\.db, generated\]/)
+  const backup = () => fleet.muster('shop', ['backup'])
+  expect(await backup()).toMatchObject({ status: 1, output: expect.stringContaining('INCOMPLETE') })
+  await eventually(
+    () => fleet.muster('shop', ['status']),
+    ({ output }) =>
+      /data-outside-volume|has no backup/.test(output) && output.includes('muster deploy'),
+  )
   await answer(
     0,
-    place,
-    questions.map(question => [question, '\r']),
+    [],
+    [
+      ['Should Muster keep them?', `${DOWN}\r`],
+      ['Select the files', `${DOWN} \r`],
+    ],
   )
+  expect(readFileSync(path, 'utf8')).toMatch(/data: \[notes\.db\]\n +ephemeral: \[generated\]/)
+  expect(await backup()).toMatchObject({ status: 0 })
+  expect(await api()).toMatchObject({ count: 1 })
   const commit = execFileSync('git', ['rev-parse', '--short', 'HEAD'], { cwd: folder })
     .toString()
     .trim()
@@ -99,9 +107,14 @@ test('the proposed file serves a static site, and an API whose data stays on its
   const script = (await get(`${site}orders/7`)).body
 
   const hosts = `hosts: [${fleet.destination(1)}, ${fleet.destination(2)}]`
-  writeFileSync(path, readFileSync(path, 'utf8').replace(/^hosts: .*/m, hosts))
+  writeFileSync(
+    path,
+    readFileSync(path, 'utf8')
+      .replace(/^hosts: .*/m, hosts)
+      .replace(/^ +hosts: .*\n/m, ''),
+  )
   fleet.commit('shop', 'v2')
-  let [count, isOver] = [0, false]
+  let [count, isOver] = [1, false]
   const write = async () => {
     for (let isLast = false; !isLast; count++) {
       isLast = isOver
@@ -119,7 +132,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
   expect(await deploy(2)).toContain('data: [notes.db, other.db]')
   const inApi = async (line: string) =>
     (await fleet.muster('shop', ['run', 'api', '--', 'sh', '-c', line])).output
-  await answer(0, [], [['other.db outlast', '\r']])
+  await answer(0, [], [['Should Muster keep them?', '\r']])
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
 
   await inApi('mkdir /tmp/shop; echo x >/tmp/shop/orders.db')
@@ -127,14 +140,15 @@ test('the proposed file serves a static site, and an API whose data stays on its
   expect(await deploy(2)).toContain('No volume can keep /tmp/shop/orders.db')
 
   // A second clone must not give new secrets to the application, nor to the data that it has left.
-  const [secrets, first] = [join(folder, '.env.muster'), readFileSync(path)]
+  const secrets = join(folder, '.env.muster')
+  const kept = readFileSync(path)
   const expectNoNewSecret = async () => {
     for (const file of [path, secrets]) rmSync(file, { force: true })
     expect(await deploy(2, ...place)).toContain('may use other values of SHOP_SESSION_SECRET')
     expect(existsSync(secrets)).toBe(false)
   }
   await expectNoNewSecret()
-  writeFileSync(path, first)
+  writeFileSync(path, kept)
   await inApi('rm -r /tmp/shop')
   await deploy(0, '--remove')
   await expectNoNewSecret()
@@ -150,3 +164,70 @@ test('a .env.muster that is in git is refused, and gets no secret', () => {
   const { status, stderr } = spawnSync(process.execPath, [MUSTER, 'deploy', '--dry-run'], { cwd })
   expect([status, String(stderr)]).toEqual([2, expect.stringContaining('.env.muster is in git')])
 })
+
+test('the proposal is based on the files that a deploy sends (P31)', () => {
+  const cwd = folderWith({
+    'index.php': '',
+    'composer.json': {},
+    '.env.example': 'TITLE=Wiki',
+    '.gitattributes': 'composer.json export-ignore\n.env.example export-ignore',
+  })
+  const script = 'git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm a'
+  execFileSync('sh', ['-c', `${script} && echo 'worker: php work.php' >Procfile`], { cwd })
+  const propose = (...args: string[]) =>
+    spawnSync(process.execPath, [MUSTER, 'deploy', '--dry-run', ...args], { cwd, encoding: 'utf8' })
+  const { stdout, stderr } = propose()
+  expect(stdout).toContain('TITLE: Wiki')
+  expect(stdout).not.toMatch(/composer|work\.php/)
+  expect(stderr).toContain('ignores your changes to Procfile')
+  expect(propose('--dirty').stdout).toContain('work.php')
+})
+
+test('files that two hosts have written are kept from one, and saved from the other', async () => {
+  await using fleet = await DeployTier.open([1, 2])
+  const [a, b] = [fleet.destination(1), fleet.destination(2)]
+  const web = { command: 'mkdir -p store; hostname >store/notes.db; exec node server.js', domains: '*' }
+  const files = {
+    'server.js':
+      "require('http').createServer((_, response) => response.end()).listen(process.env.PORT)",
+    'muster.yaml': JSON.stringify({ name: 'shop', hosts: [a, b], balancers: [a], services: { web } }),
+  }
+  cpSync(folderWith(files), fleet.folderOf('shop'), { recursive: true })
+  fleet.commit('shop', 'v1')
+  await answerIn(
+    fleet,
+    0,
+    [],
+    [
+      ['Should Muster keep them?', '\r'],
+      ['Whose files', '\r'],
+    ],
+  )
+  const { output, status } = await fleet.muster('shop', ['backup', '--list'])
+  expect([status, output]).toEqual([0, expect.stringContaining('written:processes')])
+  expect(await fleet.muster('shop', ['backup'])).toMatchObject({ status: 0 })
+})
+
+/** Deploys in a terminal. Each step waits for a question, and presses keys. */
+async function answerIn(fleet: DeployTier, status: number, args: string[], steps: Steps) {
+  const line = fleet
+    .commandOf('shop', ['deploy', '--watch-for', '0', ...args])
+    .map(shellQuote)
+    .join(' ')
+  const child = spawn('script', ['-qec', `stty cols 400 rows 50; exec ${line}`, '/dev/null'])
+  onTestFinished(() => void child.kill())
+  const closed = once(child, 'close')
+  let output = ''
+  let seen = 0
+  child.stdout.on('data', text => (output += text))
+  for (const [question, keys] of steps) {
+    await eventually(
+      () => output,
+      text => text.includes(question, seen),
+    )
+    seen = output.indexOf(question, seen)
+    child.stdin.write(keys)
+  }
+  expect((await closed)[0], output).toBe(status)
+  return output
+}

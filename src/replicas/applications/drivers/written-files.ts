@@ -15,6 +15,7 @@ import { findContainerData, isAside } from '../../../host/supervisor/index.ts'
 import {
   AppDirectory,
   classifyPath,
+  compareImportance,
   type FileEntry,
   findSqliteFiles,
   groupData,
@@ -55,7 +56,10 @@ export async function findWrittenFiles(
     paths.then(
       all => ({
         replica,
-        paths: all.slice(0, PATHS_MAX).map(({ path, example, kind }) => ({ path, example, kind })),
+        paths: all
+          .toSorted(compareImportance)
+          .slice(0, PATHS_MAX)
+          .map(({ path, example, bytes, kind }) => ({ path, example, bytes, kind })),
       }),
       failure => ({ replica, paths: [], problem: messageOf(failure) }),
     )
@@ -121,21 +125,23 @@ export async function dataOfLayer(
   const directories = layerDirectoriesOf(layer)
   const isReleased = releasedFilesOf(layer)
   const chooseDirectory = folderChooserFor(`${layer}/lower`)
-  const files: string[] = []
+  // A directory can have millions of files, so only its most important one is remembered.
+  const folders = new Map<string, { best: { example: string; bytes: number }; bytes: number }>()
+  const singleFiles = new Map<string, number>()
   const scratch: Pick<FileEntry, 'prefix' | 'path'>[] = []
   let scratchLength = 0
-  const folders = new Set<string>()
   for await (const entry of listFiles(directories)) {
     if (entry.type !== 'f') continue
     const { prefix, path, bytes } = entry
     const [group] = groupData([path], new Set(), named, chooseDirectory)
-    // A directory can have millions of files, and one of them is enough.
-    if (
-      folders.has(group?.path ?? '') ||
-      classifyPath(path, named) === 'ephemeral' ||
-      isReleased(entry)
-    )
+    const known = group && folders.get(group.path)
+    const file = { example: path, bytes }
+    if (known !== undefined) {
+      known.bytes += bytes
+      if (compareImportance(file, known.best) < 0 && !isReleased(entry)) known.best = file
       continue
+    }
+    if (classifyPath(path, named) === 'ephemeral' || isReleased(entry)) continue
     if (group === undefined) {
       if (scratchLength > SCRATCH_LENGTH_MAX * (bytes % 512 === 0 ? 2 : 1)) continue
       scratch.push({ prefix, path })
@@ -144,8 +150,9 @@ export async function dataOfLayer(
     }
     if ((prefix === '' && /^~(\/|$)/.test(path)) || group.path.includes('\uFFFD'))
       throw new Error(`no setting can name the path ${JSON.stringify(path)}`)
-    if (group.kind === 'folder') folders.add(group.path)
-    if (files.push(path) === PATHS_MAX)
+    if (group.kind === 'folder') folders.set(group.path, { best: file, bytes })
+    else singleFiles.set(path, bytes)
+    if (folders.size + singleFiles.size === PATHS_MAX)
       throw new Error(
         `it wrote to too many directories to list (for example ${JSON.stringify(path)}). Add their parent directory to "data" or "ephemeral"`,
       )
@@ -157,8 +164,12 @@ export async function dataOfLayer(
     )
     for (const path of await findSqliteFiles(directory, paths)) databases.add(prefix + path)
   }
+  const files = [...singleFiles.keys(), ...[...folders.values()].map(({ best }) => best.example)]
   const all = databases.size > 0 ? [...files, ...scratch.map(({ path }) => path)] : files
-  return groupData(all, databases, named, chooseDirectory)
+  return groupData(all, databases, named, chooseDirectory).map(group => ({
+    ...group,
+    bytes: folders.get(group.path)?.bytes ?? singleFiles.get(group.example),
+  }))
 }
 
 /** Returns the last complete release that had services. */

@@ -135,6 +135,7 @@ export class Backups {
       snapshots: repository.listAll(place.volumes, ip),
       problems,
       warnings: warnings.slice(0, 100),
+      isIncomplete: watch.alerts().some(({ code }) => code === 'data-outside-volume'),
       isBusy,
     }
   }
@@ -292,13 +293,13 @@ export class Backups {
   }
 
   #watchNext(): void {
-    const { clock, log } = this.#deps
+    const { log } = this.#deps
     const entry = [...this.#entries.values()].find(each => this.#isWatchDue(each))
     if (entry === undefined || this.#watching !== undefined) return
     const { application } = entry.place
     this.#watching = application
     void entry.watch
-      .look(clock.nowMs(), clock.wallMs())
+      .look()
       .catch(failure =>
         log.warn({ application, reason: messageOf(failure) }, 'cannot look at the volumes'),
       )
@@ -413,7 +414,7 @@ export class Backups {
       release: isFenced ? undefined : release,
       ip: deps.ip,
       intervalMs: Math.min(INTERVAL_MS, settings?.interval ?? Infinity),
-      nowMs: clock.nowMs(),
+      clock,
     })
     return {
       place,

@@ -1,23 +1,19 @@
 /** Looks for the dangers to one application's data that no backup task sees, while there is still time to act. */
 import { statfsSync } from 'node:fs'
-import { shorten, sumOf } from '../../../base/tools/index.ts'
+import { type Clock, shorten, sumOf } from '../../../base/tools/index.ts'
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
-import {
-  adviceFor,
-  type DataPlace,
-  findWrittenFiles,
-  namedPathsIn,
-  PROCESSES,
-  yamlList,
-} from '../../applications/index.ts'
+import { adviceFor, type DataPlace, findWrittenFiles, namedPathsIn } from '../../applications/index.ts'
 import type { Release, WrittenFiles } from '../../applications/schema.ts'
 import { latestOf } from '../rules.ts'
 import type { BackupAlert } from '../sentences.ts'
 import type { Repository } from './repository.ts'
 
-/** The pause between two looks at the volumes. The pause between two searches begins with it, and doubles. */
+/** The pause between two looks at the volumes. */
 const LOOK_MS = 30_000
+/** The pause before the first look after a deploy, and between two looks while a service can't start. */
 const URGENT_LOOK_MS = 3_000
+/** A look includes a search for data outside the volumes, unless searching would then take more than this share of the time. */
+const SEARCH_SHARE = 1 / 100
 const PATHS_MAX = 5
 /** Snapshots below this share of the disk aren't to blame if it is full. */
 const LARGE_SHARE = 1 / 20
@@ -29,24 +25,25 @@ export class DataWatch {
   readonly #release: Release | undefined
   readonly #ip: string
   readonly #intervalMs: number
+  readonly #clock: Clock
   #aboutVolumes: BackupAlert[] = []
   #aboutWrittenFiles: BackupAlert[] = []
   #lookAtMs: number
   #searchAtMs: number
-  #searchPauseMs = LOOK_MS
 
   /** @param options.intervalMs the longest pause between two searches for data outside the volumes */
   constructor(
     place: DataPlace,
     repository: Repository,
-    options: { release: Release | undefined; ip: string; intervalMs: number; nowMs: number },
+    options: { release: Release | undefined; ip: string; intervalMs: number; clock: Clock },
   ) {
     this.#place = place
     this.#repository = repository
     this.#release = options.release
     this.#ip = options.ip
     this.#intervalMs = options.intervalMs
-    this.#lookAtMs = this.#searchAtMs = options.nowMs + LOOK_MS
+    this.#clock = options.clock
+    this.#lookAtMs = this.#searchAtMs = options.clock.nowMs() + URGENT_LOOK_MS
   }
 
   alerts(): BackupAlert[] {
@@ -64,17 +61,20 @@ export class DataWatch {
   }
 
   /** @throws the system's errors */
-  async look(nowMs: number, wallMs: number): Promise<void> {
+  async look(): Promise<void> {
+    const nowMs = this.#clock.nowMs()
     const searches = nowMs >= this.#searchAtMs
     this.#lookAtMs = nowMs + LOOK_MS
-    if (searches)
-      this.#searchAtMs = nowMs + Math.min((this.#searchPauseMs *= 2), this.#intervalMs - LOOK_MS)
+    if (searches) this.#searchAtMs = nowMs + LOOK_MS
     this.#aboutVolumes = [...(await this.#findLostVolumes()), ...this.#checkSnapshotSize()]
     if (!searches) return
     const release = this.#release
     const written = release?.origin ? await findWrittenFiles(this.#place, namedPathsIn(release)) : []
     this.#aboutWrittenFiles = written.flatMap(each => this.#alertFor(each))
-    await this.#place.volumes.snapshots.deleteExpired(wallMs)
+    const pauseMs = Math.min((this.#clock.nowMs() - nowMs) / SEARCH_SHARE, this.#intervalMs - LOOK_MS)
+    // A request that arrived during the search has set the time to zero, and must not be postponed.
+    if (this.#searchAtMs > 0) this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
+    await this.#place.volumes.snapshots.deleteExpired(this.#clock.wallMs())
   }
 
   async #findLostVolumes(): Promise<BackupAlert[]> {
@@ -119,9 +119,7 @@ export class DataWatch {
       shown,
     )
     if (shown.length === 0 || advice === undefined) return []
-    const { service, keep } = advice
-    const line =
-      keep.length > 0 ? `${replica === PROCESSES ? 'data' : 'volumes'}: ${yamlList(keep)}` : undefined
+    const { service } = advice
     const names = shown.map(({ example }) => JSON.stringify(shorten(example, 200)))
     return [
       {
@@ -129,7 +127,6 @@ export class DataWatch {
         application: this.#place.application,
         service,
         paths: names,
-        line,
       },
     ]
   }

@@ -107,11 +107,13 @@ export async function searchLayer(
   let questions = 0
   const data: WrittenGroup[] = []
   for (const group of groups)
-    for (const example of group.files)
-      if (++questions > QUESTIONS_MAX || (await readFileSize(docker, Id, example)) !== undefined) {
-        data.push({ ...group, example })
-        break
-      }
+    for (const example of group.files) {
+      const isUnchecked = ++questions > QUESTIONS_MAX
+      const bytes = isUnchecked ? undefined : await readFileSize(docker, Id, example)
+      if (!isUnchecked && bytes === undefined) continue
+      data.push({ ...group, example, bytes })
+      break
+    }
   return { data, scratch }
 }
 
