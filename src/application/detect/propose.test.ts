@@ -532,7 +532,7 @@ test("Django's check in an image says that it stopped before the migration (P34)
     'requirements.txt': 'django\npsycopg',
     Dockerfile: 'FROM x\nEXPOSE 80',
   })
-  const [shell = '', ...args] = web?.['pre_deploy'] as string[]
+  const [shell = '', ...args] = (web?.['pre_deploy'] ?? []) as string[]
   const cwd = folderWith({
     python: '#!/bin/sh\n[ "$2" = check ] && echo "(security.W018) DEBUG" || echo MIGRATED',
   })

@@ -73,7 +73,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
     ['Should Muster keep them?', `${DOWN}${DOWN}\r`],
   ])
   expect(first).toMatch(/written these files.*\r\n.*api\/notes\.db.*\r\n.*api\/generated/)
-  expect(first, 'the address continues a line of progress').toMatch(/(\n|\x1b\[K)http:\/\/\S+\r\n/)
+  expect(first, 'the address continues a line of progress').toMatch(/(\n|\[K)http:\/\/\S+\r\n/)
   expect(readFileSync(path, 'utf8')).toContain('COLOR: blue')
 
   // P27: until the files are in a volume, no command reports that all is well.
