@@ -1,5 +1,5 @@
 #!/bin/sh
-# A hook for balancer.failover (docs/guides/failover.md): the active balancer announces the address by BGP.
+# A hook for balancer.failover (docs/guides/high-availability.md): the active balancer announces the address by BGP.
 # NOT TRIED with a real router, only with a second BIRD. It needs the package bird2, and bird.conf from this folder.
 #
 #   balancer:

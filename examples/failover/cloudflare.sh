@@ -1,5 +1,5 @@
 #!/bin/sh
-# A hook for balancer.failover (docs/guides/failover.md): points your names in Cloudflare's DNS to the active balancer.
+# A hook for balancer.failover (docs/guides/high-availability.md): points your names in Cloudflare's DNS to the active balancer.
 # NOT TRIED at Cloudflare, only against a stand-in for its API.
 #
 #   packages: [curl, jq]

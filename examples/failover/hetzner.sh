@@ -1,5 +1,5 @@
 #!/bin/sh
-# A hook for balancer.failover (docs/guides/failover.md): assigns a Floating IP of Hetzner Cloud to the active balancer.
+# A hook for balancer.failover (docs/guides/high-availability.md): assigns a Floating IP of Hetzner Cloud to the active balancer.
 # NOT TRIED at Hetzner, only against a stand-in for its API.
 #
 #   packages: [curl, jq]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A hook for balancer.failover (docs/guides/failover.md): points your names to the active balancer by a dynamic update
+# A hook for balancer.failover (docs/guides/high-availability.md): points your names to the active balancer by a dynamic update
 # (RFC 2136), as BIND, Knot and PowerDNS allow it. Tried with BIND 9.18.
 #
 #   packages: [bind9-dnsutils]

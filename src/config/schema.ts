@@ -81,7 +81,7 @@ export const FileSchema = z.strictObject({
     .optional()
     .describe(
       'A directory with service directories of S6, such as `/etc/services.d`. Each becomes a service with its name. ' +
-        'Settings in `services.NAME` are added ([containers.md](../by-hand/containers.md)).',
+        'Settings in `services.NAME` are added ([containers.md](../guides/containers.md)).',
     ),
   firewall: firewall.describe(
     'Closes the ports of the services that Muster runs ([services.md](../guides/services.md#who-can-connect)).',
@@ -93,7 +93,7 @@ export const FileSchema = z.strictObject({
     discover: flag
       .default(false)
       .describe(
-        'Send requests also to containers that others have started, as their labels say ([containers.md](../by-hand/containers.md)).',
+        'Send requests also to containers that others have started, as their labels say ([containers.md](../guides/containers.md)).',
       ),
     exposed_by_default: flag
       .default(false)
@@ -102,7 +102,7 @@ export const FileSchema = z.strictObject({
       ),
   }).describe('The container engine, for services with an `image` and for `discover`.'),
   providers: section(providers).describe(
-    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](../by-hand/providers.md)).",
+    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](../guides/service-discovery.md)).",
   ),
   balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
   acme: acme.describe(
@@ -209,7 +209,7 @@ export const FileSchema = z.strictObject({
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])
     .describe(
-      'Scripts that run on cluster events, as `[EVENTS=]COMMAND` ([event-handlers.md](../by-hand/event-handlers.md)).',
+      'Scripts that run on cluster events, as `[EVENTS=]COMMAND` ([event-handlers.md](../guides/event-handlers.md)).',
     ),
   notify: line
     .min(1, 'must not be empty')

@@ -88,9 +88,9 @@ test.each(Object.entries(SAMPLES))(
   },
 )
 
-test('docs/by-hand/coming-from-serf.md lists all keys of Serf that have no effect', () => {
+test('docs/guides/coming-from-serf.md lists all keys of Serf that have no effect', () => {
   const page = readFileSync(
-    fileURLToPath(new URL('../../docs/by-hand/coming-from-serf.md', import.meta.url)),
+    fileURLToPath(new URL('../../docs/guides/coming-from-serf.md', import.meta.url)),
     'utf8',
   )
   expect(WITHOUT_EFFECT.filter(key => !page.includes(`\`${key}\``))).toEqual([])

@@ -33,7 +33,7 @@ backend web
 `
 }
 
-/** The lines of docs/reference/balancer.md that let requests wait while no server is up. */
+/** The lines of docs/reference/load-balancer.md that let requests wait while no server is up. */
 const WAIT_FOR_SERVER = `
     retries {{retries}}
     http-request wait-for-body time {{holdMs}}ms if { be_conn_free ge 1000000000 }

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh test/package/second-balancer.sh        (npm run test:slow -- second-balancer)
 #
-# Types the commands of docs/by-hand/second-balancer.md on bare Debian 12 machines, and prints what a person would see. Fails if a
+# Types the commands of docs/guides/high-availability.md on bare Debian 12 machines, and prints what a person would see. Fails if a
 # planned move loses a request or breaks a download, or if the site is gone with the first balancer. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."

@@ -55,7 +55,7 @@ test(`HAProxy accepts ${COUNT} random combinations of settings without a warning
  */
 const FREE_SLOTS = 'We generated two equal cookies for two different servers'
 
-const PAGES = ['docs/guides/requests.md', 'docs/reference/balancer.md']
+const PAGES = ['docs/guides/load-balancing.md', 'docs/reference/load-balancer.md']
 
 test.each(PAGES)('the examples of %s are valid configurations', async path => {
   const page = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')

@@ -1,4 +1,4 @@
-/** The recipes of docs/guides/requests.md do what their titles say, on a real HAProxy. */
+/** The recipes of docs/guides/load-balancing.md do what their titles say, on a real HAProxy. */
 // @module-tag system
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'
@@ -8,7 +8,7 @@ import { curl, serversWith, siteWith, STATUS } from '../../../test/support/drive
 
 afterEach(endAll)
 
-const PAGE = readFileSync(new URL('../../../docs/guides/requests.md', import.meta.url), 'utf8')
+const PAGE = readFileSync(new URL('../../../docs/guides/load-balancing.md', import.meta.url), 'utf8')
 
 interface Extra {
   readonly global: string

@@ -23,7 +23,7 @@ export const sharedAddresses = listOf(RULE, ip)
   .refine(list => new Set(list).size === list.length, 'has an address twice')
   .prefault([])
   .describe(
-    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](../guides/second-balancer.md)). ' +
+    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](../guides/high-availability.md)). ' +
       'Needs `cluster.encrypt` and `cluster.balancer_key`, and keepalived or `failover.hook`.',
   )
 
@@ -53,7 +53,7 @@ export const failover = section({
       'How long a balancer that stops waits for its connections, after it has handed over its addresses. If the hook changes DNS, this must be at least the TTL.',
     ),
   hook: orNull(command).describe(
-    "A command that sends the visitors to the active balancer: it moves a provider's floating `address`, or else changes DNS. Then no keepalived runs ([failover.md](../guides/failover.md)).",
+    "A command that sends the visitors to the active balancer: it moves a provider's floating `address`, or else changes DNS. Then no keepalived runs ([failover.md](../guides/high-availability.md)).",
   ),
   env: z
     .record(text.regex(/^[A-Za-z_]\w*$/, 'is not a variable name'), line, 'takes a map of variables')

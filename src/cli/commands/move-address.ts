@@ -119,7 +119,7 @@ async function chooseAddresses(
 ): Promise<readonly AddressReport[]> {
   if (all.length === 0)
     throw new NotFoundError(
-      'no shared address is known here. Write balancer.address into muster.yaml of the balancers (docs/guides/second-balancer.md)',
+      'no shared address is known here. Write balancer.address into muster.yaml of the balancers (docs/guides/high-availability.md)',
     )
   const known = joinNames(all.map(({ ip }) => ip))
   if (options.address !== undefined) {

@@ -127,7 +127,7 @@ const REFUSALS = {
   'hook-not-executable': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is not executable. Run chmod +x on it, and commit that`,
   'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
-    `${setting}: ${path} does not read MUSTER_ACTION. It may move the visitors only if that is "activate". See ${manual}/guides/failover.md`,
+    `${setting}: ${path} does not read MUSTER_ACTION. It may move the visitors only if that is "activate". See ${manual}/guides/high-availability.md`,
   'hook-without-path': ({ setting, program, path }: NamedFile & { program: string }) =>
     `${setting}: the hosts would look for ${program} among their own programs. For your file, write ./${path}`,
   'variable-unset': (

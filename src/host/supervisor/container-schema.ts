@@ -89,7 +89,7 @@ export const containerKeys = {
     .regex(/^[\w.:/@-]+$/, 'is not the name of an image')
     .optional()
     .describe(
-      'Runs the service in a container of this image, with the Docker engine of this host ([containers.md](../by-hand/containers.md)). ' +
+      'Runs the service in a container of this image, with the Docker engine of this host ([containers.md](../guides/containers.md)). ' +
         'The following keys are those of a Compose file, and need an image.',
     ),
   entrypoint: argv.optional().describe("Replaces the image's entrypoint."),

@@ -328,7 +328,7 @@ export const service = settings({
   register: register
     .optional()
     .describe(
-      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](../by-hand/providers.md)). ' +
+      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](../guides/service-discovery.md)). ' +
         'Takes one of them, a list, or a map. Needs `port`.',
     ),
   port: z
@@ -405,7 +405,7 @@ export const service = settings({
   scale: serviceScale
     .optional()
     .describe(
-      'The number of replicas in the whole cluster, shared by the hosts that have this service ([scaling.md](../guides/scaling.md)). ' +
+      'The number of replicas in the whole cluster, shared by the hosts that have this service ([scaling.md](../guides/autoscaling.md)). ' +
         '`3`: exactly three. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one.',
     ),
 }).transform((given, context) => {

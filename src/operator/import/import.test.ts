@@ -18,7 +18,7 @@ test('a file of an unknown kind is refused', () => {
 
 test('a systemd unit and a Procfile are refused, and the error says what to do instead', () => {
   expect(() => yamlFor('shop.service', '[Service]\nExecStart=/bin/shop')).toThrow(
-    'docs/by-hand/importing.md',
+    'docs/guides/coming-from-supervisord.md',
   )
   expect(() => yamlFor('Procfile', 'web: node app.js')).toThrow('muster deploy reads a Procfile')
 })

@@ -17,7 +17,7 @@ export function importFile(file: SourceFile, host: ImportHost): Imported {
   if (/^\s*\[(program:|supervisord\])/m.test(text)) return importSupervisord(file, host)
   if (path.endsWith('.service') || /^\s*\[Service\]/m.test(text))
     throw new ImportError(
-      `${path} is a systemd unit, which Muster does not convert. docs/by-hand/importing.md shows how to write it as a service`,
+      `${path} is a systemd unit, which Muster does not convert. docs/guides/coming-from-supervisord.md shows how to write it as a service`,
     )
   if (/procfile[^/]*$/i.test(path))
     throw new ImportError(`${path} needs no import, because muster deploy reads a Procfile itself`)

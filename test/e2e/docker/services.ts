@@ -99,7 +99,7 @@ test('containers are replaced without losing a request, also after a restart of 
   expect(after.filter(id => before.includes(id))).toEqual([])
   await expectNothingLost(tier, load)
 
-  // While Docker starts, its published ports refuse connections for a moment. See docs/by-hand/containers.md.
+  // While Docker starts, its published ports refuse connections for a moment. See docs/guides/containers.md.
   docker.kill('SIGKILL')
   await docker.start()
   await untilServers(2)

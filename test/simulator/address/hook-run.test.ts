@@ -156,5 +156,5 @@ test('no move leaves fewer names served, and a dead host keeps no name that the 
 })
 
 test.for(Object.values(LIMITS))("the guide's table has the case: %s", limit => {
-  expect(readFileSync('docs/guides/failover.md', 'utf8')).toContain(`\n| ${limit} |`)
+  expect(readFileSync('docs/guides/high-availability.md', 'utf8')).toContain(`\n| ${limit} |`)
 })

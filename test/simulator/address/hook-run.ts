@@ -9,7 +9,7 @@ import {
   HookSite,
 } from './hook-site.ts'
 
-/** The cases in which two hosts cannot know enough. Each begins a row of the table in docs/guides/failover.md. */
+/** The cases in which two hosts cannot know enough. Each begins a row of the table in docs/guides/high-availability.md. */
 export const LIMITS = {
   cut: 'The whole path is cut',
   death: 'The path is cut, and then the host with the visitors dies',

@@ -131,7 +131,7 @@ const pool = settings({
   ...PROTECTION_KEYS,
   visitor_limits: visitorLimits,
   from: orNull(from).describe(
-    'Where the servers come from ([providers.md](../by-hand/providers.md)). Default: the cluster.',
+    'Where the servers come from ([providers.md](../guides/service-discovery.md)). Default: the cluster.',
   ),
   allow_servers: orNull(allowedServers).describe(
     'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all.',
@@ -207,7 +207,7 @@ const pool = settings({
       'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
     ),
   scale: orNull(poolScale).describe(
-    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](../guides/scaling.md)).',
+    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](../guides/autoscaling.md)).',
   ),
   outliers: flag
     .default(true)
@@ -399,7 +399,7 @@ export const BALANCER_KEYS = {
     pools: listOf('takes a pool', poolName)
       .prefault([])
       .describe('The pools of this file that containers may enter by the label `muster.pool`.'),
-  }).describe('What the labels of containers may ask for ([containers.md](../by-hand/containers.md)).'),
+  }).describe('What the labels of containers may ask for ([containers.md](../guides/containers.md)).'),
   extra: section({
     global: extraLines.describe('Lines for the section `global`.'),
     defaults: extraLines.describe('Lines for the section `defaults` of HTTP frontends and pools.'),

@@ -71,7 +71,7 @@ const RULES: readonly Rule[] = [
   {
     pattern: /^stick-table (?!.* peers )/,
     effect: 'none',
-    advice: `${RELOADS}, and that empties this table. To keep it, see "Stick tables" in docs/by-hand/own-haproxy.md.`,
+    advice: `${RELOADS}, and that empties this table. To keep it, see "Stick tables" in docs/guides/coming-from-haproxy.md.`,
   },
   {
     pattern: /^http-request tarpit(?! .*status 4\d\d)/,
