@@ -51,7 +51,7 @@ export class MusterMake implements Make {
     await until(async () => {
       const { addresses } = await apiRequest(agent.socket, 'GET /v1/addresses')
       const own = addresses[0]?.balancers.find(balancer => balancer.name === name)
-      return own?.role === 'backup' && own.health === 'ready'
+      return own?.role === 'standby' && own.health === 'ready'
     }, `${name} is a backup`)
   }
 

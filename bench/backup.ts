@@ -181,7 +181,7 @@ async function runTasks(
 async function add(fleet: DeployTier, name: string, services: object): Promise<void> {
   fleet.configure(name, HOSTS, services)
   fleet.commit(name, 'v1', TINY_APP)
-  await type(fleet, name, 'deploy', '--watch-for', '0')
+  await type(fleet, name, 'deploy', '--canary-time', '0')
 }
 
 async function type(fleet: DeployTier, name: string, ...args: string[]): Promise<void> {

@@ -53,7 +53,7 @@ export async function startScene(scope: Scope): Promise<Scene> {
     fleet.configure(name, HOSTS, name === 'shop' ? { web, mailer } : { web })
     copyFileSync(join(import.meta.dirname, 'app.mjs'), join(fleet.folderOf(name), 'app.mjs'))
     fleet.commit(name, subject)
-    const ended = await fleet.muster(name, ['deploy', '--watch-for', '0'], { GITHUB_ACTOR: user })
+    const ended = await fleet.muster(name, ['deploy', '--canary-time', '0'], { GITHUB_ACTOR: user })
     // The exit status is always 1, because DNS does not know the domains.
     if (!ended.output.includes(`${name} runs release`)) throw new Error(ended.output)
   }

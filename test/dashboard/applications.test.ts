@@ -26,7 +26,7 @@ test('a good and a failed deploy show in the report, in muster status and on the
   })
   const muster = (line: string) => fleet.muster('shop', line.split(' '), { GITHUB_ACTOR: 'anna' })
   const deploy = async (status: number) => {
-    const ended = await muster('deploy --watch-for 0')
+    const ended = await muster('deploy --canary-time 0')
     expect(ended.status, ended.output).toBe(status)
   }
   fleet.commit('shop', 'Add <b>coupons')
@@ -107,7 +107,7 @@ test('the page shows a build with its last lines, and opens on the service that 
   const deploy = (services: object) => {
     fleet.configure('shop', [1], services)
     fleet.commit('shop', 'v1')
-    return fleet.muster('shop', ['deploy', '--watch-for', '0'], { TOKEN: SECRET })
+    return fleet.muster('shop', ['deploy', '--canary-time', '0'], { TOKEN: SECRET })
   }
   const { secret: code } = await apiRequest(fleet.agent(1).socket, 'POST /v1/keys', {
     role: 'viewer',

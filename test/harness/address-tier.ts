@@ -192,7 +192,7 @@ export class AddressTier extends MachineTier {
         for (const { name } of running) {
           const { role, health, isSilent = true } = balancers.find(other => other.name === name) ?? {}
           if (isSilent) return `${asked} does not hear ${name}`
-          if (role !== 'active' && role !== 'backup') return `${asked} sees ${name} as ${role}`
+          if (role !== 'active' && role !== 'standby') return `${asked} sees ${name} as ${role}`
           if (health !== (name === drained?.name ? 'drained' : 'ready'))
             return `${asked} sees ${name} as ${health}`
         }

@@ -88,7 +88,7 @@ async function greedy(): Promise<void> {
     writeFileSync(`${FILES}/greedy`, '')
     await until(async () => Number(await host.sh('pgrep -cx perl')) > 520)
     rmSync(`${FILES}/greedy`)
-    await type('shop-forks', 'deploy', '--clean', '--watch-for=0')
+    await type('shop-forks', 'deploy', '--clean', '--canary-time=0')
     assert.equal((await host.run('pgrep -cx perl')).output, '0')
   })
   await check('cpus and pids_limit limit a process', async () => {
@@ -155,7 +155,7 @@ async function hacked(): Promise<void> {
     await deploy('blog', { web: blog })
     assert.equal(await hack('blog', 'cat kept'), 'cache')
     writeFileSync(`${folderOf('blog')}/go.sum`, 'another')
-    await deploy('blog', { web: { ...blog, cloud_metadata: true, visitor_limits: false } })
+    await deploy('blog', { web: { ...blog, cloud_metadata: true, client_limits: false } })
     assert.equal(await hack('blog', 'cat kept'), '')
   })
   await check('cloud_metadata opens the address for one application and its build', async () => {
@@ -165,7 +165,7 @@ async function hacked(): Promise<void> {
   })
   await check('sessions of PHP outlast a deploy, and no file outlasts --clean', async () => {
     assert.equal(await hack('blog', 'cat /var/lib/php/sessions/blog-file'), 'blog-file')
-    await type('blog', 'deploy', '--clean', '--watch-for=0')
+    await type('blog', 'deploy', '--clean', '--canary-time=0')
     assert.equal(await host.sh('find /var /tmp /run /dev /srv -name blog-file'), '')
   })
   await check('/dev/shm has a size, and notify names who fills it', async () => {
@@ -219,14 +219,14 @@ async function containers(): Promise<void> {
     assert.match(await hack('blog', `kill -0 ${pid}`), /not permitted/),
   )
   await check("--clean kills no neighbour's database", async () => {
-    await type('blog', 'deploy', '--clean', '--watch-for=0')
+    await type('blog', 'deploy', '--clean', '--canary-time=0')
     assert.equal(await database(), pid)
   })
   await check('--clean gives its own database a new container, with the same rows', async () => {
     const query = (sql: string) => host.sh(`docker exec -u postgres $(docker ps -q) psql -Atc '${sql}'`)
     await query('create table orders as select 42')
     const container = await host.sh('docker ps -q')
-    await type('shop', 'deploy', '--clean', '--watch-for=0')
+    await type('shop', 'deploy', '--clean', '--canary-time=0')
     assert.notEqual(await host.sh('docker ps -q'), container)
     assert.equal(await eventually(() => query('table orders'), Boolean), '42')
   })
@@ -251,7 +251,7 @@ async function disk(): Promise<void> {
     await deploy('shop', { web: web('shop') }, NOTIFY)
     assert.notEqual(await ask('shop'), before)
     await fill()
-    await type('shop', 'rollback', '--watch-for=0')
+    await type('shop', 'rollback', '--canary-time=0')
     assert.equal(await ask('shop'), before)
   })
   await check('--clean works while the intruder takes each free byte', async () => {
@@ -260,7 +260,7 @@ async function disk(): Promise<void> {
       'blog',
       "setsid sh -c 'while :; do cat /dev/zero >>$DATA_DIR/large; sleep 0.01; done' >/dev/null 2>&1 &",
     )
-    await type('blog', 'deploy', '--clean', '--watch-for=0')
+    await type('blog', 'deploy', '--clean', '--canary-time=0')
     assert.equal(
       await hack('shop', 'head -c 100M /dev/zero >$DATA_DIR/orders && echo written'),
       'written',
@@ -274,7 +274,7 @@ async function disk(): Promise<void> {
       await hack('blog', 'cd $DATA_DIR; seq 2000 | xargs touch 2>&1 | tail -n 1'),
       /No space/,
     )
-    await type('blog', 'deploy', '--clean', '--watch-for=0')
+    await type('blog', 'deploy', '--clean', '--canary-time=0')
   })
 }
 
@@ -336,7 +336,7 @@ async function deploy(name: string, services: object, more = {}): Promise<void> 
     JSON.stringify({ name, hosts: [`root@${host.ip}`], services, ...more }),
   )
   await commit(name, `v${++versions}`)
-  await type(name, 'deploy', '--watch-for=0')
+  await type(name, 'deploy', '--canary-time=0')
 }
 
 async function type(name: string, ...args: string[]): Promise<string> {

@@ -31,7 +31,7 @@ const firstBuild = buildOn(TWO_HOSTS)
 
 await using browser = await startBrowser()
 await commit('v2', TWO_HOSTS)
-await visitDuring('muster deploy --watch-for 20s', 'v2')
+await visitDuring('muster deploy --canary-time 20s', 'v2')
 const secondBuild = buildOn(TWO_HOSTS)
 assert.notEqual(secondBuild, firstBuild)
 

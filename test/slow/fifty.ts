@@ -34,7 +34,7 @@ const QUIET = Array.from({ length: 45 }, (_, index) => `shop${index}`)
 const deploys = new JobQueue(3)
 await deploy('changing') // sets the hosts up
 const others = [...QUIET, ...TROUBLED.filter(name => name !== 'changing')]
-await Promise.all(others.map(name => deploys.run(() => deploy(name, '--watch-for 0'))))
+await Promise.all(others.map(name => deploys.run(() => deploy(name, '--canary-time 0'))))
 const agentsBefore = await agentPids()
 
 console.log('the faults begin')

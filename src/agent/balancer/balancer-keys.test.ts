@@ -118,7 +118,7 @@ const SAMPLES: Readonly<Record<string, { readonly set: unknown; readonly beside?
     beside: { pools: { web: { rate_limit: { average: 7 } } } },
   },
   'pools.<name>.max_request_body': { set: '7MB' },
-  'pools.<name>.visitor_limits': { set: false },
+  'pools.<name>.client_limits': { set: false },
   'pools.<name>.hsts': { set: '7d' },
   'pools.<name>.compress': { set: true },
   'pools.<name>.redirect_from': {

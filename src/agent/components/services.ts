@@ -178,13 +178,13 @@ export function endWithMainService({ config, supervisor }: NodeContext, agent: A
   if (config.mainService === undefined) return
   const endIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {
     if (difference !== undefined) return // its successor follows
-    if (name === config.mainService && (state === 'quarantined' || state === 'ended'))
+    if (name === config.mainService && (state === 'quarantined' || state === 'exited'))
       agent.endAfter(reason)
   }
   supervisor.onChange(endIfFailed)
   for (const service of supervisor.services()) {
     // A container that starts again must run its command again.
-    const hasEndedBefore = service.state === 'ended' && service.adopted
+    const hasEndedBefore = service.state === 'exited' && service.adopted
     if (hasEndedBefore && service.name === config.mainService) supervisor.restart(service.name)
     else endIfFailed(service) // it may have failed meanwhile
   }

@@ -166,7 +166,7 @@ export const APPLICATION_KEYS = {
 /** The keys of a service that are settings of its pool. A name can still have variables here. */
 export const POOL_KEYS = {
   ...PROTECTION_KEYS,
-  visitor_limits: visitorLimits,
+  client_limits: visitorLimits,
   redirect_from: listOf('takes a name', line)
     .optional()
     .describe(PROTECTION_KEYS.redirect_from.description ?? ''),

@@ -482,7 +482,7 @@ class FakeAddresses {
       const isDraining = name === 'lb-1' && this.active !== name
       return {
         name,
-        role: name === this.active ? 'active' : 'backup',
+        role: name === this.active ? 'active' : 'standby',
         health: 'ready',
         isSilent: false,
         isDraining,

@@ -196,8 +196,8 @@ test('a request that gets no turn ends with 429', async () => {
   expect(new Set(statuses)).toEqual(new Set([429, 504]))
 })
 
-test('without visitor_limits, all uploads of a visitor reach the server', async () => {
-  const site = await siteThatHolds({ pools: { web: { ...PATIENT, visitor_limits: false } } })
+test('without client_limits, all uploads of a visitor reach the server', async () => {
+  const site = await siteThatHolds({ pools: { web: { ...PATIENT, client_limits: false } } })
   for (let count = 0; count < 60; count++)
     send(site.port, '/up', { 'content-length': 40_000 }, 'POST').write(Buffer.alloc(20_000))
   await until(() => site.held.length === 60)

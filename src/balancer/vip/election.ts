@@ -408,7 +408,7 @@ export class Election {
     const hearsActive = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
     if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
     const turn = others.filter(({ isFresh, node }) => isFresh && node < self.node).length
-    const hasBackup = others.some(({ isFresh, role }) => isFresh && role === 'backup')
+    const hasBackup = others.some(({ isFresh, role }) => isFresh && role === 'standby')
     const waitedMs = Math.min(this.active.vacantMs(nowMs), nowMs - this.#waitsSinceMs)
     const isVacant = waitedMs > TURN_MS * (turn + (hasBackup ? 1 : 0))
     if (memory.isVerified && (hearsActive || isVacant || this.#mayTake(view)))
@@ -472,7 +472,7 @@ export class Election {
     if (view?.vrrp === undefined || view.vrrp.state === 'FAULT' || wanted?.priority === FAULT)
       return 'fault'
     if (this.#taking !== undefined) return 'taking'
-    return this.memory.isListening ? 'listening' : 'backup'
+    return this.memory.isListening ? 'listening' : 'standby'
   }
 
   /**

@@ -158,7 +158,7 @@ export class LocalBalancer {
     // After a split, a backup hears the active balancer by VRRP before their agents meet.
     const isBlind =
       (role === 'fault' && silent.some(({ node }) => this.others.isMember(node))) ||
-      (role === 'backup' && silent.length > 0)
+      (role === 'standby' && silent.length > 0)
     const mayMissOne = isStarting || isBlind || own.some(({ code }) => code === 'vip-taken')
     const [active] = election.active.names
     const blocked = all.flatMap(({ node: balancer, isDeaf, isFresh }) =>

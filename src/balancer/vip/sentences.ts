@@ -232,7 +232,7 @@ const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unk
   'former active': 'gives it up',
   unknown: 'may be gone',
   taking: 'takes it over',
-  backup: 'is a backup',
+  standby: 'is a standby',
   listening: 'waits for VRRP packets of the active balancer',
   fault: 'cannot hold it',
 }

@@ -10,7 +10,7 @@ import type { Health } from './health.ts'
  * - `listening`: it takes part in VRRP without the address, until it hears the active balancer there.
  * - `fault`: it cannot hold the address. A problem says why.
  */
-export const ROLES = ['active', 'taking', 'backup', 'listening', 'fault'] as const
+export const ROLES = ['active', 'taking', 'standby', 'listening', 'fault'] as const
 export type VipRole = (typeof ROLES)[number]
 
 /**

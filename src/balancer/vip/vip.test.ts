@@ -21,7 +21,7 @@ function other(number: number, more: Partial<Other> = {}): Other {
     ip: IP,
     source: `10.0.0.${number}`,
     peers: [],
-    role: 'backup',
+    role: 'standby',
     priority: 190,
     isRemoved: false,
     isDeaf: false,

@@ -62,10 +62,10 @@ export const DEPLOY_OPTIONS = [
   option('--dry-run', 'print the plan, and change nothing'),
   listOption('--skip <HOST>', 'go on without a host that is down'),
   option(
-    '--watch-for <TIME>',
+    '--canary-time <TIME>',
     'watch the first host for this long (default: 3s to 10s, by the traffic)',
   ),
-  option('--at-once <COUNT>', 'switch this many hosts at a time, after the first'),
+  option('--parallelism <COUNT>', 'switch this many hosts at a time, after the first'),
   ACCEPT,
   option('--verbose', 'print each step, and the whole output of apt and of the builds'),
 ]
@@ -88,8 +88,8 @@ interface DeployOptions extends OutputOptions {
   readonly force?: boolean
   readonly accept?: readonly string[]
   readonly imports?: Readonly<Record<string, string>>
-  readonly watchFor?: string
-  readonly atOnce?: string
+  readonly canaryTime?: string
+  readonly parallelism?: string
   readonly ignoreErrors?: boolean
   readonly verbose?: boolean
 }
@@ -229,13 +229,13 @@ function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
   return { application, user, skipped, isForced, accepted }
 }
 
-function paceOf({ watchFor, atOnce, ignoreErrors }: DeployOptions) {
-  const ms = watchFor === undefined ? undefined : watchFor === '0' ? 0 : parseDuration(watchFor)
-  if (watchFor !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
-    throw new UsageError(`--watch-for: "${watchFor}" is not a time of at most 1h, such as 30s`)
+function paceOf({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
+  const ms = canaryTime === undefined ? undefined : canaryTime === '0' ? 0 : parseDuration(canaryTime)
+  if (canaryTime !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
+    throw new UsageError(`--canary-time: "${canaryTime}" is not a time of at most 1h, such as 30s`)
   return {
     watchFor: ms === undefined ? undefined : Math.round(ms),
-    atOnce: toInteger('at-once', atOnce, 1, 100),
+    atOnce: toInteger('parallelism', parallelism, 1, 100),
     ignoresErrors: ignoreErrors === true,
   }
 }

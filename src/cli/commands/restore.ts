@@ -57,6 +57,6 @@ APPLICATION only guards against the wrong directory or file. See ${manualFolder(
     const restore = { volumes, snapshots: snapshots.map(toSnapshotId), from, timeMs }
     const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
     // The code has run before, so errors from clients are no reason to go back to a stopped application.
-    await deploy({ ...options, skip: skipped, restore, watchFor: '0', ignoreErrors: true }, application)
+    await deploy({ ...options, skip: skipped, restore, canaryTime: '0', ignoreErrors: true }, application)
   },
 }

@@ -26,7 +26,7 @@ type Counted = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> &
   }
 
 const STATUSES = { info: 'ok', warning: 'degraded', critical: 'outage' } as const
-const ON_THE_WAY = /^(vip-|failover-|haproxy-down|cut-off|connections-full)/
+const ON_THE_WAY = /^(vip-|failover-|haproxy-down|partitioned|connections-full)/
 const OF_LOST_HOST = ['host-failed', 'agent-silent']
 
 /** Returns the summary of the whole cluster, or of one application or pool. */

@@ -13,7 +13,7 @@ export type ServiceState =
   | 'stopping'
   | 'backoff'
   | 'quarantined'
-  | 'ended'
+  | 'exited'
 
 /** An action that `ServiceCore` decides on, and `Service` performs. */
 export type ServiceEffect =
@@ -61,7 +61,7 @@ const REPORT: ServiceEffect = { kind: 'report' }
 /**
  * State machine of one service, without I/O: starting → ready → stopping → stopped. A service
  * that ends by itself is restarted after a pause (`backoff`), but not after too many failures
- * (`quarantined`), or if its settings forbid it (`ended`).
+ * (`quarantined`), or if its settings forbid it (`exited`).
  * A stop has up to three steps: the drain, the stop signal to the main
  * process, and SIGKILL to all processes if the main process does not end in time.
  */
@@ -215,7 +215,7 @@ export class ServiceCore {
   /** Notes that the service has ended for good, perhaps under an earlier agent. */
   ended(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
     this.#failure = isSuccess(this.#spec.restart, reason) ? undefined : describeFailure(reason, output)
-    return this.#enter('ended', this.#failure?.reason ?? reason)
+    return this.#enter('exited', this.#failure?.reason ?? reason)
   }
 
   /** Gives up a service that has ended, so that it is not restarted. */
@@ -238,7 +238,7 @@ export class ServiceCore {
     this.#missedReadyDeadline = false
     if (this.#state === 'stopping') return drain ? [] : this.#shortenStop(nowMs, timeoutMs)
     if (this.#state === 'stopped') return []
-    if (this.#state === 'backoff' || this.#state === 'quarantined' || this.#state === 'ended')
+    if (this.#state === 'backoff' || this.#state === 'quarantined' || this.#state === 'exited')
       return this.#enter('stopped', this.#reason) // keeps the failure as the reason
     this.#stopSignal = settings.signal
     this.#stopTo = settings.to ?? 'main'

@@ -29,7 +29,7 @@ export function logNewState(
       { reason, failures },
       `a service failed and is no longer restarted; when you have repaired it, run ${shell`muster restart ${name}`}`,
     )
-  if (state === 'ended')
+  if (state === 'exited')
     log[core.failure === undefined ? 'info' : 'error'](
       { reason },
       `a service has ended, and is not started again by itself; to start it, run ${shell`muster restart ${name}`}`,

@@ -51,7 +51,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const why = failure.reason
     return { service: name, state: 'failed', sentence: toSentence(why), why, output: failure.lines }
   }
-  if (state === 'ended' && reason !== undefined)
+  if (state === 'exited' && reason !== undefined)
     return {
       service: name,
       state: spec.port === undefined ? 'done' : 'failed', // a server must go on running

@@ -329,7 +329,7 @@ export const REPORTS = {
         moves: 2,
         balancers: [
           { name: 'lb-1', role: 'active', note: 'ready', needsLook: false },
-          { name: 'lb-2', role: 'backup', note: 'its agent does not answer', needsLook: true },
+          { name: 'lb-2', role: 'standby', note: 'its agent does not answer', needsLook: true },
           { name: 'lb-3', role: 'active', note: 'ready', needsLook: false },
         ],
         notes: ['the address can move, but a planned move would break open connections'],

@@ -415,7 +415,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   expect(json).toMatchObject({
     what: 'a2',
     node: 'lb',
-    alerts: [{ code: 'ended', severity: 'warning', labels: { subject: 'a2' } }],
+    alerts: [{ code: 'exited', severity: 'warning', labels: { subject: 'a2' } }],
   })
   expect(json.evidence.find(({ from }) => from === 'process')).toMatchObject({
     seenBy: 'a2',

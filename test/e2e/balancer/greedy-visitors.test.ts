@@ -135,6 +135,6 @@ test('the status counts the requests above a default limit as failed, but not th
     await once(session.request({ ':path': '/events' }), 'response')
 
   await until(async () => /\b7 of \d+ requests failed/.test(await tier.ask(lb, 'status')))
-  await until(async () => (await tier.ask(lb, 'status')).includes('visitor_limits'))
+  await until(async () => (await tier.ask(lb, 'status')).includes('client_limits'))
   expect(await tier.ask(lb, 'status')).toMatch(/status: ok.*127\.0\.8\.1 had many/s)
 })

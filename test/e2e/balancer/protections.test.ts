@@ -108,7 +108,7 @@ test('a deploy passes a password and maintenance, and only the balancer has the 
 
   fleet.configure('shop', [1, 2], { web }, { balancer: { trusted_proxies: ['0.0.0.0/0'] } })
   fleet.commit('shop', 'v2')
-  const outputs = [await run('deploy', '--watch-for', '0')]
+  const outputs = [await run('deploy', '--canary-time', '0')]
   const site = `http://${fleet.tier.ip(1)}:${fleet.tier.ports.site}/`
   const visit = (password: string) =>
     statusOf(site, {
@@ -121,7 +121,7 @@ test('a deploy passes a password and maintenance, and only the balancer has the 
 
   outputs.push(await run('maintenance', 'on'))
   fleet.commit('shop', 'v3')
-  outputs.push(await run('deploy', '--watch-for', '0'), await run('status'), await run('history'))
+  outputs.push(await run('deploy', '--canary-time', '0'), await run('status'), await run('history'))
   expect(await visit(variables.PASSWORD)).toBe(503)
   expect((await run('status')).output).toContain('maintenance')
   outputs.push(await run('rollback'), await run('maintenance', 'off', 'web'))
@@ -141,13 +141,13 @@ test('a rollback opens a closed site only with --force', { tags: 'slow' }, async
   for (const [version, more] of Object.entries({ v1: {}, v2: { ip_allow_list: ['203.0.113.1'] } })) {
     fleet.configure('shop', [1], { web: { ...web, ...more } })
     fleet.commit('shop', version)
-    expect(await fleet.muster('shop', ['deploy', '--watch-for', '0'])).toMatchObject({ status: 0 })
+    expect(await fleet.muster('shop', ['deploy', '--canary-time', '0'])).toMatchObject({ status: 0 })
   }
   const site = `http://${fleet.tier.ip(1)}:${fleet.tier.ports.site}/`
 
   expect((await fleet.muster('shop', ['rollback'])).output).toContain('has no ip_allow_list')
   expect(await statusOf(site, {})).toBe(403)
 
-  await fleet.muster('shop', ['rollback', '--force', '--watch-for', '0'])
+  await fleet.muster('shop', ['rollback', '--force', '--canary-time', '0'])
   expect(await statusOf(site, {})).toBe(200)
 })

@@ -52,7 +52,7 @@ async function openSite({ address = [] as string[], serversOn = [1, 2] } = {}) {
       () => apiRequest(agent(host).socket, 'GET /v1/addresses', {}),
       ({ addresses }) =>
         addresses[0]?.balancers.map(({ role }) => role).join() ===
-        (host === 2 ? 'active,backup' : 'backup,active'),
+        (host === 2 ? 'active,standby' : 'standby,active'),
     )
   const changeTunnel = async (how: 'cut' | 'heal') => {
     const route = ['ip', 'route', how === 'cut' ? 'add' : 'delete', 'blackhole']

@@ -29,7 +29,7 @@ test("the daily commands in an application's folder act on all its hosts", async
       ),
     )
   fleet.commit('shop', 'v1')
-  await muster('deploy --watch-for 0')
+  await muster('deploy --canary-time 0')
 
   await using load = loadOn(fleet.tier, { ratePerSecond: 10 })
   const before = await pids()

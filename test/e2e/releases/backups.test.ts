@@ -37,7 +37,7 @@ async function muster(status: number, ...args: string[]): Promise<string> {
   return ended.output
 }
 
-const deploy = (...args: string[]) => muster(0, 'deploy', '--watch-for', '0', ...args)
+const deploy = (...args: string[]) => muster(0, 'deploy', '--canary-time', '0', ...args)
 const restore = (status: number, ...args: string[]) => muster(status, 'restore', ...args)
 const on = (host: number, line: string) =>
   execFileSync('sh', ['-ec', line], {

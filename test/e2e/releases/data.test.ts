@@ -86,7 +86,7 @@ function application(name: string) {
     },
     deploy: (services: object, status = 0, ...args: string[]) => {
       fleet.configure(name, [1, 2], services)
-      return muster(status, 'deploy', '--watch-for', '0', ...args)
+      return muster(status, 'deploy', '--canary-time', '0', ...args)
     },
     ask: (query: string) => sh(`curl -sS '${fleet.tier.site}cgi-bin/f/${name}?${query}'`),
     /** Returns `PATH:LINE` for each line of each file in the snapshots that are directories. */
@@ -139,7 +139,7 @@ test('the files that a process has written stop a deploy, are moved, and outlast
     /wiki on host-2 wrote "stray.txt" outside its volumes.*data: \[.*stray.txt/, // V19
   )
   expect(await muster(2, 'rollback')).toContain('stray.txt')
-  await muster(0, 'rollback', '--watch-for', '0', ACCEPT)
+  await muster(0, 'rollback', '--canary-time', '0', ACCEPT)
   expect(paths.map(ask)).toEqual(['x2x', 'x2x', 'x2x', 'x2x'])
   expect(kept(2)).toMatch(/^\S+\/stray.txt:x\n$/)
 
@@ -481,7 +481,7 @@ test('a database has its files of settings and its secrets, and no other commit 
   fleet.commit('crm', 'v3')
   expect(await deploy({ db }, 2)).toMatch(/POSTGRES_PASSWORD[^]*the database db/)
   await deploy({ db }, 0, ACCEPT)
-  await muster(0, 'rollback', '--watch-for', '0')
+  await muster(0, 'rollback', '--canary-time', '0')
   expect(await read()).toBe('large second-password')
 })
 

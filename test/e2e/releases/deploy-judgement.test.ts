@@ -8,7 +8,7 @@ import { poll } from '../../../src/base/tools/index.ts'
 
 const SLOW = { tags: 'slow' }
 /** A bad release ends this watch, however busy the machine is. */
-const UNTIL_FAILURE = ['--watch-for', '10m']
+const UNTIL_FAILURE = ['--canary-time', '10m']
 
 interface Shop {
   readonly name?: string
@@ -86,7 +86,7 @@ test(
     expect(await deploy('v2-errors', 1, front)).toContain('front: GET / of "*" answers 500')
     {
       await using _visitor = visit(fleet, 'GET', '/cart?key=secret')
-      const output = await deploy('v3-bad-cart', 1, front, ['--watch-for', '15s'])
+      const output = await deploy('v3-bad-cart', 1, front, ['--canary-time', '15s'])
       expect(output).toContain(
         'front: GET /cart answers 500 in the new release, and 200 in the old one',
       )

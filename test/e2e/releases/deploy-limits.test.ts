@@ -34,7 +34,7 @@ test('only root of the balancer gets a certificate, and a renewed one is a deplo
   }
   for (const _ of ['first', 'renewed']) {
     execFileSync('sh', ['-c', NEW_CERTIFICATE], { cwd: fleet.folderOf('shop'), stdio: 'pipe' })
-    const { status, output } = await fleet.muster('shop', ['deploy', '--watch-for', '0'])
+    const { status, output } = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
     expect(status, output).toBe(0)
     const wanted = new X509Certificate(readFileSync(join(fleet.folderOf('shop'), 'tls.pem')))
     await eventually(served, fingerprint => fingerprint === wanted.fingerprint256)
@@ -57,7 +57,7 @@ test('a route on the name of another application is refused before anything swit
   fleet.configure('blog', [1], webOf(fleet, '*'), { balancer: { frontends: { http: { routes } } } })
   fleet.configure('shop', [1], webOf(fleet, 'http://shop.test'))
   for (const name of ['blog', 'shop']) fleet.commit(name, 'v1')
-  expect(await fleet.muster('blog', ['deploy', '--watch-for', '0'])).toMatchObject({ status: 0 })
+  expect(await fleet.muster('blog', ['deploy', '--canary-time', '0'])).toMatchObject({ status: 0 })
   const { status, output } = await fleet.muster('shop', ['deploy'])
   expect(output).toContain('two applications claim shop.test')
   expect(status).toBe(2)

@@ -102,7 +102,7 @@ test('a deploy ends in one version if the laptop, the agent of its job, a cable 
   const hosts = [1, 2, 3]
   const begin = async (version: string, line = 'watching the new release') => {
     fleet.commit('shop', version)
-    const command = fleet.start('shop', ['deploy', '--verbose', '--watch-for', '5s'], {
+    const command = fleet.start('shop', ['deploy', '--verbose', '--canary-time', '5s'], {
       SHOP_SECRET: SECRET,
     })
     await command.untilOutput(line)

@@ -48,7 +48,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
   }
   cpSync(folderWith(files), folder, { recursive: true })
   const deploy = async (status: number, ...args: string[]) => {
-    const ended = await fleet.muster('shop', ['deploy', '--watch-for', '0', ...args])
+    const ended = await fleet.muster('shop', ['deploy', '--canary-time', '0', ...args])
     expect(ended.status, ended.output).toBe(status)
     return ended.output
   }
@@ -211,7 +211,7 @@ test('files that two hosts have written are kept from one, and saved from the ot
 /** Deploys in a terminal. Each step waits for a question, and presses keys. */
 async function answerIn(fleet: DeployTier, status: number, args: string[], steps: Steps) {
   const line = fleet
-    .commandOf('shop', ['deploy', '--watch-for', '0', ...args])
+    .commandOf('shop', ['deploy', '--canary-time', '0', ...args])
     .map(shellQuote)
     .join(' ')
   const child = spawn('script', ['-qec', `stty cols 400 rows 50; exec ${line}`, '/dev/null'])

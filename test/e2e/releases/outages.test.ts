@@ -214,7 +214,7 @@ async function deploy(name: string, env: object, status: number): Promise<string
   }
   fleet.configure(name, [1], { web })
   fleet.commit(name, 'v1', pathOf('app.cjs'))
-  const ended = await muster(name, 'deploy', '--watch-for', '0')
+  const ended = await muster(name, 'deploy', '--canary-time', '0')
   expect(ended.status, ended.output).toBe(status)
   return ended.output
 }

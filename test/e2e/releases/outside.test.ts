@@ -15,7 +15,7 @@ async function open(settings = {}) {
   const deploy = (name: string, services: object, more: object = {}, status = 0) => {
     fleet.configure(name, [1], services, more)
     fleet.commit(name, 'v1')
-    return muster(name, 'deploy --watch-for 0', status)
+    return muster(name, 'deploy --canary-time 0', status)
   }
   const web = { command: 'node app.js', env: fleet.env, domains: `http://${fleet.tier.ip(1)}` }
   return { fleet, muster, deploy, web, [Symbol.asyncDispose]: () => fleet[Symbol.asyncDispose]() }

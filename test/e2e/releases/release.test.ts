@@ -26,7 +26,7 @@ function configure(fleet: DeployTier, hosts: number[], web: object = {}): void {
 
 /** Runs `deploy` or `rollback`, and expects this exit status. @returns the output */
 async function muster(fleet: DeployTier, args: string[], status = 0, secret = 'first-secret') {
-  const ended = await fleet.muster('shop', [...args, '--watch-for', '0'], { SHOP_SECRET: secret })
+  const ended = await fleet.muster('shop', [...args, '--canary-time', '0'], { SHOP_SECRET: secret })
   expect(ended.status, ended.output).toBe(status)
   return ended.output
 }

@@ -12,7 +12,7 @@ test('a server with data is renamed under load, beside another server, and no wr
   const api = { ...server, domains: '*/api' }
   fleet.configure('shop', [1, 2], { web: writer, api })
   fleet.commit('shop', 'v1')
-  await deploy(fleet, ['--watch-for', '0'])
+  await deploy(fleet, ['--canary-time', '0'])
   await using load = loadOn(fleet.tier, { inFlightMax: 10_000, timeoutMs: 90_000 })
   await load.untilServed('v1')
 

@@ -47,7 +47,7 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
 
   // The servers switch meanwhile, so they have to go back.
   fleet.commit('shop', 'v3-latejobs')
-  const late = await fleet.muster('shop', ['deploy', '--watch-for', '0'])
+  const late = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
   expect(late).toMatchObject({ status: 1, output: expect.stringContaining('jobs has failed') })
   expect(await askMany(fleet.tier.site, 4)).toEqual(['v1'])
 })

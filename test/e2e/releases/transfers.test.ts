@@ -83,7 +83,7 @@ test.for([false, true])(
     using upload = begin(fleet, 'POST', '/upload')
     using download = begin(fleet, 'GET', '/download?seconds=600')
     fleet.commit('shop', 'v2', APP)
-    const { status, output } = await fleet.muster('shop', ['deploy', '--watch-for', '0'])
+    const { status, output } = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
     expect(status, output).toBe(0)
     expect(output).toMatch(/2 uploads or downloads.*stop\.transfers/)
     await until(() => upload.state.result === 'cut off' && download.state.result === 'cut off')

@@ -199,7 +199,7 @@ test('deploys start no run, and let one finish in its release; --clean ends it',
   }
   const deploy = (version: string, ...more: string[]) => {
     fleet.commit('shop', version)
-    return muster('deploy', '--watch-for', '0', ...more)
+    return muster('deploy', '--canary-time', '0', ...more)
   }
   expect(await deploy('v1')).toContain('prepared v1')
   expect(await muster('status')).toMatch(/^report +\d.*no run yet$/m)
@@ -210,7 +210,7 @@ test('deploys start no run, and let one finish in its release; --clean ends it',
   await untilLastRun(fleet.agent(2), 'running')
   await deploy('v2')
   await deploy('v3')
-  await muster('rollback', '--watch-for', '0')
+  await muster('rollback', '--canary-time', '0')
   rmSync(hold)
   expect(await run.exited, run.output).toBe(0)
   expect(run.output).toContain('ran v1')

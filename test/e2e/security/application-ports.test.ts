@@ -11,7 +11,7 @@ import { eventually, until } from '../../harness/wait.ts'
 import { alertText, Scope } from '../../../src/base/tools/index.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
-const DEPLOY = ['deploy', '--watch-for', '0']
+const DEPLOY = ['deploy', '--canary-time', '0']
 
 /** Listens on two TCP ports, and echoes on two UDP ports. */
 const SERVER = `for (const port of [6379, 2222]) net.createServer(peer => peer.on('error', () => {})).listen(port)

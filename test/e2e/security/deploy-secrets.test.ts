@@ -9,7 +9,7 @@ test('a build gets no file into its release that only root may read', async () =
   fleet.configure('shop', [1], { web: { build, command: 'node app.js', domains: '*' } })
   fleet.commit('shop', 'v1')
 
-  const ending = fleet.muster('shop', ['deploy', '--watch-for', '0'])
+  const ending = fleet.muster('shop', ['deploy', '--canary-time', '0'])
   // An attacker gets there by a link, at the right moment.
   await host(`mkdir -m 700 /run/state/d; echo MARKER >/run/state/d/key
     open=/run/state/apps/shop/layers/build/current/app/open

@@ -232,7 +232,7 @@ export class Application {
 function wordsOf(command: string, ...ofDeploy: string[]): string[] {
   return [
     ...command.split(' '),
-    ...(/^(deploy|rollback)/.test(command) ? ['--watch-for', '0'] : []),
+    ...(/^(deploy|rollback)/.test(command) ? ['--canary-time', '0'] : []),
     ...(/^(deploy|restore|rollback)/.test(command) ? ofDeploy : []),
   ]
 }

@@ -129,7 +129,7 @@ const pool = settings({
       '`http://NAME` gets only the route. `"*"` makes it the pool for all other names. `NAME/api` takes only that path and those below it. The servers get the whole path.',
   ),
   ...PROTECTION_KEYS,
-  visitor_limits: visitorLimits,
+  client_limits: visitorLimits,
   from: orNull(from).describe(
     'Where the servers come from ([providers.md](../guides/service-discovery.md)). Default: the cluster.',
   ),

@@ -8,7 +8,7 @@ export interface HaproxySpec {
 }
 
 interface HaproxyProcessStatus {
-  readonly state: 'starting' | 'ready' | 'stopping' | 'stopped' | 'backoff' | 'quarantined' | 'ended'
+  readonly state: 'starting' | 'ready' | 'stopping' | 'stopped' | 'backoff' | 'quarantined' | 'exited'
   readonly pid?: number | undefined
   readonly reason?: string | undefined
 }

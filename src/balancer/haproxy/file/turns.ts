@@ -84,7 +84,7 @@ export function roomLines(pool: string, config: BalancerConfig, maxconn: number)
     `http-request deny ${full} ${IF_LIMITED}`,
   ]
   const countsVisitors =
-    config.pools[pool]?.visitor_limits && !ownLines.some(line => line.includes('track-sc0'))
+    config.pools[pool]?.client_limits && !ownLines.some(line => line.includes('track-sc0'))
   return [...(countsVisitors ? ofVisitor : []), ...(Object.keys(config.pools).length > 1 ? ofPool : [])]
 }
 
@@ -94,9 +94,9 @@ export function roomLines(pool: string, config: BalancerConfig, maxconn: number)
  */
 export function turnLines(
   pool: string,
-  { protocol, timeouts, visitor_limits }: PoolSettings,
+  { protocol, timeouts, client_limits }: PoolSettings,
 ): string[] {
-  if (protocol === 'h2' || !visitor_limits) return []
+  if (protocol === 'h2' || !client_limits) return []
   const key = 'var(txn.muster_key)'
   // The size of the buffer would not tell, because rules may have deleted large headers.
   const isUpload = '!{ internal.htx.has_eom }'

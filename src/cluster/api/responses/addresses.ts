@@ -4,7 +4,7 @@ import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 export const AddressBalancer = z
   .object({
     name: text,
-    role: text.describe('`active`, `taking`, `backup`, `listening` or `fault`.'),
+    role: text.describe('`active`, `taking`, `standby`, `listening` or `fault`.'),
     health: text.describe(
       'The best first: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `unreachable`, `drained`, `leaving`, `down`.',
     ),

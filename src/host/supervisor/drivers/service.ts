@@ -182,7 +182,7 @@ export class Service implements ManagedService {
    * stopped and started.
    */
   get #isDone(): boolean {
-    return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
+    return this.state === 'exited' && this.#core.failure === undefined && this.#difference === undefined
   }
 
   /** The time since the last change of `state`. */
@@ -382,7 +382,7 @@ export class Service implements ManagedService {
     if (end === undefined) return
     this.#isAdopted = true
     this.#since = end.at
-    this.#lastState = 'ended'
+    this.#lastState = 'exited'
     this.#apply(this.#core.ended(end.reason))
   }
 
@@ -397,7 +397,7 @@ export class Service implements ManagedService {
     const isLastRun =
       spec.restart.when === 'never' && this.#instance !== undefined && state !== 'stopping'
     const unknown = isLastRun ? ({ code: 'exited', status: undefined } as const) : undefined
-    const reason = state === 'ended' ? this.#core.reason : unknown
+    const reason = state === 'exited' ? this.#core.reason : unknown
     this.#deps.endFile.save(spec, reason && { reason, at: this.#since })
   }
 

@@ -494,15 +494,15 @@ test('a job is restarted until it succeeds, and then by no agent, but by an oper
   }
   const runs = () => readFileSync(join(directory, 'notes'), 'utf8').split('\n').length - 1
   let supervisor = await supervise(job)
-  const { since } = await reached(supervisor, ({ state }) => state === 'ended')
+  const { since } = await reached(supervisor, ({ state }) => state === 'exited')
   for (const end of ['detach', 'stop'] as const) {
     supervisor = await supervisor[end]().then(() => supervise(job))
     const reason = { code: 'exited', status: 0 }
-    expect(supervisor.services()).toMatchObject([{ state: 'ended', reason, since, failure: undefined }])
+    expect(supervisor.services()).toMatchObject([{ state: 'exited', reason, since, failure: undefined }])
   }
   expect(runs()).toBe(2)
   supervisor.restart('web')
-  await reached(supervisor, ({ state, adopted }) => state === 'ended' && !adopted)
+  await reached(supervisor, ({ state, adopted }) => state === 'exited' && !adopted)
   expect(runs()).toBe(3)
   await supervisor
     .stop()
@@ -520,9 +520,9 @@ const waitingJob = (): ServiceSpec => ({
 })
 
 test.for([
-  [0, 'under the next agent', 'ended'],
-  [0, 'between two agents', 'ended'],
-  [0, 'after its record was lost', 'ended'],
+  [0, 'under the next agent', 'exited'],
+  [0, 'between two agents', 'exited'],
+  [0, 'after its record was lost', 'exited'],
   [3, 'under the next agent', 'backoff'],
 ] as const)('a job that ends with status %i %s is in the state %s', async ([status, when, state]) => {
   const first = await supervise(waitingJob())
@@ -533,7 +533,7 @@ test.for([
   if (when === 'between two agents') await Promise.resolve(end()).then(() => gone(shim))
   const next = await supervise(waitingJob())
   end()
-  const last = await reached(next, service => ['ended', 'backoff'].includes(service.state))
+  const last = await reached(next, service => ['exited', 'backoff'].includes(service.state))
   expect(last).toMatchObject({ state, reason: { code: 'exited', status } })
   expect(readFileSync(join(directory, 'notes'), 'utf8')).toBe('ran\n')
 })
@@ -545,7 +545,7 @@ test('a job whose shim was killed runs on, and is not repeated on a guess', asyn
   process.kill(shim, 'SIGKILL')
   await gone(shim)
   writeFileSync(join(directory, 'status'), '0')
-  const { failure } = await reached(supervisor, ({ state }) => state === 'ended')
+  const { failure } = await reached(supervisor, ({ state }) => state === 'exited')
   expect(failure?.reason).toEqual({ code: 'exited', status: undefined })
 })
 
@@ -557,7 +557,7 @@ test('a shim outlives the signals that are meant for its service, which ignores 
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2', 'SIGTERM'])
     process.kill(shim, signal)
   writeFileSync(join(directory, 'status'), '3')
-  const last = await reached(supervisor, ({ state }) => ['ended', 'backoff'].includes(state))
+  const last = await reached(supervisor, ({ state }) => ['exited', 'backoff'].includes(state))
   expect(last).toMatchObject({ state: 'backoff', reason: { status: 3 } })
 })
 
@@ -570,21 +570,21 @@ test('a worker whose shim was killed is restarted, if a success would not end it
   process.kill(shim, 'SIGKILL')
   await gone(shim)
   writeFileSync(join(directory, 'status'), '1')
-  const last = await reached(supervisor, ({ state }) => ['ended', 'backoff'].includes(state))
+  const last = await reached(supervisor, ({ state }) => ['exited', 'backoff'].includes(state))
   expect(last.state).toBe('backoff')
 })
 
 test.for([
   [[], 'backoff', { status: 129, orSignal: 'SIGHUP' }],
-  [[129], 'ended', { status: 129 }],
-  [['SIGHUP'], 'ended', { signal: 'SIGHUP' }],
+  [[129], 'exited', { status: 129 }],
+  [['SIGHUP'], 'exited', { signal: 'SIGHUP' }],
 ] as const)(
   'a job with status 129 and the successes %j is in the state %s',
   async ([success, state, reason]) => {
     const job = waitingJob()
     const supervisor = await supervise({ ...job, restart: { ...job.restart, success: [...success] } })
     writeFileSync(join(directory, 'status'), '129')
-    const last = await reached(supervisor, service => ['ended', 'backoff'].includes(service.state))
+    const last = await reached(supervisor, service => ['exited', 'backoff'].includes(service.state))
     expect(last).toMatchObject({ state, reason })
   },
 )
@@ -598,14 +598,14 @@ test('a status of stop_on ends a service, and one that is never restarted stays 
     restart: { ...restarts(1), stop_on: [78] },
   }
   const first = await supervise(once, refusing)
-  await reached(first, ({ state }) => state === 'ended')
+  await reached(first, ({ state }) => state === 'exited')
   const pid = first.services()[0]?.pid as number
   await first.detach()
   process.kill(pid, 'SIGKILL')
   await gone(pid)
   expect((await supervise(once, refusing)).services()).toMatchObject([
-    { state: 'ended', failure: { reason: { code: 'exited' } } },
-    { state: 'ended', failure: { reason: { status: 78 } } },
+    { state: 'exited', failure: { reason: { code: 'exited' } } },
+    { state: 'exited', failure: { reason: { status: 78 } } },
   ])
 })
 

@@ -10,7 +10,7 @@ const ADDRESS = {
   ip,
   active: ['lb-2'],
   balancers: [
-    { ...WELL, name: 'lb-1', role: 'backup', isDraining: true, connections: 14, oldestMs: 200_000 },
+    { ...WELL, name: 'lb-1', role: 'standby', isDraining: true, connections: 14, oldestMs: 200_000 },
     { ...WELL, name: 'lb-2', role: 'active' },
   ],
 }

@@ -67,7 +67,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     },
     summary: valueFor(type.summary, fields),
     ...textsOf(type, fields),
-    errorLine: code === 'crashed' || code === 'ended' ? about?.service?.errorLine : undefined,
+    errorLine: code === 'crashed' || code === 'exited' ? about?.service?.errorLine : undefined,
     forMs,
     topic,
     host,

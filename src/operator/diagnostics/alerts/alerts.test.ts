@@ -212,17 +212,17 @@ const SITUATIONS: readonly Situation[] = [
   ['check-fails warning', check({ status: 'constructor', words: '' }), ['constructor']],
   // service
   [
-    'ended warning',
-    service({ state: 'ended', reason: 'exit status 0' }),
+    'exited warning',
+    service({ state: 'exited', reason: 'exit status 0' }),
     ['not in pool web', 'exit status 0', 'muster restart app'],
   ],
   [
     'no alert',
-    service({ state: 'ended', pool: undefined, reason: 'exit status 0' }),
+    service({ state: 'exited', pool: undefined, reason: 'exit status 0' }),
     ['app ended', 'not started again by itself'],
   ],
   [
-    'ended warning',
+    'exited warning',
     service({ state: 'quarantined', restarts: 9, reason: 'exit status 3' }),
     ['not in pool web', 'service app', '9 restarts', 'exit status 3', '"no database"'],
   ],
@@ -282,7 +282,7 @@ const SITUATIONS: readonly Situation[] = [
     service({ restarts: 1, stateAgeMs: 2_000 }, {}),
     ['service app', '2 s ago', '1 restart'],
   ],
-  ['too-large warning', service({ tooLarge: 'uses 90 MiB' }, {}), ['app on', 'uses 90 MiB']],
+  ['memory-limit warning', service({ tooLarge: 'uses 90 MiB' }, {}), ['app on', 'uses 90 MiB']],
   [
     'replaced info',
     service({ replacement: 'was replaced, because it hung' }, {}),
@@ -353,7 +353,7 @@ const SITUATIONS: readonly Situation[] = [
   ],
   ['agent-silent warning', member({ status: 'failed' }), ['takes traffic', '9 s']],
   [
-    'cut-off warning',
+    'partitioned warning',
     {
       ...member({ status: 'failed' }),
       cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
@@ -429,15 +429,15 @@ const SITUATIONS: readonly Situation[] = [
     ['web-2', '10.0.0.9:7946'],
   ],
   [
-    'visitor-limited warning',
+    'client-limited warning',
     raised({
-      code: 'visitor-limited',
+      code: 'client-limited',
       address: '203.0.113.7',
       pool: 'web',
       offence: 'blocked',
       others: ['203.0.113.8'],
     }),
-    ['203.0.113.7', '203.0.113.8', 'pool web', 'trusted_proxies', 'visitor_limits'],
+    ['203.0.113.7', '203.0.113.8', 'pool web', 'trusted_proxies', 'client_limits'],
   ],
   // node
   [
@@ -590,7 +590,7 @@ const SITUATIONS: readonly Situation[] = [
   ],
   ['alone warning', cluster({ isAlone: true }), ['lb-1']],
   [
-    'cut-off warning',
+    'partitioned warning',
     cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
     ['lb-1', '2 members', 'web-2 and web-3'],
   ],

@@ -48,7 +48,7 @@ export type RaisedAlert =
   /** `isHalted`: the process of HAProxy is gone or frozen. Otherwise it may only be too busy. */
   | { readonly code: 'haproxy-down'; readonly isHalted: boolean; readonly state?: string }
   /** `evidence` says by what this node is cut off, and how it knows that. */
-  | { readonly code: 'cut-off'; readonly evidence: string }
+  | { readonly code: 'partitioned'; readonly evidence: string }
 
 /** The facts that one agent knows without asking others. */
 export interface AgentFacts {

@@ -14,7 +14,7 @@ export const BOOT_MS_MAX = 180_000
 const BLIP_MS_MAX = 60_000
 
 /** These say that a host has failed. */
-const LOSS = ['host-failed', 'data-host-silent', 'failover-withheld', 'cut-off', 'no-balancer']
+const LOSS = ['host-failed', 'data-host-silent', 'failover-withheld', 'partitioned', 'no-balancer']
 /** These say that an agent is slow or silent. */
 const SILENCE = [
   'agent-silent',
@@ -32,7 +32,7 @@ const SERVICES = [
   'check-fails',
   'containers-unseen',
   'crashed',
-  'ended',
+  'exited',
   'no-route',
   'not-ready',
   'outlier',

@@ -16,7 +16,7 @@ interface Inhibition {
 }
 
 /** While one of these alerts fires, the balancer cannot see its servers. */
-export const BLINDING = ['haproxy-down', 'cut-off']
+export const BLINDING = ['haproxy-down', 'partitioned']
 const OF_SERVERS = ['service', 'member', 'container', 'server']
 const OF_POOLS = ['pool-empty', 'too-few-servers', 'too-few-replicas']
 
@@ -29,7 +29,7 @@ const INHIBITIONS: readonly Inhibition[] = [
   { source: ['balancers-down'], target: ['no-balancer'] },
   {
     source: ['volume-lost'],
-    target: ['crashed', 'not-ready', 'ended', 'requests-fail'],
+    target: ['crashed', 'not-ready', 'exited', 'requests-fail'],
     equal: 'application',
   },
   { source: ['key-mismatch'], target: ['member', 'server'], equal: 'subject' },

@@ -152,7 +152,7 @@ test.each<[string, Cluster, string]>([
   ],
   ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web'],
   ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
-  ['set-by-hand', { override: 5 }, 'To undo: muster scale web --auto'],
+  ['scale-overridden', { override: 5 }, 'To undo: muster scale web --auto'],
   ['host-failed', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],
   [
     'host-failed',

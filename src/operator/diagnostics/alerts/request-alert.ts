@@ -50,9 +50,9 @@ export type RequestAlert =
       readonly full: NotableVisitors['full']
       readonly refused: number
     }
-  /** The requests of an address have blocked or flooded a server, or have failed by `visitor_limits`. */
+  /** The requests of an address have blocked or flooded a server, or have failed by `client_limits`. */
   | {
-      readonly code: 'visitor-limited'
+      readonly code: 'client-limited'
       readonly address: string
       readonly pool: string
       readonly offence: 'blocked' | 'flooded' | 'refused'

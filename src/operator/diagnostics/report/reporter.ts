@@ -260,7 +260,7 @@ export class Reporter {
     }
   }
 
-  /** Returns the conditions that only the samples show, and `cut-off` if it applies. */
+  /** Returns the conditions that only the samples show, and `partitioned` if it applies. */
   raised(): RaisedAlert[] {
     return [...this.#haproxyDown, ...this.#cutOff, ...this.#traffic.alerts]
   }
@@ -453,7 +453,7 @@ export class Reporter {
   }
 
   /**
-   * Collects the facts, and adds the alert `cut-off` if this balancer has lost its network. Health
+   * Collects the facts, and adds the alert `partitioned` if this balancer has lost its network. Health
    * checks and requests to other balancers show that sooner than gossip does.
    */
   async #collectFacts(): Promise<Facts> {
@@ -472,10 +472,10 @@ export class Reporter {
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
         'the network: no server and no other balancer answers it'
-    this.#cutOff = evidence ? [{ code: 'cut-off', evidence }] : []
+    this.#cutOff = evidence ? [{ code: 'partitioned', evidence }] : []
     return {
       ...facts,
-      raised: [...facts.raised.filter(({ code }) => code !== 'cut-off'), ...this.#cutOff],
+      raised: [...facts.raised.filter(({ code }) => code !== 'partitioned'), ...this.#cutOff],
     }
   }
 

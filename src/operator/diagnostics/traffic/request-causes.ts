@@ -22,7 +22,7 @@ export class RequestCauses {
   /** The numbers of requests that HAProxy could not read. They have no pool and no path. */
   #unread: readonly { readonly atMs: number; readonly count: number }[] = []
 
-  /** The requests that have failed by `visitor_limits`. */
+  /** The requests that have failed by `client_limits`. */
   #refused: readonly AccessRecord[] = []
 
   /** The visitors of these requests. The one with the most is first. */

@@ -87,7 +87,7 @@ test('the addresses that a default limit has refused are named, and raise no oth
   expect(alertsWith(1_500, '203.0.113.3', 1)).toHaveLength(1)
   expect(alertsWith(2_000, '203.0.113.2', 60)).toEqual([
     {
-      code: 'visitor-limited',
+      code: 'client-limited',
       address: '203.0.113.2',
       pool: 'web',
       offence: 'refused',

@@ -29,7 +29,7 @@ const WIDESPREAD = { visitorsMin: 3, countMin: 3, shareMin: 0.05 }
 const PROXY = { shareMin: 0.5, requestsMin: 3 }
 /** An alert needs this many unreadable requests in ten minutes. Scanners always send a few that are not HTTP. */
 const UNREAD_MIN = 10
-/** `visitor-limited` names so many further addresses. */
+/** `client-limited` names so many further addresses. */
 const OTHERS_MAX = 4
 
 /** Has the conditions of the alerts that come from the counts of this balancer. Pure. */
@@ -129,7 +129,7 @@ export class TrafficWatch {
       const others = new Set(
         named.map(({ address }) => address).filter(address => address !== worst.address),
       )
-      alerts.push({ code: 'visitor-limited', ...worst, others: [...others].slice(0, OTHERS_MAX) })
+      alerts.push({ code: 'client-limited', ...worst, others: [...others].slice(0, OTHERS_MAX) })
     }
     if (proxies.length === 0) return alerts
     const requests = this.#samples.reduce((sum, sample) => sum + rateOf(sample), 0)

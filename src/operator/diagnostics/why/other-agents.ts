@@ -196,7 +196,7 @@ export class OtherAgents {
 
   #isUnwell(member: SerfMember): boolean {
     const { services = [], alerts = [] } = this.#known.get(member.name)?.response?.facts ?? {}
-    const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'ended'
+    const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'exited'
     return alerts.some(isFault) || services.some(isBad) || unreadyPool({ member }) !== undefined
   }
 

@@ -63,7 +63,7 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
         )
         .map(raised => makeAlert(raised, facts)),
     ]
-      .filter(({ code }) => code !== 'set-by-hand') // `sentence` says that
+      .filter(({ code }) => code !== 'scale-overridden') // `sentence` says that
       .map(alertText),
   }))
   return { scale }

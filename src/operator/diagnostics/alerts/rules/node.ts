@@ -18,14 +18,14 @@ import { toSentence } from '../to-sentence.ts'
 import { checkFailureOf } from './checks.ts'
 
 export type NodeAlert =
-  | Extract<RaisedAlert, { code: 'haproxy-down' | 'cut-off' }>
+  | Extract<RaisedAlert, { code: 'haproxy-down' | 'partitioned' }>
   | { readonly code: 'alone' }
   | ({ readonly code: 'host-absent' | 'host-overloaded' } & ConditionFacts)
   | { readonly code: 'balancers-down'; readonly balancers: readonly string[] }
   | { readonly code: 'event-log'; readonly problem: string }
   | { readonly code: 'drift'; readonly drift: BalancerFacts['drifts'][number] }
   | {
-      readonly code: 'vip-no-backup'
+      readonly code: 'vip-no-standby'
       readonly ips: readonly string[]
       readonly left: readonly string[]
     }
@@ -43,7 +43,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
         : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'runs, but does not report its counts in time. The host may be overloaded'}`,
     next: ({ node }) => [say`To read its log, on ${node}`, 'muster logs haproxy'],
   },
-  'cut-off': {
+  'partitioned': {
     topic: 'host',
     severity: 'warning',
     summary: ({ node }) => say`${node} hears no other host`,
@@ -105,7 +105,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
       say`somebody changed ${drift.what} by hand ${age(drift.agoMs)} ago: ${toSentence(drift)}`,
     next: 'Change muster.yaml or the template instead',
   },
-  'vip-no-backup': {
+  'vip-no-standby': {
     topic: 'host',
     severity: 'info', // a balancer leaves on purpose
     summary: ({ ips }) => say`${ips} has no backup`,
@@ -146,7 +146,7 @@ export function nodeRule(facts: Facts): NodeAlert[] {
   }
   if (isPartition(facts)) {
     const evidence = say`${hasOtherKey ? 'another cluster key' : 'the network'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
-    alerts.push({ code: 'cut-off', evidence })
+    alerts.push({ code: 'partitioned', evidence })
   }
   // A response with a wrong cluster key is a response, too.
   if (cluster.isAlone && !hasOtherKey) alerts.push({ code: 'alone' })
@@ -157,7 +157,7 @@ export function nodeRule(facts: Facts): NodeAlert[] {
   if (drift !== undefined && drift.agoMs <= RECENT_MS) alerts.push({ code: 'drift', drift })
   if (alone.length > 0 && left.length > 0)
     alerts.push({
-      code: 'vip-no-backup',
+      code: 'vip-no-standby',
       ips: alone.map(({ ip }) => ip),
       left: left.map(({ name }) => name),
     })

@@ -22,7 +22,7 @@ const CONDITIONS = {
   'number-stays': c =>
     c.replicas.why.code === 'scale-unwatched' && c.facts.cluster.balancers.length === 0,
   'scale-differs': c => new Set(c.replicas.hosts.map(limitsOf)).size > 1,
-  'set-by-hand': c => isSetByHand(c.replicas),
+  'scale-overridden': c => isSetByHand(c.replicas),
 } satisfies Record<string, (about: ReplicasCase) => boolean>
 
 export type ReplicaAlert = ReplicasCase & { readonly code: keyof typeof CONDITIONS }
@@ -119,7 +119,7 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     },
     next: 'Write the same on all hosts',
   },
-  'set-by-hand': {
+  'scale-overridden': {
     ...REPLICAS,
     severity: 'info',
     summary: ({ name }) => say`${name} is scaled by hand`,

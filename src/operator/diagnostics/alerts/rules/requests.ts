@@ -140,7 +140,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       ifKnown`If these are your users, raise the limit of open files, which is ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
       'If these are your users, raise balancer.max_connections',
   },
-  'visitor-limited': {
+  'client-limited': {
     topic: 'server',
     // The application had stopped. Mere refusals harm nobody else, so a scanner cannot wake anybody.
     severity: ({ offence }) => (offence === 'blocked' ? 'warning' : 'info'),
@@ -151,7 +151,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
         flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, its requests wait in HAProxy whenever the servers are slow`,
         refused: say`${address} had many open requests, and ${poolText(facts, pool)} showed no room for more. Further ones waited in vain, or got 429`,
       })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
-    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address take all workers, set visitor_limits: false for the service or its pool',
+    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address take all workers, set client_limits: false for the service or its pool',
   },
   'unlisted-proxy': {
     topic: 'server',

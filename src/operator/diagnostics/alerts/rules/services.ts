@@ -27,11 +27,11 @@ export type ServiceAlert =
   | (ServiceCase & {
       readonly code:
         | 'crashed'
-        | 'ended'
+        | 'exited'
         | 'frozen'
         | 'not-ready'
         | 'wrong-port'
-        | 'too-large'
+        | 'memory-limit'
         | 'replaced'
     })
   | (EnvironmentDifference & { readonly code: 'env-differs' })
@@ -60,7 +60,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
         ? [say`To read the system's log, on ${about.service.node}`, 'sudo journalctl -e']
         : readTheLog(about),
   },
-  ended: {
+  exited: {
     ...SERVICE,
     summary: about => onItsHost(about, 'does not run'),
     description: endedText,
@@ -103,7 +103,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     },
     next: 'Correct the port in the application, or in muster.yaml',
   },
-  'too-large': {
+  'memory-limit': {
     ...SERVICE,
     summary: about => onItsHost(about, 'needs more than its mem_limit'),
     description: ({ service }) => say`${service.name} on ${service.node} ${service.tooLarge}`,
@@ -137,16 +137,16 @@ export function serviceRule(about: ServiceCase): ServiceAlert | undefined {
 
 function codeOf(about: ServiceCase) {
   const { state, failure, failureCode, pool, isFrozen, stateAgeMs, ...service } = about.service
-  if (state === 'quarantined') return 'ended'
+  if (state === 'quarantined') return 'exited'
   // A job without a pool may end.
-  if (state === 'ended') return (failureCode ?? pool) === undefined ? undefined : 'ended'
-  if (state === 'stopped') return isStoppedByPlan(about) ? undefined : 'ended'
+  if (state === 'exited') return (failureCode ?? pool) === undefined ? undefined : 'exited'
+  if (state === 'stopped') return isStoppedByPlan(about) ? undefined : 'exited'
   if (isFrozen) return 'frozen'
   if (state === 'backoff' || (state === 'starting' && failure !== undefined)) return 'crashed'
   if (isOnWrongPort(about)) return 'wrong-port'
   if (state === 'starting') return isPlannedStart(about) ? undefined : 'not-ready'
   if (state !== 'ready') return undefined
-  if (service.tooLarge !== undefined) return 'too-large'
+  if (service.tooLarge !== undefined) return 'memory-limit'
   if (service.restarts > 0 && stateAgeMs <= RECENT_MS) return 'crashed'
   return service.replacement === undefined ? undefined : 'replaced'
 }
