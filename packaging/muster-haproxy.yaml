@@ -1,7 +1,7 @@
-# /etc/muster/muster.yaml in the image muster-haproxy. To change it, mount a file of your own there.
-# All settings are in docs/reference/configuration.md.
+# This is /etc/muster/muster.yaml in the muster-haproxy image. To change it, mount your own file at that path.
+# All settings are listed in docs/reference/configuration.md.
 balancer:
   frontends:
     http: { bind: ":80", pool: web }
   pools:
-    web: {} # its servers are all containers that run an application in pool web
+    web: {} # every container that runs a service with `pool: web` becomes a server of this pool

@@ -1,23 +1,24 @@
-# An example of /etc/muster/muster.yaml: a host that is a balancer and runs an application. `muster init` writes the
-# file without services and pools. All settings are in /usr/share/doc/muster/docs/reference/configuration.md.
+# An example of /etc/muster/muster.yaml, for a host that is a load balancer and also runs an application.
+# `muster init` writes this file for you, but without services and pools.
+# All settings are listed in /usr/share/doc/muster/docs/reference/configuration.md.
 cluster:
-  join: [10.0.0.2, 10.0.0.3] # other hosts; one that answers is enough
-  # encrypt: the cluster key, the same on all hosts. To make one: muster keygen
-  # balancer_key: another such key, only on balancers. It guards the certificates
+  join: [10.0.0.2, 10.0.0.3] # other hosts of the cluster; only one of them has to answer
+  # encrypt: the cluster key, which must be the same on all hosts. Create one with `muster keygen`
+  # balancer_key: a second key, which protects the certificates. Set it only on load balancers
 
 firewall:
-  enabled: true # only the hosts of the cluster reach the services
+  enabled: true # only the cluster's hosts can connect to the services
 
 services:
   web:
     command: node app.js
     cwd: /srv/app
     user: www-data
-    port: 3000 # the application listens here
+    port: 3000 # the port that the application listens on
     pool: web
-    ready: { http: / } # gets requests while this page answers 200 to 399
+    ready: { http: / } # the service gets requests once this path returns a status from 200 to 399
 
-balancer: # only on balancers
+balancer: # only on load balancers
   frontends:
     http: { bind: ":80", pool: web }
   pools:

@@ -120,7 +120,7 @@ rm /var/lib/muster/last-good-files.json
 systemctl kill -s SIGKILL --kill-who=main muster
 apt_get remove muster || fail 'apt remove'
 [ -z "$(children)" ] || fail "these processes still run: $(children)"
-grep -q 'the agent did not run' /tmp/apt || fail 'it does not say so'
+grep -q 'the agent was not running' /tmp/apt || fail 'it does not say so'
 
 say 'apt purge deletes configuration and state'
 apt_get purge muster || fail 'apt purge'

@@ -17,22 +17,22 @@ const SCHEMAS = '#/components/schemas/'
 const MEDIA_TYPES = { json: 'application/json', metrics: 'text/plain', events: 'text/event-stream' }
 const CALLERS: Readonly<Record<Exclude<Caller, 'balancer'>, string>> = {
   socket:
-    "A local user who can open the agent's unix socket, `/run/muster/agent.sock`: root, or the agent's user. It needs no key.",
+    "A local user who can open the agent's Unix socket, `/run/muster/agent.sock`, which means root or the agent's user. No key is needed.",
   metrics: 'A key from `muster dashboard --metrics`.',
   traefik: 'A key from `muster dashboard --traefik`.',
-  viewer: 'A key for which a link from `muster dashboard --view` was exchanged.',
+  viewer: 'A read-only key, obtained by logging in with a link from `muster dashboard --view`.',
   operator:
-    'A key for which a link from `muster dashboard` was exchanged. Its changes are in the history, with its user.',
-  link: 'The code in a link from `muster dashboard`.',
+    'A key obtained by logging in with a link from `muster dashboard`. Changes made with this key are recorded in the event log, along with the name of its user.',
+  link: 'The code in a login link from `muster dashboard`.',
   cluster:
-    'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the cluster key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send a command.',
+    'Another agent, which connects to port 7947 using TLS 1.3 with a key derived from the cluster key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send commands.',
 }
 const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
 const NODE: Parameter = {
   name: 'node',
   required: false,
   description:
-    'The member that is to answer. The agent passes the request on, which needs a cluster key.',
+    'The member that should answer the request. The agent forwards the request to that member, which requires a cluster key.',
   schema: { type: 'string' },
 }
 
@@ -50,16 +50,18 @@ export function openApiDocument(): string {
   const key = {
     type: 'http',
     scheme: 'bearer',
-    description: 'A key or a code from `muster dashboard`.',
+    description: 'An API key or a login code from `muster dashboard`.',
   }
   const error = {
-    description: 'An error. docs/reference/api.md explains each status.',
+    description: 'An error. The status codes are explained in docs/reference/api.md.',
     content: contentOf(MEDIA_TYPES.json, 'ErrorResponse'),
   }
   const document = {
     openapi: '3.1.0',
     info: { title: "Muster's agent", version: 'v1', description },
-    servers: [{ url: 'http://127.0.0.1:7374', description: 'The setting `api.listen`.' }],
+    servers: [
+      { url: 'http://127.0.0.1:7374', description: 'The address in the setting `api.listen`.' },
+    ],
     paths,
     components: { schemas: responseSchemas(), responses: { Error: error }, securitySchemes: { key } },
   }
@@ -69,9 +71,11 @@ export function openApiDocument(): string {
 function operationOf(endpoint: string, route: PromisedRoute): object {
   const { summary, rights, response, format = 'json' } = route
   const sentences = [
-    route.isForBalancers && 'Only balancers answer it.',
-    route.showsSecrets && 'No secret is hidden in the response.',
-    route.isCommand && rights.includes('cluster') && 'For `cluster`, it counts as a command.',
+    route.isForBalancers && 'Only available on load balancers.',
+    route.showsSecrets && 'Secrets in the response are not masked.',
+    route.isCommand &&
+      rights.includes('cluster') &&
+      'When another agent sends this request, it counts as a command for `cluster.allow_commands_from`.',
   ]
   const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
   return {

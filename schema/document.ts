@@ -51,74 +51,77 @@ export function configurationDocument(): string {
 
 /** The settings that most people need: the key, an example, and its purpose. A test reads them as an application's file. */
 export const COMMON_SETTINGS = [
-  ['name', 'shop', 'name the application'],
-  ['hosts', '[root@203.0.113.10, root@203.0.113.11]', 'say where it runs'],
-  ['balancers', '[203.0.113.10, 203.0.113.11]', 'choose the hosts that take the requests'],
-  ['runtimes', '{ python: "3.13" }', 'choose the version of a language'],
-  ['packages', '[imagemagick]', 'install packages with apt'],
-  ['services.web.build', 'npm ci --omit=dev', 'build the code'],
-  ['services.web.command', 'node app.js', 'start the service'],
-  ['services.web.domains', '[shop.example.org]', 'give it requests, with HTTPS'],
-  ['services.web.env', '{ API_KEY: "${SHOP_API_KEY}" }', 'give it variables and secrets'],
-  ['services.web.env_file', '.env.production', 'read them from a file'],
-  ['services.web.pre_deploy', 'npm run migrate', 'run a migration, once in each deploy'],
-  ['services.web.ready.http', '/up', 'name a page that shows that it is ready'],
-  ['services.web.scale', '{ min: 2, max: 8 }', 'say how many replicas run'],
-  ['services.web.mem_limit', '512m', 'replace a replica that leaks memory'],
-  ['services.web.stop.timeout', '60s', 'give it more time to end its work'],
-  ['services.db.image', 'postgres:17', 'run a container'],
-  ['services.db.port', '5432', 'say where it listens'],
-  ['services.db.volumes', '["data:/var/lib/postgresql/data"]', 'keep its data'],
-  ['services.db.hosts', '[203.0.113.11]', 'keep a service on some hosts'],
-  ['balancer.pools.web.timeouts.server', '2m', 'allow pages that take more than 30 s'],
-  ['balancer.address', '203.0.113.50', 'let the balancers share an address'],
-  ['log.ship.otlp', 'http://collector:4318', 'send all logs to one place'],
-  ['notify', '/usr/local/bin/tell-the-team', 'hear of errors'],
+  ['name', 'shop', 'Names the application'],
+  ['hosts', '[root@203.0.113.10, root@203.0.113.11]', 'Lists the hosts to deploy to'],
+  ['balancers', '[203.0.113.10, 203.0.113.11]', 'Chooses the hosts that run a load balancer'],
+  ['runtimes', '{ python: "3.13" }', 'Chooses the version of a language runtime'],
+  ['packages', '[imagemagick]', 'Installs packages with apt'],
+  ['services.web.build', 'npm ci --omit=dev', 'Builds the code'],
+  ['services.web.command', 'node app.js', 'Starts the service'],
+  ['services.web.domains', '[shop.example.org]', 'Routes a domain to the service, with HTTPS'],
+  ['services.web.env', '{ API_KEY: "${SHOP_API_KEY}" }', 'Sets environment variables and secrets'],
+  ['services.web.env_file', '.env.production', 'Reads environment variables from a file'],
+  ['services.web.pre_deploy', 'npm run migrate', 'Runs a migration once per deploy'],
+  ['services.web.ready.http', '/up', 'Sets the path for the readiness check'],
+  ['services.web.scale', '{ min: 2, max: 8 }', 'Sets the number of replicas'],
+  ['services.web.mem_limit', '512m', 'Replaces a replica that uses too much memory'],
+  ['services.web.stop.timeout', '60s', 'Gives the service more time to shut down'],
+  ['services.db.image', 'postgres:17', 'Runs the service in a container'],
+  ['services.db.port', '5432', 'Sets the port that the service listens on'],
+  ['services.db.volumes', '["data:/var/lib/postgresql/data"]', 'Keeps data across deploys'],
+  ['services.db.hosts', '[203.0.113.11]', 'Runs a service only on certain hosts'],
+  ['balancer.pools.web.timeouts.server', '2m', 'Allows responses that take more than 30 seconds'],
+  ['balancer.address', '203.0.113.50', 'Gives the load balancers a virtual IP'],
+  ['log.ship.otlp', 'http://collector:4318', 'Sends all logs to a central system'],
+  ['notify', '/usr/local/bin/tell-the-team', 'Notifies you of alerts'],
 ] as const
 
 const HEAD = `# Configuration
 
-<!-- Made from the schema by \`schema/document.ts\`. To renew: npx tsx scripts/renew.ts -->
+<!-- Generated from the schema by \`schema/document.ts\`. To regenerate it, run: npx tsx scripts/renew.ts -->
 
-There are two kinds of \`muster.yaml\`. [The application's file](#the-applications-file) is in its repository, and \`muster deploy\` reads it.
-[A host's file](#a-hosts-file) configures one agent. With \`muster deploy\`, you need not write that one.
+This page lists every setting. Muster has two kinds of configuration file, which are both called \`muster.yaml\`:
+
+- [An application's \`muster.yaml\`](#application-settings) is in your repository, and \`muster deploy\` reads it.
+- [The agent's configuration](#the-agents-configuration) is on each host. If you use \`muster deploy\`, it writes this file for you.
 `
 
-const HOST_FILE = `## A host's file
+const HOST_FILE = `## The agent's configuration
 
-The agent reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_CONFIG_FILE\`, else \`/etc/muster/muster.yaml\`. \`-f\` and
-\`-config-dir\` can be repeated. Files that end in \`.json\` are read as Serf's.
+The agent reads the YAML file that you pass with \`-f\`. Without that flag, it reads the file named in \`MUSTER_CONFIG_FILE\`, or else \`/etc/muster/muster.yaml\`.
+To read several files, repeat \`-f\` or \`-config-dir\`. Files that end in \`.json\` are read as Serf configuration files.
 
-- Flags beat the environment, which beats files, which beat defaults. Maps merge by key. \`join\`, \`retry_join\`, \`event_handlers\`, and a frontend's \`routes\`,
-  \`tls.hosts\` and \`tls.certificates\` add up, in the order of the files. If a file replaces another list of an earlier one, the agent's log names both.
-- Durations are written \`300ms\`, \`30s\` or \`1h10m\`. Paths in a file are relative to that file.
-- Commands, the log and the event log show \`***\` instead of secrets: keys, passwords, and all variables in \`env\`. \`muster plan\` shows
-  \`***new***\` for one that changes.
-- A wrong key is an error that shows the place and the nearest right key. An agent on a terminal then ends with the exit status 2.
-  Under systemd or Docker, it starts with the last good configuration, and \`muster status\` shows the error.
+- Flags override environment variables, which override files, which override the defaults.
+- If there are several files, their maps are merged by key. The lists \`join\`, \`retry_join\` and \`event_handlers\`, and a frontend's \`routes\`,
+  \`tls.hosts\` and \`tls.certificates\`, are concatenated in the order of the files. Any other list replaces the one from an earlier file, and the agent logs a warning that names both files.
+- Write durations as \`300ms\`, \`30s\` or \`1h10m\`. Relative paths start at the directory of the file that contains them.
+- Secrets appear as \`***\` in the output of commands, in the agent's log and in the event log. This applies to keys, passwords and all environment variables in \`env\`.
+  When a secret changes, \`muster plan\` shows it as \`***new***\`.
+- An unknown key is an error, and the message shows its location and the most similar valid key. If you started the agent from a terminal, it then exits with status 2.
+  Under systemd or Docker, it starts with the last good configuration instead, and \`muster status\` shows the error.
 
-The package contains a JSON schema, \`schema/muster.schema.json\`. An editor with the YAML language server uses it to complete and check
-the file if the first line is \`# yaml-language-server: $schema=/usr/lib/node_modules/muster/schema/muster.schema.json\`
-(\`npm root -g\` says where packages are).
+Muster's package includes a JSON schema, \`schema/muster.schema.json\`, so that editors with the YAML language server can complete and validate the file.
+To use it, make \`# yaml-language-server: $schema=/usr/lib/node_modules/muster/schema/muster.schema.json\` the first line of the file.
+If your global packages are installed elsewhere, \`npm root -g\` prints their directory.
 
 \`\`\`yaml
 node: { name: web-1, tags: { dc: lausanne } }
 cluster: { join: [10.0.0.2, 10.0.0.3], keyring: /var/lib/muster/keyring.json }
 services:
   web: { command: node app.js, env: { PORT: "3000" }, pool: web, port: 3000, ready: { http: / } }
-balancer:                                  # only on balancers
+balancer:                                  # only on load balancers
   frontends: { http: { bind: ":80", pool: web } }
   pools: { web: { balance: leastconn, check: { http: / }, sticky: cookie } }
 \`\`\`
 `
 
-const TABLE_HEAD = ['| Key | Takes | Meaning |', '|---|---|---|']
+const TABLE_HEAD = ['| Key | Type | Description |', '|---|---|---|']
 
 function commonSection(): string[] {
   return [
-    '## The settings that most people need\n',
-    "All these can stand in the application's file. `web` and `db` are names that you choose. A dot in a key is one more level in YAML.\n",
-    '| Key | Example | To |',
+    '## Common settings\n',
+    "You can use all of these settings in your application's `muster.yaml`. `web` and `db` are service names that you choose, and each dot in a key stands for one level of nesting in YAML.\n",
+    '| Key | Example | What it does |',
     '|---|---|---|',
     ...COMMON_SETTINGS.map(([key, example, purpose]) => row(key, `\`${example}\``, purpose)),
     '',
@@ -131,14 +134,14 @@ function applicationSection(): string[] {
   )
   const links = shared.map(key => `[\`${key}\`](#${key})`)
   return [
-    "## The application's file\n",
-    `It takes these sections of a host's file: ${links.join(', ')}.`,
-    'The following keys exist only here ([deploying.md](../guides/deploying.md)).\n',
+    '## Application settings\n',
+    `An application's \`muster.yaml\` accepts these sections of the agent's configuration: ${links.join(', ')}.`,
+    'It also accepts the following keys, which the agent does not (see [Zero-downtime deploys](../guides/deploying.md)).\n',
     ...TABLE_HEAD,
     ...rowsOf('', jsonSchema(head.extend({ backup: ApplicationFileSchema.shape.backup }))),
     ...rowsOf('services.<name>', jsonSchema(z.object(APPLICATION_KEYS))),
     '',
-    `A service also takes these [settings of its pool](#balancer): ${Object.keys(POOL_KEYS)
+    `You can also set these [pool settings](#balancer) directly on a service: ${Object.keys(POOL_KEYS)
       .map(key => `\`${key}\``)
       .join(', ')}.\n`,
   ]
@@ -151,7 +154,7 @@ function sectionOf(key: string, schema: JsonSchema): string[] {
 }
 
 function meaningOf({ description = '', default: usual }: JsonSchema): string {
-  return usual === undefined ? description : `${description} Default \`${[usual].flat().join(', ')}\`.`
+  return usual === undefined ? description : `${description} Default: \`${[usual].flat().join(', ')}\`.`
 }
 
 function rowsOf(path: string, schema: JsonSchema): string[] {
@@ -159,7 +162,7 @@ function rowsOf(path: string, schema: JsonSchema): string[] {
   const join = (key: string) => (path === '' ? key : `${path}.${key}`)
   for (const form of [schema, ...(schema.anyOf ?? [])]) {
     for (const [key, inner] of Object.entries(form.properties ?? {})) {
-      const needed = form.required?.includes(key) === true ? '**Needed.** ' : ''
+      const needed = form.required?.includes(key) === true ? '**Required.** ' : ''
       if (!isMapOfKeys(inner)) rows.push(row(join(key), takes(inner), `${needed}${meaningOf(inner)}`))
       rows.push(...rowsOf(join(key), inner))
     }
@@ -192,7 +195,7 @@ function takes(schema: JsonSchema): string {
 }
 
 const WORDS: Readonly<Record<string, string>> = {
-  string: 'text',
+  string: 'string',
   boolean: 'true or false',
   integer: 'number',
   number: 'number',
@@ -212,9 +215,9 @@ function flagSection(): string[] {
     )
   })
   return [
-    '## Flags, environment, and the keys of Serf\n',
-    'Flags take one dash or two. Lists in the environment are separated by commas, event handlers by line ends.\n',
-    '| Key | Flag | Environment | Key in a JSON file of Serf |',
+    '## Flags, environment variables and Serf keys\n',
+    'You can write flags with one dash or two. In an environment variable, separate the items of a list with commas, but separate event handlers with newlines.\n',
+    '| Key | Flag | Environment variable | Key in a Serf JSON file |',
     '|---|---|---|---|',
     ...rows,
   ]

@@ -49,7 +49,9 @@ export const SUITES = {
     slowFiles('swarm', ['swarm']),
     slowFiles('traffic', ['demo', 'posts', 'restarts', 'status', 'traffic-scaling']),
     { ...script('test/slow', 'upgrade'), paths: ['test/slow/previous-version'] },
-    ...['fifty', 'serf-matrix', 'haproxy-matrix', 'debian-13'].map(name => script('test/slow', name)),
+    ...['manual', 'fifty', 'serf-matrix', 'haproxy-matrix', 'debian-13'].map(name =>
+      script('test/slow', name),
+    ),
     ...[
       'package',
       'daemons',
@@ -58,7 +60,7 @@ export const SUITES = {
       'gallery',
       'nextjs',
       'runtimes',
-      'postgres-tls',
+      'recipes',
       'tutorial',
       'second-balancer',
       'any-host',

@@ -48,7 +48,7 @@ dump)
   # ALTER TABLE waits for the dump, and all later queries wait for ALTER TABLE.
   while [ "${2:-} $others" = 'yield 0' ] && sleep 0.3 && kill -0 $dump 2>/dev/null; do
     [ -z "$(sql -e "SELECT 1 FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'")" ] ||
-      { echo 'the dump has yielded to a migration' >&2 && kill $dump; }
+      { echo 'the dump was cancelled because it was blocking a migration' >&2 && kill $dump; }
   done >/dev/null &
   wait $dump
   echo '-- end of the dump'

@@ -41,7 +41,7 @@ load)
     done
     LC_ALL=C sed "/^\\\\connect/,/'search_path'/ s/'search_path', ''/'search_path', 'public'/"
   } | sql
-  [ -z "$(find "$PGDATA/pg_wal" "$PGDATA/pg_tblspc" -type l 2>/dev/null)" ] || { echo 'its WAL or a tablespace is in another place' >&2 && exit 1; }
+  [ -z "$(find "$PGDATA/pg_wal" "$PGDATA/pg_tblspc" -type l 2>/dev/null)" ] || { echo 'the WAL or a tablespace is outside the data directory' >&2 && exit 1; }
   # The dump may have an earlier password.
   [ -z "$PGPASSWORD" ] || sql <<'END'
 \set password `printenv PGPASSWORD`

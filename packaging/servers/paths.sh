@@ -23,7 +23,7 @@ declare -A kinds # by real path
 # Sets `root` and `kinds`. TOP is the application's folder. Of two equal paths, the later one counts.
 read_paths() {
   local top rule real
-  root=$(cd -- "$1" 2>/dev/null && pwd -P) || { echo "$0: the release has no folder $1" >&2 && exit 1; }
+  root=$(cd -- "$1" 2>/dev/null && pwd -P) || { echo "$0: the release has no directory $1" >&2 && exit 1; }
   top=$(realpath -- "$2")
   if [[ $root/ == "$top"/* ]]; then
     kinds[$root]=code
@@ -54,7 +54,7 @@ visit() {
     [[ $other != "$real"/* || $other == "$root" ]] || printf '%s:%s\0' "${kinds[$other]}" "$path${other#"$real"}"
   done
   case $kind in
-  closed) echo "$0: ${path#"$root"/} is not served, because it leads to $real. A link out of the served folder works only with \"public_data\"" >&2 ;;
+  closed) echo "$0: ${path#"$root"/} is not served, because it is a link to $real. A link that points outside the served directory works only with \"public_data\"" >&2 ;;
   code | project)
     [ -d "$path" ] || return 0
     while IFS= read -rd '' other; do visit "$other" "${@:2}" "$real"; done \

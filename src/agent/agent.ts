@@ -78,7 +78,7 @@ export class Agent {
     if (this.#ending !== undefined || this.#isLeaving) return
     this.#isRestarting = true
     this.handover().catch((failure: unknown) =>
-      this.#parts.log.error({ reason: messageOf(failure) }, 'the agent failed to end properly'),
+      this.#parts.log.error({ reason: messageOf(failure) }, 'the agent failed to shut down cleanly'),
     )
   }
 
@@ -183,7 +183,7 @@ export class Agent {
     }
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs, beforeDatabases })
     const logFailure = (failure: unknown) =>
-      log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
+      log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; stopping the agent anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
     await Promise.race([components.stop('stop'), aborted(signal)])
     // If the signal was aborted, HAProxy may still run.

@@ -46,8 +46,8 @@ interface DashboardDeps {
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
 const NOT_REVOKED_ON_DISK =
-  'the keys no longer work, but the disk cannot be written. Before the next agent starts, make sure that dashboard-keys.json in state_dir is gone'
-const NOT_SAVED = 'The key cannot be saved, so it ends with this agent. Is the disk full?'
+  'the keys no longer work, but the change could not be saved to disk. Delete dashboard-keys.json in state_dir before the agent next starts'
+const NOT_SAVED = 'The key cannot be saved, so it only works until this agent exits. Is the disk full?'
 
 export class Dashboard {
   readonly #config: AgentConfig
@@ -80,7 +80,7 @@ export class Dashboard {
     const failure = await dashboard.#listen()
     // Several agents on one machine have the same default address.
     if (failure !== undefined && config.dashboard.listen !== undefined)
-      deps.log.warn({ reason: failure.message }, 'cannot open dashboard.listen; all else works')
+      deps.log.warn({ reason: failure.message }, 'cannot open dashboard.listen; everything else works')
     return dashboard
   }
 
@@ -93,7 +93,10 @@ export class Dashboard {
       await this.#api.listenForProxy(path, dashboard.host)
       this.#proxySocket = path
     } catch (failure) {
-      this.#log.warn({ reason: messageOf(failure) }, 'cannot serve dashboard.host; all else works')
+      this.#log.warn(
+        { reason: messageOf(failure) },
+        'cannot serve dashboard.host; everything else works',
+      )
     }
   }
 
@@ -147,18 +150,20 @@ export class Dashboard {
     let own = addressOf(this.#config)
     const failure = await this.#listen()
     if (own !== undefined && failure !== undefined) {
-      const cause = `The page cannot listen on ${formatAddress(own)}: ${listenProblem(failure, own)}.`
+      const cause = `The dashboard cannot listen on ${formatAddress(own)}: ${listenProblem(failure, own)}.`
       problems.push(`${cause} Choose another address with dashboard.listen.`)
       own = undefined
     }
     const origin = balancing && (await this.#origin(balancing))
     if (balancing && dashboard.host !== undefined && origin === undefined)
       problems.push(
-        `HAProxy does not serve ${dashboard.host}. An own template needs two more lines: see docs/guides/dashboard.md.`,
+        `HAProxy does not serve ${dashboard.host}. A custom template needs two more lines: see docs/guides/dashboard.md.`,
       )
     const address = isProgramRole(role) ? (api.listen ?? own) : (own ?? api.listen)
     if (address !== undefined || origin !== undefined) return { address, origin, problems }
-    throw new RefusedError(problems.join(' ') || 'The page is off, because dashboard.listen is false.')
+    throw new RefusedError(
+      problems.join(' ') || 'The dashboard is disabled, because dashboard.listen is false.',
+    )
   }
 
   /**
@@ -217,6 +222,9 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
 
 function notBalancerText(serf: Serf): string {
   const names = otherBalancers(serf).slice(0, 10).join(', ')
-  const advice = names === '' ? 'This host knows none.' : `Run \`muster dashboard\` on: ${names}`
-  return `Only balancers have the page, and ${serf.local().name} is not one. ${advice}`
+  const advice =
+    names === ''
+      ? 'This host does not know of any load balancer.'
+      : `Run \`muster dashboard\` on: ${names}`
+  return `Only load balancers serve the dashboard, and ${serf.local().name} is not one. ${advice}`
 }

@@ -161,7 +161,7 @@ async function balancerReport(
     })),
     refused,
     detections: detections.map(toSentence),
-    drifts: drifts.map(drift => `${drift.what} was changed by somebody else: ${toSentence(drift)}`),
+    drifts: drifts.map(drift => `${drift.what} was changed outside Muster: ${toSentence(drift)}`),
     advice: missingSettings.map(toSentence),
   }
 }

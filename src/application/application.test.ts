@@ -76,7 +76,7 @@ test('staging does not inherit the secrets of a container', () => {
     {},
   )
   expect(() => withSecrets(application, { KEY: 'k' }, String)).toThrow(
-    'secrets.key: staging inherits no',
+    'secrets.key: staging does not inherit',
   )
 })
 
@@ -96,27 +96,30 @@ test.each([
   ['{ command: x, domains: "${MISSING}" }', /muster.yaml:4:.*MISSING is not set/],
   ['{ command: x, env: { A: "${EMPTY}" } }', /EMPTY is empty. Give it a value/],
   ['{ command: x, domain: a.org }', /muster.yaml:4:.*did you mean "domains"/],
-  ['{ command: x, domains: "https://a.org" }', /muster.yaml:4:.*takes shop.example.org/],
+  [
+    '{ command: x, domains: "https://a.org" }',
+    /muster.yaml:4:.*must be a domain such as shop.example.org/,
+  ],
   ['{ command: x, hosts: c }', /c is not one of the application's hosts/],
-  ['{ command: x, scale: { min: 1, max: 2 } }', /muster.yaml:4:.*no traffic to follow/],
+  ['{ command: x, scale: { min: 1, max: 2 } }', /muster.yaml:4:.*cannot be autoscaled/],
   ['{ image: pg, hosts: [a, b], volumes: ["data:/d"] }', /runs on one host/],
   ['{ build: { dockerfile: Dockerfile }, domains: a.org }', /"port" is missing/],
   ['{ build: {}, volumes: [".:/app"] }', /muster.yaml:4:.*write .:\/app:ro.*named volume/],
-  ['{ build: {}, volumes: ["./a/../..:/app:ro"] }', /leads out of the application's folder/],
-  ['{ command: x, secrets: { a: b } }', /secrets: is for a container/],
-  ['{ image: pg, secrets: { "/a:/b": c } }', /takes a name, or an absolute path/],
-  ['{ command: x, env: { a.b: c } }', /muster.yaml:4:.*is not a variable name/],
-  ['{ command: x, data: true, scale: 2 }', /scale: a service with "data" runs once/],
-  ['{ command: x, data: [.] }', /data: takes files and folders in the code/],
+  ['{ build: {}, volumes: ["./a/../..:/app:ro"] }', /is outside the application's directory/],
+  ['{ command: x, secrets: { a: b } }', /secrets: only applies to containers/],
+  ['{ image: pg, secrets: { "/a:/b": c } }', /must be a name, or an absolute path/],
+  ['{ command: x, env: { a.b: c } }', /muster.yaml:4:.*is not a valid environment variable name/],
+  ['{ command: x, data: true, scale: 2 }', /scale: a service with "data" can only have one replica/],
+  ['{ command: x, data: [.] }', /data: must list files or directories inside the code/],
   ['{ build: {}, data: [uploads] }', /a container keeps its data in "volumes"/],
-  ['{ static: dist, command: x, domains: "*" }', /static: brings its own server/],
+  ['{ static: dist, command: x, domains: "*" }', /static: starts its own web server/],
   ['{ command: x, data: [a], public_data: [a] }', /public_data: needs "static" or "php"/],
   ['{ static: ., data: [a], executable_data: [a] }', /executable_data: needs "php"/],
   ['{ php: ., data: [a], public_data: [ab] }', /public_data: ab is not at or below/],
-  ['{ command: x, cwd: ../../../../blog }', /muster.yaml:4:.*cwd: .* leads out/],
-  ['{ command: x, cwd: web, assets: ../../assets }', /assets: .* leads out/],
-  ['{ command: x }\nbalancer: { pools: { web: { error_page: ../a } } }', /error_page: .* leads out/],
-  ['{ command: x }\nproviders: { consul: { token_file: . } }', /a folder of its own/],
+  ['{ command: x, cwd: ../../../../blog }', /muster.yaml:4:.*cwd: .* is outside/],
+  ['{ command: x, cwd: web, assets: ../../assets }', /assets: .* is outside/],
+  ['{ command: x }\nbalancer: { pools: { web: { error_page: ../a } } }', /error_page: .* is outside/],
+  ['{ command: x }\nproviders: { consul: { token_file: . } }', /a separate file or directory/],
   [
     '{ build: {}, volumes: ["./token:/token:ro"] }\nproviders: { consul: { token_file: token } }',
     /providers.consul.token_file makes it a secret/,
@@ -152,13 +155,13 @@ providers: { etcd: { user: a, password_file: password, ca_file: ca.pem } }`)
 
 test('an application cannot have the name with which the pools of labels begin', () => {
   const text = 'name: site\nhosts: [a]\nservices: {}'
-  expect(() => readApplication([{ path: 'muster.yaml', text }], {})).toThrow('takes another name')
+  expect(() => readApplication([{ path: 'muster.yaml', text }], {})).toThrow('must not be "site"')
 })
 
 test('a file for staging needs its own name, and its hosts replace those of production', () => {
   const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
   const read = (text: string) => readApplication([production, { path: 'staging.yaml', text }], {})
-  expect(() => read('hosts: [b]')).toThrow('needs a name of its own')
+  expect(() => read('hosts: [b]')).toThrow('needs a different name')
   expect(read('name: test\nhosts: { b: }').hosts).toEqual([{ destination: 'b' }])
 })
 
@@ -174,7 +177,7 @@ test.each([
     ]
     return withSecrets(readApplication(files, {}), { LIVE: 'a', TEST: 'b' }, () => 'DB=c')
   }
-  expect(() => deploy(forgetful)).toThrow('test inherits no secret')
+  expect(() => deploy(forgetful)).toThrow('test does not inherit secrets')
   expect(deploy(complete).application.secrets).toHaveLength(1)
 })
 
@@ -193,7 +196,7 @@ test('domains become routes and certificates, and a name with two pools is refus
 
 test("an open quote in a container's migration is an error", () => {
   expect(() => releasesOf(`  w: { image: shop, pre_deploy: "echo it's" }`)).toThrow(
-    'pre_deploy: has a quote that is not closed',
+    'pre_deploy: has an unclosed quote',
   )
 })
 
@@ -211,7 +214,7 @@ test("a service's protections become settings of its pool, and only a balancer g
   expect(specOf(text, variables).application.secrets).toEqual(['PLANTED'])
   const files = [text, 'name: staging'].map((text, index) => ({ path: `${index}.yaml`, text }))
   expect(() => withSecrets(readApplication(files, {}), variables, () => '')).toThrow(
-    'basic_auth.pool: staging inherits no secret',
+    'basic_auth.pool: staging does not inherit secrets',
   )
   expect(() => releasesOf('  job: { command: x, compress: true }')).toThrow('needs "domains"')
 })

@@ -174,7 +174,7 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
 test('an incomplete list of drains says that it is incomplete', async () => {
   const drains = { 'GET /v1/drains': async () => ({ drains: [], more: true, silent: [] }) }
   const list = await toldBy(drains, socket => runDrain({ socket, wait: true }, undefined))
-  expect(list.stderr).toContain('drains shown; for one server: muster drain --list SERVER')
+  expect(list.stderr).toContain('drains shown; to check a specific server: muster drain --list SERVER')
   const json = await toldBy(drains, socket =>
     runDrain({ socket, wait: true, output: 'json' }, undefined),
   )
@@ -214,9 +214,9 @@ test('an empty access log says whether HAProxy writes one at all', async () => {
     }
     return toldBy(routes, socket => runLogs('access', { socket, ...period }))
   }
-  expect((await emptyLog(true)).stderr).toContain('HAProxy writes no access log')
+  expect((await emptyLog(true)).stderr).toContain('HAProxy is not writing an access log')
   expect((await emptyLog(false)).stderr).toContain('no requests yet')
-  expect((await emptyLog(false, { since: '5m' })).stderr).toContain('no requests in that time')
+  expect((await emptyLog(false, { since: '5m' })).stderr).toContain('no requests in that period')
 })
 
 test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {
@@ -230,7 +230,7 @@ test('an import that changes what happens writes nothing, unless the operator ac
   )
   rmSync(dir, { recursive: true })
   expect(stderr).toContain(`${conf}:3: umask=077`)
-  expect(stderr).toContain('the pool web gets nothing')
+  expect(stderr).toContain('no service is added to the pool web')
   expect(stderr).toContain('Wrote')
 })
 
@@ -412,7 +412,7 @@ test('move-address moves nothing if one move is refused, or a name is wrong', as
       runMove({ socket, wait: false, ...options }, to),
     )
   await expect(move(undefined)).rejects.toThrow(RefusedError)
-  await expect(move('lb-9')).rejects.toThrow('lb-9 is not among the balancers')
+  await expect(move('lb-9')).rejects.toThrow('lb-9 is not one of the load balancers')
   await expect(move('lb-2', { address: '' })).rejects.toThrow(UsageError)
   expect(moved).toEqual([])
 })

@@ -69,7 +69,7 @@ test('muster help --all lists all commands in groups, the daily ones first', () 
   const help = outputOf('help', '--all')
   expect(commandsIn(help)).toEqual([...whole.commands.map(command => command.name()), 'help'])
   expect(help).toMatch(
-    /\nEvery day:\n {2}status .*\n[^]*\nThe cluster:\n {2}members [^]*\nOther commands:\n/,
+    /\nEveryday operations:\n {2}status .*\n[^]*\nThe cluster:\n {2}members [^]*\nOther commands:\n/,
   )
   expect(help).not.toContain('\nCommands:')
 })

@@ -18,21 +18,21 @@ interface ListedCommand {
 
 /** The groups of `muster help --all` and of docs/reference/commands.md, in their order. */
 const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
-  "In an application's folder": [
+  "In an application's directory": [
     {
       usage: 'deploy',
-      description: 'bring the application to its hosts, set them up if needed, and switch to it',
+      description: 'deploy the application to its hosts, setting them up first if needed',
       load: () => import('./commands/deploy.ts'),
     },
     {
       usage: 'rollback [release]',
-      description: 'return to the release before, or to an earlier one',
+      description: 'roll back to the previous release, or to an earlier one',
       load: () => import('./commands/rollback.ts'),
     },
     {
       usage: 'run <service> [command...]',
       description:
-        "run a command once, with a service's code, user and variables; or a scheduled service",
+        "run a one-off command with a service's code and environment, or start a scheduled job now",
       load: () => import('./commands/run.ts'),
     },
     {
@@ -42,75 +42,76 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'backup [application]',
-      description: 'make a snapshot of each volume now, or list the snapshots',
+      description: 'take a snapshot of every volume now, or list the snapshots',
       load: () => import('./commands/backup.ts'),
     },
     {
       usage: 'restore [application]',
-      description: 'bring the data of a snapshot back, on the same host or on another',
+      description: 'restore data from a snapshot, on the same host or on another one',
       load: () => import('./commands/restore.ts'),
     },
   ],
-  'Every day': [
+  'Everyday operations': [
     {
       usage: 'status [application]',
-      description: "show an application, or this host's services, pools and servers",
+      description: "show the status of an application, or of this host's services, pools and servers",
       load: () => import('./commands/status.ts'),
     },
     {
       usage: 'why [name]',
-      description:
-        'explain the state of a server, pool, service or this node: first the reason, then the facts',
+      description: 'explain why a server, pool, service or this host is in its current state',
       load: () => import('./commands/why.ts'),
     },
     {
       usage: 'logs [service]',
-      description: 'show what services have written, also earlier instances and crashed ones',
+      description: 'show the logs of services, including earlier and crashed instances',
       load: () => import('./commands/logs.ts'),
     },
     {
       usage: 'restart <service>',
-      description: 'replace the running instance of a service, and wait until it takes traffic',
+      description: 'restart a service, and wait until the new instance is in rotation',
       load: () => import('./commands/restart.ts'),
     },
     {
       usage: 'drain [server]',
-      description: 'take a server out of traffic on every balancer, and wait for its open requests',
+      description:
+        'take a server out of rotation on every load balancer, and wait for its open requests to finish',
       load: () => import('./commands/drain.ts'),
     },
     {
       usage: 'maintenance <on|off> [service]',
-      description: 'answer all visitors with a maintenance page, or end that',
+      description: 'turn the maintenance page on or off',
       load: () => import('./commands/maintenance.ts'),
     },
     {
       usage: 'move-address [to]',
-      description: 'hand the shared address to another balancer, without breaking a connection',
+      description: 'move the virtual IP to another load balancer without breaking connections',
       load: () => import('./commands/move-address.ts'),
     },
     {
       usage: 'scale [service] [number]',
-      description: 'show how many replicas run and why, or set their number for the whole cluster',
+      description:
+        'show how many replicas are running and why, or set their number for the whole cluster',
       load: () => import('./commands/scale.ts'),
     },
     {
       usage: 'dashboard',
-      description: 'print a link to the page of this balancer; it works once',
+      description: 'print a single-use link to the dashboard',
       load: () => import('./commands/dashboard.ts'),
     },
     {
       usage: 'history [name]',
-      description: 'show what happened and why, or the pools at an earlier time',
+      description: 'show the event log, or the state of the pools at an earlier time',
       load: () => import('./commands/history.ts'),
     },
     {
       usage: 'doctor',
-      description: 'say what is wrong, and what to do; exit status 1 if anything is wrong',
+      description: 'check for problems and suggest fixes; exits with status 1 if it finds any',
       load: () => import('./commands/doctor.ts'),
     },
     {
       usage: 'notify',
-      description: 'with --test, send a test message by the setting notify',
+      description: 'send a test notification (requires --test)',
       load: () => import('./commands/notify.ts'),
     },
   ],
@@ -127,19 +128,19 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'template [name]',
-      description: "print the built-in template of HAProxy's file, as a start for one of your own",
+      description: 'print the built-in HAProxy template, as a starting point for your own',
       load: () => import('./commands/template.ts'),
     },
   ],
   'Setting up a host': [
     {
       usage: 'init',
-      description: 'set up this host: write its configuration, and start the agent',
+      description: 'set up this host manually: write its configuration and start the agent',
       load: () => import('./commands/init.ts'),
     },
     {
       usage: 'import <files...>',
-      description: 'take over a haproxy.cfg or a supervisord.conf',
+      description: 'convert an existing haproxy.cfg or supervisord.conf into a Muster configuration',
       load: () => import('./commands/import.ts'),
     },
     {
@@ -149,13 +150,13 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'agent [command...]',
-      description: "run an agent in the foreground; takes Serf's flags",
+      description: "run an agent in the foreground; accepts Serf's flags",
       load: () => import('./commands/agent.ts'),
     },
     {
       usage: 'handover',
       description:
-        'end the agent for an upgrade, without leaving the cluster; services and HAProxy keep running',
+        'stop the agent for an upgrade without leaving the cluster; services and HAProxy keep running',
       load: () => import('./commands/handover.ts'),
     },
   ],
@@ -172,7 +173,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'leave',
-      description: 'drain the services, leave the cluster, and end the agent',
+      description: 'drain the services, leave the cluster and stop the agent',
       load: () => import('./commands/leave.ts'),
     },
     {
@@ -187,7 +188,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'query <name> [payload]',
-      description: 'ask the handlers of all members, and print their responses',
+      description: 'send a query to the handlers of all members, and print their responses',
       load: () => import('./commands/query.ts'),
     },
     {
@@ -209,7 +210,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   Testing: [
     {
       usage: 'prove [arguments...]',
-      description: 'send requests while a command runs, and count those that are lost or run twice',
+      description: 'send requests while a command runs, and count how many are lost or executed twice',
       load: () => import('./prove/command.ts'),
     },
     {
@@ -222,7 +223,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   'Other commands': [
     {
       usage: 'completion <shell>',
-      description: 'print a script for bash, zsh or fish that completes commands and options',
+      description: 'print a shell completion script for bash, zsh or fish',
       load: async () => ({
         command: (await import('./commands/completion.ts')).completionCommand(wholeProgram),
       }),
@@ -267,8 +268,8 @@ function shortenHelp(muster: Command): void {
   const common = muster.commands.filter(command => COMMON_COMMANDS.includes(command.name()))
   muster
     .configureHelp({ ...muster.configureHelp(), visibleCommands: () => common })
-    .addHelpText('after', '\nAll other commands:        muster help --all')
-    .addHelpText('after', 'The options of a command:  muster COMMAND --help')
+    .addHelpText('after', '\nTo list all commands:        muster help --all')
+    .addHelpText('after', "To see a command's options:  muster COMMAND --help")
 }
 
 /** Loads all commands with their options. Only the completion needs that. */
@@ -288,7 +289,7 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
   // Only `muster deploy` uses it, so the help and the completion leave it out.
   if (isNeeded('receive') && !isNeeded('status'))
     define(muster.command('receive <application>'), (await import('./commands/receive.ts')).command)
-  return muster.helpCommand('help [command]', 'print the help of a command; --all lists all commands')
+  return muster.helpCommand('help [command]', 'print help for a command; --all lists all commands')
 }
 
 function emptyProgram(): Command {
@@ -318,7 +319,7 @@ const OUTPUT_OPTION = option('-o, --output <FORMAT>', 'text or json (default: te
 
 const SOCKET_OPTION = option(
   '--socket <PATH>',
-  "the agent's unix socket (default: MUSTER_API_SOCKET, else /run/muster/agent.sock)",
+  "the agent's unix socket (default: MUSTER_API_SOCKET, or /run/muster/agent.sock)",
 )
 
 const CONNECTION_OPTIONS: Readonly<Record<CommandSpec['connection'], readonly Option[]>> = {
@@ -362,9 +363,9 @@ function define(command: Command, spec: CommandSpec): void {
 function addRemoteOptions(command: Command): void {
   const hasOwnF = command.options.some(({ short }) => short === '-f')
   command
-    .optionsGroup("In an application's folder:")
+    .optionsGroup("In an application's directory:")
     .addOption(fileOption(hasOwnF ? '--file <FILE>' : undefined))
-    .addOption(option('--host <HOST>', 'run it on this one of its hosts'))
+    .addOption(option('--host <HOST>', "choose which of the application's hosts runs the command"))
 }
 
 /** True in an application's folder, unless the user has named an agent. Also true if an option needs such a folder. */

@@ -18,16 +18,16 @@ test('a shared address is one text or a list, and is written as the kernel does'
 
 test.each([
   ['address: 10.0.0.50/24', 'without a port or a prefix length'],
-  ['address: 224.0.0.18', 'is not an address that visitors can reach'],
-  ['address: ["fd00::50", "fd00:0::50"]', 'has an address twice'],
+  ['address: 224.0.0.18', 'is not an address that clients can reach'],
+  ['address: ["fd00::50", "fd00:0::50"]', 'the same address twice'],
   ['address: 10.0.0.1', "this host's own address"],
   [
     'address: 10.0.0.50, frontends: { a: { bind: "10.0.0.50:80 transparent", pool: web } }',
-    'write only the port',
+    'specify only the port',
   ],
   [
     'address: "fd00::50", frontends: { a: { bind: "[fd00:0::50]:80", pool: web } }',
-    'write only the port',
+    'specify only the port',
   ],
 ])('the settings "%s" are refused with a reason', (balancer, reason) => {
   expect(() => addressesOf(balancer)).toThrow(reason)

@@ -6,7 +6,8 @@ import type { ConfigWorld } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 
-const KEY_RULE = 'a key is 16, 24 or 32 bytes in base64; to make one: head -c 32 /dev/urandom | base64'
+const KEY_RULE =
+  'a key consists of 16, 24 or 32 bytes in base64. To create one, run: head -c 32 /dev/urandom | base64'
 
 /**
  * Reads the keys that encrypt gossip.
@@ -21,7 +22,7 @@ export function readKeys(
   if (encrypt !== undefined && keyring !== undefined) {
     report.problem(
       'cluster.encrypt',
-      'not allowed together with a keyring; put the key into the keyring file',
+      'cannot be used together with a keyring; put the key in the keyring file instead',
     )
   }
   if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, world, report) }
@@ -43,9 +44,14 @@ export function readBalancerKey(
   const key = readKey(setting, cluster.balancer_key, report)
   if (key === undefined) return undefined
   if (clusterKeys?.some(clusterKey => Buffer.from(clusterKey).equals(key)))
-    report.problem(setting, 'is the cluster key, which all hosts have; make another one: muster keygen')
+    report.problem(
+      setting,
+      'must differ from the cluster key, which all hosts have. To create another key, run: muster keygen',
+    )
   if (balancer === undefined)
-    report.warn(`${setting} gives all TLS keys, and this host is no balancer; remove it here`)
+    report.warn(
+      `${setting} gives access to all TLS private keys, but this host is not a load balancer; remove the setting from this host`,
+    )
   return key
 }
 
@@ -78,7 +84,7 @@ function readKeyring(
     const isDamaged = text !== undefined
     const keys = isDamaged ? readCopy(copyPath, world) : undefined
     if (keys === undefined) report.problem('cluster.keyring', problem)
-    else report.warn(`cluster.keyring: ${problem}; using the keys of ${copyPath}`)
+    else report.warn(`cluster.keyring: ${problem}; using the keys in ${copyPath} instead`)
     return keys
   }
 }
@@ -121,7 +127,7 @@ export function readTagsFile(
   try {
     const tags = TagsSchema.safeParse(JSON.parse(world.readText(path)))
     if (tags.success) return tags.data
-    throw new SyntaxError('is not a JSON map of text to text')
+    throw new SyntaxError('is not a JSON map of strings to strings')
   } catch (error) {
     report.problem('cluster.tags_file', `${path}: ${messageOf(error)}`)
     return {}

@@ -90,7 +90,7 @@ test('the agent uses every setting of `cluster`', () => {
 test('the agent reads the tags file at its start and refuses a file that is not a map of text', () => {
   expect(load({ tags_file: '/tags.json' }).node.tags).toEqual({ kept: 'yes' })
   expect(load({ tags_file: '/not-there-yet.json' }).node.tags).toEqual({})
-  const list = 'cluster.tags_file: /keyring.json: is not a JSON map of text to text'
+  const list = 'cluster.tags_file: /keyring.json: is not a JSON map of strings to strings'
   expect(() => load({ tags_file: '/keyring.json' })).toThrow(list)
 })
 
@@ -104,11 +104,11 @@ test.each<[string, ConfigInput]>([
     '/muster.yaml': 'cluster: { discover: shop }',
     '/serf.json': '{"discover": "shop"}',
   })
-  expect(() => loadConfig(input, world)).toThrow(new RegExp(`${where}.*no mDNS.*"join"`))
+  expect(() => loadConfig(input, world)).toThrow(new RegExp(`${where}.*not support.*mDNS.*join`))
 })
 
 test('the agent refuses protocol versions that have no queries', () => {
-  expect(() => load({ protocol: 3 })).toThrow('cluster.protocol: 2 and 3 have no queries')
+  expect(() => load({ protocol: 3 })).toThrow('cluster.protocol: must be 4 or 5')
 })
 
 test('an advertised address without a port gets the port of `bind`', () => {

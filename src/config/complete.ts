@@ -95,9 +95,9 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
   const { join, retry_join, advertise } = cluster
   const { keys, keyring } = readKeys(settings, world, report)
   if ((cluster.retry_max ?? 0) > 0)
-    report.warn('cluster.retry_max has no effect: muster tries to join for ever')
+    report.warn('cluster.retry_max has no effect, because Muster never stops trying to join')
   const atLeast1s = (key: 'retry_interval' | 'broadcast_timeout') => {
-    if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; set to 1s`)
+    if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; using 1s instead`)
     return Math.max(cluster[key], 1000)
   }
   const bind = bindOf(settings, world, report)
@@ -151,17 +151,17 @@ function tagsOf(
   if (tags_file !== undefined && Object.keys(node.tags).length > 0)
     report.problem(
       'cluster.tags_file',
-      'not allowed together with node.tags; put the tags into the file',
+      'cannot be used together with node.tags; put the tags in the tags file instead',
     )
   for (const key of poolTagsIn(node.tags).map(([pool]) => poolTag(pool)))
-    report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
+    report.problem('node.tags', `"${key}" is reserved for services; set services.<name>.pool instead`)
   const tags = tags_file === undefined ? node.tags : readTagsFile(tags_file, world, report)
   // Members find the balancers by this role.
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
 
 const NEEDS_ROLE =
-  'needs the tag role=balancer, by which balancers find each other; remove node.tags.role'
+  'needs the tag role=balancer, which load balancers use to find each other; remove node.tags.role'
 
 function checkPoolScales({ balancer, node }: Settings, report: ProblemReporter): void {
   for (const [name, { scale }] of Object.entries(balancer?.pools ?? {}))
@@ -179,16 +179,20 @@ function checkSharedAddresses(
   const problem = (sentence: string) => report.problem(setting, sentence)
   if (keys === undefined || balancer_key === undefined)
     problem(
-      'needs cluster.encrypt and cluster.balancer_key, so that no untrusted host can take it. Make each with muster keygen',
+      'needs cluster.encrypt and cluster.balancer_key, so that an untrusted host cannot take over the traffic. Create each key with muster keygen',
     )
-  if (api.peer_port === false) problem('needs api.peer_port, where the balancers talk to each other')
+  if (api.peer_port === false)
+    problem('needs api.peer_port, which the load balancers use to talk to each other')
   if (!isBalancer(withBalancerRole(node.tags))) problem(NEEDS_ROLE)
-  if (!/^[\w.:@/=+-]+$/.test(run_dir)) problem('needs a run_dir of letters, digits and _ . : @ / = + -')
+  if (!/^[\w.:@/=+-]+$/.test(run_dir))
+    problem('needs a run_dir that contains only letters, digits and _ . : @ / = + -')
   if (Object.hasOwn(services, 'keepalived'))
-    problem('runs keepalived itself; give services.keepalived another name, or remove it')
+    problem('makes Muster run keepalived itself; rename or remove services.keepalived')
   for (const ip of balancer.address) {
     if (ip === bind.ip || ip === advertise?.ip)
-      problem(`${ip} is this host's own address in the cluster; a shared address must be a further one`)
+      problem(
+        `${ip} is this host's own address in the cluster; a virtual IP must be an additional address`,
+      )
     for (const [name, { bind, tls }] of Object.entries(balancer.frontends))
       for (const [key, binds] of [
         ['bind', bind],
@@ -197,7 +201,7 @@ function checkSharedAddresses(
         if (binds.some(text => ipOfBind(text) === ip))
           report.problem(
             `balancer.frontends.${name}.${key}`,
-            `write only the port, such as ":80". With a socket on the shared address ${ip} itself, each move would break all connections`,
+            `specify only the port, such as ":80". If HAProxy listened on the virtual IP ${ip} itself, every move of that address would break all connections`,
           )
   }
 }
@@ -212,12 +216,18 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Proble
     const setting = `balancer.frontends.${name}.tls.hosts`
     const wildcard = tls?.hosts.find(host => host.startsWith('*.'))
     if (wildcard !== undefined && acme.dns_hook === undefined)
-      report.problem(setting, `${wildcard} needs acme.dns_hook, because the authority checks it in DNS`)
+      report.problem(
+        setting,
+        `${wildcard} needs acme.dns_hook, because the certificate authority validates wildcard domains through DNS`,
+      )
     if ((tls?.hosts.length ?? 0) === 0) continue
     if (!isBalancer(withBalancerRole(node.tags))) report.problem(setting, NEEDS_ROLE)
     // HAProxy's file has the paths without quotes, and in `map(…)`, where a comma would end them.
     if (!/^[\w.:@/=+-]+$/.test(state_dir))
-      report.problem(setting, 'needs a state_dir of letters, digits and _ . : @ / = + -')
+      report.problem(
+        setting,
+        'needs a state_dir that contains only letters, digits and _ . : @ / = + -',
+      )
   }
 }
 
@@ -238,7 +248,10 @@ function checkDashboardHost(
   if (!hasCertificate)
     report.problem('dashboard.host', `needs HTTPS; add ${host} to tls.hosts of a frontend`)
   if (frontends.some(({ routes }) => routes.some(route => route.host.includes(host))))
-    report.problem('dashboard.host', `${host} has a route; the page needs a name of its own`)
+    report.problem(
+      'dashboard.host',
+      `${host} already has a route, but the dashboard needs its own domain`,
+    )
 }
 
 function checkHandler(handler: string, report: ProblemReporter): void {
@@ -256,5 +269,8 @@ function checkPathLength(
   report: ProblemReporter,
 ): void {
   if (Buffer.byteLength(path) > bytesMax)
-    report.problem(setting, `${path} is too long for unix sockets; at most ${bytesMax} bytes`)
+    report.problem(
+      setting,
+      `${path} is too long for Unix sockets; use a path of at most ${bytesMax} bytes`,
+    )
 }

@@ -30,8 +30,8 @@ export function contestedNames(own: Claimant, other: Claimant): { path: string; 
     const advice =
       claim.name === rival.name && name !== '*'
         ? 'Remove it from one of them'
-        : 'Give the route a "host" that only its own application has'
-    const message = `two applications claim ${name === '*' ? 'all other names' : name}: ${own.name} in ${claim.setting}, and ${other.name} in ${rival.setting}. ${advice}`
+        : 'Give the route a "host" that no other application uses'
+    const message = `two applications claim ${name === '*' ? 'all other domains' : name}: ${own.name} in ${claim.setting}, and ${other.name} in ${rival.setting}. ${advice}`
     return { path: claim.setting, message }
   })
 }

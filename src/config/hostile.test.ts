@@ -7,8 +7,12 @@ const keys = (count: number) => `{${Array.from({ length: count }, (_, n) => `"k$
 test.for([
   ['100,000 nested lists, which would overflow the stack', '['.repeat(100_000), 'nested deeper than'],
   ['100,000 nested lists in block style', '- '.repeat(100_000), 'nested deeper than'],
-  ['lists and maps as keys, whose text doubles with each level', '? '.repeat(40), 'a key must be text'],
-  ['bytes as a key', '!!binary aGVs: 1', 'a key must be text'],
+  [
+    'lists and maps as keys, whose text doubles with each level',
+    '? '.repeat(40),
+    'a key must be a string',
+  ],
+  ['bytes as a key', '!!binary aGVs: 1', 'a key must be a string'],
   ['a map that contains itself', 'node: &a { tags: { x: *a } }', '"*a" contains itself'],
   ['a thousand aliases', `a: &a 1\nb: [${'*a,'.repeat(1000)}]`, 'more than 100 aliases'],
 ] as const)('the agent refuses %s', ([, text, words]) => {

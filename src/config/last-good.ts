@@ -10,7 +10,7 @@ export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log):
   try {
     await writeFileAtomic(join(state_dir, FILE), JSON.stringify(texts))
   } catch (failure) {
-    log.warn({ reason: messageOf(failure) }, 'cannot keep a copy of the configuration files')
+    log.warn({ reason: messageOf(failure) }, 'cannot save a copy of the configuration files')
   }
 }
 

@@ -38,9 +38,11 @@ test('an empty configuration is valid and has the documented defaults', () => {
 test("an open quote in a container's command is an error with its place", () => {
   const service = (line: string) => () => load(`services:\n  web:\n    image: shop\n    ${line}\n`)
   expect(messageFor(service('command: sh -c "echo a b'))).toContain(
-    'muster.yaml:4:14: services.web.command: has a quote that is not closed',
+    'muster.yaml:4:14: services.web.command: has an unclosed quote',
   )
-  expect(messageFor(service("entrypoint: sh -c 'a"))).toContain('services.web.entrypoint: has a quote')
+  expect(messageFor(service("entrypoint: sh -c 'a"))).toContain(
+    'services.web.entrypoint: has an unclosed quote',
+  )
 })
 
 test("a host's own file cannot have a migration, and the key `release` leads to `pre_deploy`", () => {
@@ -84,7 +86,7 @@ test('one error message lists all problems with their places', () => {
   expect(message).toContain('muster.yaml:1:1: unknown key "nod"; did you mean "node"?')
   expect(message).toContain('muster.yaml:3:9: cluster.bind: "nowhere" is not an address')
   expect(message).toContain(
-    'muster.yaml:4:19: cluster.retry_interval: takes a duration such as 30s, 300ms or 1h10m, not 30',
+    'muster.yaml:4:19: cluster.retry_interval: must be a duration such as 30s, 300ms or 1h10m, not 30',
   )
   expect(message).toContain('muster.yaml:6:3: services.web: "command" is missing')
 })
@@ -110,7 +112,7 @@ test('invalid YAML and duplicate keys cause errors with their places', () => {
 
 test('a list instead of a map causes an error that says what to write', () => {
   expect(messageFor(() => load('services: [{ command: a }]'))).toContain(
-    'muster.yaml:1:1: services: takes a map from names to their settings, not [{"command":"a"}]',
+    'muster.yaml:1:1: services: must be a map from names to their settings, not [{"command":"a"}]',
   )
 })
 
@@ -182,7 +184,7 @@ test('an error in a flag or variable names the flag or variable', () => {
 test('a misspelled MUSTER_ variable causes a warning, not an error', () => {
   const config = loadConfig({ env: { MUSTER_NODE_NAM: 'x', PATH: '/bin' } }, worldWith({}))
   expect(config.warnings).toEqual([
-    'MUSTER_NODE_NAM in the environment is not a setting; did you mean MUSTER_NODE_NAME?',
+    'the environment variable MUSTER_NODE_NAM is not a setting; did you mean MUSTER_NODE_NAME?',
   ])
 })
 
@@ -201,9 +203,11 @@ test("the agent reads Serf's files with the same rules as Serf", () => {
   expect(messageFor(() => read('{\n "bindd": "x"}'))).toContain(
     's.json:2:2: unknown key "bindd"; did you mean "bind"?',
   )
-  expect(messageFor(() => read('{"protocol": "4"}'))).toContain('s.json:1:14: protocol takes a number')
+  expect(messageFor(() => read('{"protocol": "4"}'))).toContain(
+    's.json:1:14: protocol must be a number',
+  )
   expect(messageFor(() => read('{"profile": "moon"}'))).toContain(
-    's.json:1:13: cluster.profile: takes lan, wan or local, not "moon"',
+    's.json:1:13: cluster.profile: must be lan, wan or local, not "moon"',
   )
   expect(messageFor(() => read('[]'))).toContain('s.json: is not a JSON object')
 })
@@ -264,7 +268,7 @@ test('a frontend with an unknown pool and two frontends with one address cause e
   expect(message).toContain(
     'muster.yaml:3:29: balancer.frontends.a.pool: there is no pool "wbe"; did you mean "web"?',
   )
-  expect(message).toContain('balancer.frontends.b.bind: :80 is taken by frontends.a')
+  expect(message).toContain('balancer.frontends.b.bind: :80 is already used by frontends.a')
 })
 
 test("the agent refuses values that could break a line of HAProxy's configuration", () => {
@@ -325,7 +329,7 @@ test('the agent takes gossip keys from -encrypt or a keyring, and never shows an
   expect(bare).not.toContain(key.slice(0, 8))
   expect(
     messageFor(() => loadConfig({ flags: { encrypt: [key], 'keyring-file': ['/k.json'] } }, world)),
-  ).toContain('not allowed together with a keyring')
+  ).toContain('cannot be used together with a keyring')
 })
 
 test('an error message never quotes a line that contains a secret', () => {
@@ -350,7 +354,7 @@ test('the agent uses the last good copy of a damaged keyring, but not of a missi
     worldWith({ '/k.json': keys.slice(0, 9), '/k.json.last-good': keys }),
   )
   expect(torn.cluster.keys).toEqual([new Uint8Array(16).fill(7)])
-  expect(torn.warnings.join()).toContain('using the keys of /k.json.last-good')
+  expect(torn.warnings.join()).toContain('using the keys in /k.json.last-good')
   expect(messageFor(() => loadConfig({ flags }, worldWith({ '/k.json.last-good': keys })))).toContain(
     'no such file',
   )
@@ -385,7 +389,7 @@ test('the agent raises intervals below one second to one second and warns, as Se
   const config = loadConfig({ flags: { 'retry-interval': ['10ms'] } }, worldWith({}))
   expect([config.cluster.retry_interval, config.warnings]).toEqual([
     1000,
-    ['cluster.retry_interval is too low; set to 1s'],
+    ['cluster.retry_interval is too low; using 1s instead'],
   ])
 })
 
@@ -406,9 +410,9 @@ test('a service cannot be called haproxy, and two services of a host cannot have
     load(`services:\n  haproxy: { command: a }\n  a: { ${service} }\n  b: { ${service} }\n`),
   )
   expect(message).toContain(
-    'muster.yaml:2:3: services.haproxy: this name is reserved for the HAProxy of "balancer"',
+    'muster.yaml:2:3: services.haproxy: this name is reserved for the HAProxy process that "balancer" runs',
   )
-  expect(message).toMatch(/muster.yaml:4:\d+: services.b.port: port 3000 is taken by services.a/)
+  expect(message).toMatch(/muster.yaml:4:\d+: services.b.port: port 3000 is already used by services.a/)
 })
 
 test('two containers of a host cannot publish the same port', () => {
@@ -420,7 +424,7 @@ test('two containers of a host cannot publish the same port', () => {
 
 test('a node name that is too long and an empty section cause errors', () => {
   const message = messageFor(() => load(`node: { name: ${'x'.repeat(129)} }\nservices:\n`))
-  expect(message).toContain('node.name: takes at most 128 characters, not "xxx')
+  expect(message).toContain('node.name: must have at most 128 characters, not "xxx')
   expect(message).toContain('services: is empty; add settings, or delete the key')
 })
 
@@ -488,7 +492,7 @@ test('a variable reaches its service as it is written, in muster.yaml and in an 
   const [web] = loadConfig({ files: [{ kind: 'file', path: 'muster.yaml' }] }, world).services
   expect(
     messageFor(() => load('services: { web: { command: app, env: { PATH: /a:$PATH } } }')),
-  ).toContain('does not replace $PATH')
+  ).toContain('does not expand $PATH')
   expect(web?.env).toEqual({ A: '007123', B: '1.10', C: '123456789012345678', D: 'True', E: '5' })
   expect(web?.envFiles?.[0]?.variables).toEqual({
     KEY: 'ab#cd)e$f',

@@ -183,7 +183,7 @@ function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
     const path = ['services', name]
     if (!isRecord(service) || 'command' in service || 'image' in service) return []
-    const message = `${path.join('.')}: "command" is missing, or "image"`
+    const message = `${path.join('.')}: "command" is missing. A service needs either a "command" or an "image"`
     return [{ path: path.join('.'), message, ...place(path) }]
   })
 }
@@ -195,7 +195,7 @@ function preDeploysIn({ value, place }: SettingsSource): ConfigProblem[] {
     ['pre_deploy', 'pre_deploy_timeout'].flatMap(key => {
       if (!isRecord(service) || !(key in service)) return []
       const path = ['services', name, key]
-      const message = `${path.join('.')}: only muster deploy runs this command, so it belongs into an application's file. On a host that is set up by hand, run the migration yourself before muster restart`
+      const message = `${path.join('.')}: only muster deploy runs this command, so it belongs in an application's muster.yaml. On a manually configured host, run the migration yourself before muster restart`
       return { path: path.join('.'), message, ...place(path) }
     }),
   )
@@ -282,7 +282,9 @@ function fileSource(
     const folder = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
     const source = yamlSource(path, text)
     if (isRecord(source.value) && 'hosts' in source.value)
-      throw new Error('it has the key "hosts", so it is for muster deploy, and not for an agent')
+      throw new Error(
+        'it has the key "hosts", so it is meant for muster deploy rather than for an agent',
+      )
     return withAbsolutePaths(source, folder)
   } catch (error) {
     problems.push({ path: '', where: path, message: `cannot be read: ${messageOf(error)}` })
@@ -295,7 +297,7 @@ function flagSource(flags: Readonly<Record<string, readonly string[]>>): Setting
   const textsOf = ({ flag }: Setting) => flags[flag] ?? []
   const source = textSource(settings, textsOf, ({ flag }) => `-${flag}`)
   const hasRole = settings.some(({ flag }) => flag === 'role')
-  return hasRole ? { ...source, warnings: ['-role is deprecated; write -tag role=…'] } : source
+  return hasRole ? { ...source, warnings: ['-role is deprecated; use -tag role=… instead'] } : source
 }
 
 const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
@@ -339,7 +341,7 @@ function environmentSource(env: Variables): SettingsSource {
   const warnings = unknown.flatMap(name => {
     const similar = nearest(name, variables)
     if (similar === undefined) return [] // probably the variable of another program
-    return [`${name} in the environment is not a setting; did you mean ${similar}?`]
+    return [`the environment variable ${name} is not a setting; did you mean ${similar}?`]
   })
   const textsOf = (setting: Setting) => splitVariable(setting, env[variableOf(setting.path)] ?? '')
   return { ...textSource(settings, textsOf, ({ path }) => variableOf(path)), warnings }

@@ -55,7 +55,7 @@ test.for([
 
 test('a route without a host cannot take a path from the application that has all other names', () => {
   for (const shop of ['{ pools: { web: { domains: "*" } } }', '{ frontends: { http: { pool: web } } }'])
-    expect(() => load({ shop, blog: routed('path: /login') })).toThrow('claim all other names')
+    expect(() => load({ shop, blog: routed('path: /login') })).toThrow('claim all other domains')
 })
 
 test.for([

@@ -68,7 +68,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       const problems = sources
         .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
         .map(({ other, path }) => {
-          const message = `${path.join('.')}: ${other.place(path)?.where} has another value, and a host has only one. Write it in one application only`
+          const message = `${path.join('.')}: ${other.place(path)?.where} has a different value, but a host can only use one. Set it in only one application`
           return { path: path.join('.'), where, message }
         })
       const claimant = { name, balancer: value.balancer }
@@ -89,7 +89,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
         })
     } catch (failure) {
       const message = messageOf(failure)
-      const warnings = [`${name} does not run until its next deploy, because ${message}`]
+      const warnings = [`${name} will not run until its next deploy, because ${message}`]
       const problems = [{ path: '', where, message }]
       sources.push({ ...EMPTY_SOURCE, ...(wanted === undefined ? { warnings } : { problems }) })
     }

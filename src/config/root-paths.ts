@@ -19,9 +19,10 @@ const HAPROXY_FILE =
 /** The settings whose paths the agent creates at its start. After that, root owns them, even in /tmp. */
 const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
-const NOT_AS_ROOT = 'Remove `as_root` from this step, or give that path to root'
-const MOVE = 'Give it to root, in a directory that only root can write, such as /etc/muster'
-const SET_USER = 'Set `user` for this service, too. If it must run as root, write `user: root`'
+const NOT_AS_ROOT = 'Remove `as_root` from this step, or make root the owner of that path'
+const MOVE =
+  'Make root its owner, and keep it in a directory that only root can write to, such as /etc/muster'
+const SET_USER = 'Set `user` for this service too. If the service must run as root, set `user: root`'
 
 /**
  * Reports privilege escalations: files that root uses, but that the user of a service can change.
@@ -45,7 +46,7 @@ export function checkRootPaths(
     const { name } = withUser.find(({ user }) => user === writer.user) ?? {}
     report.problem(
       setting || `services.${name}.user`,
-      `root uses ${path}, and user ${writer.user} of service ${name} can change ${writer.path}. So that service could become root. ${advice}`,
+      `root uses ${path}, but user ${writer.user} of service ${name} can change ${writer.path}, so that service could become root. ${advice}`,
     )
   }
   // A word that names no file now is probably no path, or a file that the command will make.
@@ -99,7 +100,7 @@ export function distrustOf(
   const writer = users.length === 0 ? undefined : world.writerOf(path, users)
   if (writer === undefined) return undefined
   const { name } = processes.find(({ user }) => user === writer.user) ?? {}
-  return `user ${writer.user} of service ${name} can change ${writer.path}. So that service could send the pool's requests anywhere. ${MOVE}`
+  return `user ${writer.user} of service ${name} can change ${writer.path}, so that service could send the pool's requests anywhere. ${MOVE}`
 }
 
 function agentCommands({

@@ -39,7 +39,8 @@ export function servicesIn(folder: Folder, path: string, runDir: string, warn: W
   const { files, errors } = folder
   const name = folder.name.replaceAll('.', '-') // such as php8.3-fpm; services have no dots
   for (const error of errors) warn(error)
-  if (files['run'] === undefined && errors.length === 0) warn('run is missing, so nothing is started')
+  if (files['run'] === undefined && errors.length === 0)
+    warn('the run script is missing, so nothing is started')
   const settings = settingsOf(folder.name, path, files, warn)
   const isDown = files['down'] !== undefined || files['run'] === undefined
   if (files['log/run'] === undefined) return [{ name, isDown, settings }]
@@ -63,7 +64,7 @@ const CONTENV = { S6_KEEP_ENV: '1' }
 
 /** @param name what S6 calls the service, such as `web` or `web/log` */
 function settingsOf(name: string, path: string, files: Files, warn: Warn): Settings {
-  if (files['run']?.isExecutable === false) warn('run is not executable; to repair it: chmod +x run')
+  if (files['run']?.isExecutable === false) warn('run is not executable; fix this with: chmod +x run')
   const timeout = numberIn(files, 'timeout-kill', warn)
   const signal = signalIn(files, warn)
   return {
@@ -124,7 +125,7 @@ function readyOf(files: Files, warn: Warn): object {
   const fd = numberIn(files, 'notification-fd', warn)
   if (fd === undefined) return {}
   if (fd >= 3 && fd <= 63) return { ready: { fd, timeout: NO_TIMEOUT } }
-  warn('notification-fd has no effect; it takes 3 to 63')
+  warn('notification-fd has no effect, because it must be between 3 and 63')
   return {}
 }
 
@@ -177,6 +178,7 @@ function signalIn(files: Files, warn: Warn): string | undefined {
   if (text === undefined) return undefined
   const name = `SIG${SIGNAL_NUMBERS[text] ?? text.replace(/^SIG/, '')}`
   const signal = SIGNALS.find(known => known === name)
-  if (signal === undefined) warn(`down-signal has no effect; it takes one of ${SIGNALS.join(', ')}`)
+  if (signal === undefined)
+    warn(`down-signal has no effect, because it must be one of ${SIGNALS.join(', ')}`)
   return signal
 }

@@ -30,18 +30,18 @@ test('a container with scale may have volumes that it only reads', () => {
 })
 
 test.for([
-  [`{ web: { ${WEB}, scale: { per_host: 2, max: 3 } } }`, 'Write only one of them'],
-  [`{ web: { ${WEB}, scale: { per_host: 2, concurrency: 3 } } }`, 'Write only one of them'],
+  [`{ web: { ${WEB}, scale: { per_host: 2, max: 3 } } }`, 'Use only one of them'],
+  [`{ web: { ${WEB}, scale: { per_host: 2, concurrency: 3 } } }`, 'Use only one of them'],
   [`{ web: { ${WEB}, replicas: 2 } }`, 'unknown key "replicas" in services.web; did you mean "scale"?'],
   [
     '{ web: { image: x, volumes: ["data:/data"], scale: 2 } }',
     'would leave the data in data:/data behind',
   ],
-  ['{ web: { command: x, scale: { min: 1, max: 4 } } }', 'has no traffic to follow'],
+  ['{ web: { command: x, scale: { min: 1, max: 4 } } }', 'cannot be autoscaled'],
   [`{ web: { ${WEB}, scale: { min: 4, max: 2 } } }`, '2 is below min: 4'],
   [`{ web: { ${WEB}, scale: { min: 1, max: 2, max_per_hosts: 1 } } }`, 'max_per_host'],
   [`{ web: { ${WEB}, scale: { min: 1 } } }`, 'max'],
-  [`{ web: { ${WEB}, scale: "3-12" } }`, 'takes a number, or a map with min and max'],
+  [`{ web: { ${WEB}, scale: "3-12" } }`, 'must be a number, a map with min and max'],
 ] as const)('the services %s are refused: %s', ([yaml, reason]) => {
   expect(() => servicesOf(yaml)).toThrow(reason)
 })

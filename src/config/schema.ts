@@ -35,13 +35,14 @@ export function facilityNumber(facility: string): number {
   return facility.startsWith('LOCAL') ? 16 + Number(facility.slice(-1)) : FACILITIES.indexOf(facility)
 }
 
-const LEVEL_RULE = 'takes trace, debug, info, warn or error'
+const LEVEL_RULE = 'must be trace, debug, info, warn or error'
 
 const services = mapOf(service).transform((all, context) => {
   const problem = (path: string[], message: string) => context.issues.push(conflict(path, message))
   const nameByPort = new Map<string, string>()
   for (const [name, settings] of Object.entries(all)) {
-    if (name === 'haproxy') problem([name], 'this name is reserved for the HAProxy of "balancer"')
+    if (name === 'haproxy')
+      problem([name], 'this name is reserved for the HAProxy process that "balancer" runs')
     if (name === 'access') problem([name], 'this name is reserved for the access log of "balancer"')
     const isContainer = settings.image !== undefined
     const own = { ip: undefined, outside: settings.port, protocol: 'tcp' }
@@ -55,7 +56,10 @@ const services = mapOf(service).transform((all, context) => {
       const key = `${ip} ${outside} ${protocol}`
       const other = nameByPort.get(key)
       if (other !== undefined)
-        problem([name, isContainer ? 'ports' : 'port'], `port ${outside} is taken by services.${other}`)
+        problem(
+          [name, isContainer ? 'ports' : 'port'],
+          `port ${outside} is already used by services.${other}`,
+        )
       nameByPort.set(key, name)
     }
   }
@@ -67,115 +71,128 @@ export const FileSchema = z.strictObject({
   node: section({
     name: line
       .min(1, 'must not be empty')
-      .max(128, 'takes at most 128 characters')
+      .max(128, 'must have at most 128 characters')
       .optional()
-      .describe("Unique in the cluster. Default: the host's name."),
+      .describe('The name of this member, which must be unique in the cluster. Default: the hostname.'),
     tags: z
-      .record(text.min(1), text, 'takes a map of text to text')
+      .record(text.min(1), text, 'must be a map of strings to strings')
       .default({})
-      .describe('Gossiped to all members. All tags together have at most 512 bytes.'),
-  }).describe('This host.'),
-  cluster: cluster.describe('Gossip with the other agents, as Serf does it.'),
-  services: services.prefault({}).describe('The services of this host, by name.'),
+      .describe(
+        'Key-value pairs that are gossiped to all members. All tags together must fit in 512 bytes.',
+      ),
+  }).describe('The name and tags of this host in the cluster.'),
+  cluster: cluster.describe(
+    'How this agent finds the other agents and gossips with them. Most of these settings work as they do in Serf.',
+  ),
+  services: services.prefault({}).describe('The services that run on this host, by name.'),
   services_dir: path
     .optional()
     .describe(
-      'A directory with service directories of S6, such as `/etc/services.d`. Each becomes a service with its name. ' +
-        'Settings in `services.NAME` are added ([containers.md](../guides/containers.md)).',
+      'A directory of S6 service directories, such as `/etc/services.d`. Every subdirectory becomes a service of the same name, to which you can add settings in `services.NAME` (see [Docker containers](../guides/containers.md)).',
     ),
   firewall: firewall.describe(
-    'Closes the ports of the services that Muster runs ([services.md](../guides/services.md#who-can-connect)).',
+    'A firewall that blocks outside access to the ports of the services that Muster runs (see [Services and self-healing](../guides/services.md#firewall)).',
   ),
   docker: section({
     socket: path
       .prefault('/var/run/docker.sock')
-      .describe('The socket of the Docker engine. Podman has `/run/podman/podman.sock`.'),
+      .describe("The path of Docker's socket. For Podman, use `/run/podman/podman.sock`."),
     discover: flag
       .default(false)
       .describe(
-        'Send requests also to containers that others have started, as their labels say ([containers.md](../guides/containers.md)).',
+        "Also routes requests to containers that Muster didn't start, according to their labels (see [Docker containers](../guides/containers.md)).",
       ),
     exposed_by_default: flag
       .default(false)
       .describe(
-        'Use labels of Traefik also without `traefik.enable=true`, as Traefik does without `exposedByDefault=false`.',
+        "Uses a container's Traefik labels even if it lacks `traefik.enable=true`. Traefik does the same unless you set `exposedByDefault=false`.",
       ),
-  }).describe('The container engine, for services with an `image` and for `discover`.'),
-  providers: section(providers).describe(
-    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](../guides/service-discovery.md)).",
+  }).describe(
+    'How Muster reaches Docker, which it needs for services with an `image` and for `discover`.',
   ),
-  balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
+  providers: section(providers).describe(
+    "How Muster connects to service registries and orchestrators. You only need this section if the tool's usual environment variables aren't enough (see [Service discovery](../guides/service-discovery.md)).",
+  ),
+  balancer: balancer
+    .optional()
+    .describe('Makes this host a load balancer, and configures HAProxy with its frontends and pools.'),
   acme: acme.describe(
-    'The certificate authority for `tls.hosts` of a balancer ([https.md](../guides/https.md)).',
+    'The certificate authority from which a load balancer obtains certificates for `tls.hosts` (see [HTTPS and certificates](../guides/https.md)).',
   ),
   api: section({
     socket: path
       .optional()
       .describe(
-        'A unix socket with mode 0600, for the commands. A second one has `.rpc` after its name. The path has at most 96 bytes. Default `<run_dir>/agent.sock`.',
+        "The Unix socket through which Muster's commands reach the agent. It has mode 0600, and its path can be at most 96 bytes long. The agent also creates a second socket, with `.rpc` appended to the name. Default: `<run_dir>/agent.sock`.",
       ),
     listen: address(7374)
       .optional()
       .describe(
-        'Serve the API also on this TCP address. Each request needs a key from `muster dashboard`.',
+        'Also serves the API on this TCP address. Every request needs a key from `muster dashboard`.',
       ),
     traefik: z
       .union(
         [
           z.literal(true).transform(() => ({ checks: {} as Record<string, string> })),
           settings({
-            checks: mapOf(text.regex(/^\/[!-~]*$/, 'takes a path such as /health'))
+            checks: mapOf(text.regex(/^\/[!-~]*$/, 'must be a path such as /health'))
               .default({})
-              .describe("The path of Traefik's health check, by pool. Default: none."),
+              .describe(
+                'The path that Traefik uses for health checks, by pool name. Default: no health checks.',
+              ),
           }),
         ],
-        'takes true, or a map of settings',
+        'must be true or a map of settings',
       )
       .optional()
       .describe(
-        "Serve the cluster's servers to Traefik's HTTP provider ([announcing.md](announcing.md#traefik)). Traefik asks at `listen`.",
+        "Publishes the cluster's servers for Traefik's HTTP provider, which polls the `listen` address (see [Announcing services](announcing.md#traefik)).",
       ),
     peer_port: z
-      .union([z.literal(false), port], 'takes a port, or false')
+      .union([z.literal(false), port], 'must be a port number or false')
       .optional()
       .describe(
-        'The port where agents ask each other for logs, restarts, drains and replicas, over TLS. Needs a cluster key (`cluster.encrypt`). ' +
-          'All hosts need the same. Default: the port of gossip plus 1, but none without a configuration file. `false`: none.',
+        'The TLS port on which agents send each other requests about logs, restarts, drains and replicas, or `false` to turn this off. It requires a cluster key (`cluster.encrypt`), and must be the same on all hosts. Default: the gossip port plus 1, or off if the agent has no configuration file.',
       ),
   }).describe('The HTTP API of this agent.'),
   dashboard: section({
     listen: z
-      .union([z.literal(false), address(0)], 'takes an address such as 127.0.0.1:737, or false')
+      .union([z.literal(false), address(0)], 'must be false or an address such as 127.0.0.1:737')
       .optional()
       .describe(
-        "The page's address. Default: `127.0.0.1`, in a container all its addresses. The default port is 737 " +
-          'if the agent is root, else 7375. `false`: none.',
+        'The address on which the dashboard listens, or `false` to turn it off. Default: `127.0.0.1`, or all addresses inside a container. The default port is 737 if the agent runs as root, and 7375 otherwise.',
       ),
     host: line
       .toLowerCase()
-      .regex(/^(?=.{1,253}$)[a-z0-9-]+(\.[a-z0-9-]+)*$/, 'takes a host name such as ops.example.org')
+      .regex(/^(?=.{1,253}$)[a-z0-9-]+(\.[a-z0-9-]+)*$/, 'must be a domain such as ops.example.org')
       .optional()
-      .describe("Serve the page also under this host name, through the site's own HTTPS."),
+      .describe(
+        "Also serves the dashboard at this domain, through the load balancer's HTTPS frontend.",
+      ),
     name: line
       .min(1, 'must not be empty')
-      .max(60, 'takes at most 60 characters')
+      .max(60, 'must have at most 60 characters')
       .optional()
-      .describe('The name of the site on the page, such as `Shop, production`.'),
+      .describe('The site name that the dashboard shows, such as `Shop, production`.'),
     colour: text
-      .regex(/^#[0-9a-fA-F]{6}$/, 'takes a colour in quotes, such as "#7c3aed"')
+      .regex(/^#[0-9a-fA-F]{6}$/, 'must be a color in quotes, such as "#7c3aed"')
       .optional()
-      .describe('The colour of that name, such as `"#7c3aed"`. It tells sites apart.'),
+      .describe(
+        'The color of the site name, such as `"#7c3aed"`, which helps you tell your sites apart.',
+      ),
   }).describe(
-    'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](../guides/dashboard.md)).',
+    'The web interface that `muster dashboard` opens. Only load balancers serve it (see [The dashboard and Prometheus](../guides/dashboard.md)).',
   ),
   event_log: section({
     max_bytes: z
-      .int('takes a number of bytes')
-      .min(1024 * 1024, 'takes at least 1048576')
-      .max(1024 ** 4, 'takes at most 1 TiB')
+      .int('must be a number of bytes')
+      .min(1024 * 1024, 'must be at least 1048576')
+      .max(1024 ** 4, 'must be at most 1 TiB')
       .default(64 * 1024 * 1024)
-      .describe('Maximum size on disk. The oldest records are deleted first.'),
-  }).describe('The records for `muster history`, in `<state_dir>/event-log`.'),
+      .describe(
+        'The maximum size of the event log on disk, in bytes. The oldest records are deleted first.',
+      ),
+  }).describe('The event log that `muster history` shows. It is stored in `<state_dir>/event-log`.'),
   log: section({
     level: z
       .string(LEVEL_RULE)
@@ -183,48 +200,53 @@ export const FileSchema = z.strictObject({
       .pipe(z.enum(['trace', 'debug', 'info', 'warn', 'err', 'error'], LEVEL_RULE))
       .transform(level => (level === 'err' ? 'error' : level))
       .prefault('info')
-      .describe('The least severe level that is logged: `trace`, `debug`, `info`, `warn` or `error`.'),
+      .describe(
+        'The minimum level of the messages to log: `trace`, `debug`, `info`, `warn` or `error`.',
+      ),
     format: z
-      .enum(['text', 'json'], 'takes text or json')
+      .enum(['text', 'json'], 'must be text or json')
       .default('text')
-      .describe('The format of the log.'),
-    syslog: flag.default(false).describe('Log to syslog as well, through the command `logger`.'),
+      .describe("The format of the agent's log."),
+    syslog: flag
+      .default(false)
+      .describe("Also sends the agent's log to syslog, using the `logger` command."),
     syslog_facility: z
-      .string('takes a facility such as LOCAL0')
+      .string('must be a syslog facility such as LOCAL0')
       .toUpperCase()
-      .pipe(z.enum(FACILITIES, 'takes a facility such as DAEMON or LOCAL0 to LOCAL7'))
+      .pipe(z.enum(FACILITIES, 'must be a syslog facility such as DAEMON, or LOCAL0 to LOCAL7'))
       .prefault('LOCAL0')
       .describe('The syslog facility.'),
     ship: ship.describe(
-      'Sends all logs of this host to one or several central places ([logs.md](../guides/logs.md)).',
+      "Sends all of this host's logs to one or more log sinks (see [Logs](../guides/logs.md)).",
     ),
     ship_max_bytes: z
-      .int('takes a number of bytes')
-      .min(4096, 'takes at least 4096')
+      .int('must be a number of bytes')
+      .min(4096, 'must be at least 4096')
       .default(256 * 2 ** 20)
       .describe(
-        'Each log keeps up to so many bytes that a sink still lacks. Above that, the oldest go, and the sink is told.',
+        "How many bytes of each log are kept while a log sink hasn't received them yet. Beyond this limit, the oldest lines are deleted, and the sink is notified of the gap.",
       ),
-  }).describe('The log, on standard error.'),
-  event_handlers: listOf('takes a script', line.min(1))
+  }).describe("The agent's log, which is written to standard error, and log shipping."),
+  event_handlers: listOf('must be a script', line.min(1))
     .prefault([])
     .describe(
-      'Scripts that run on cluster events, as `[EVENTS=]COMMAND` ([event-handlers.md](../guides/event-handlers.md)).',
+      'Scripts to run on cluster events, each written as `[EVENTS=]COMMAND` (see [Event handlers](../guides/event-handlers.md)).',
     ),
   notify: line
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'A shell command that runs when an alert begins or ends, such as a mail. The balancers run it, and the other hosts only while no balancer is left ([notifications.md](../guides/notifications.md)).',
+      'A shell command that runs when an alert fires or is resolved, for example to send an email. It runs on the load balancers, and on the other hosts only if no load balancer is left (see [Notifications](../guides/notifications.md)).',
     ),
   stop_timeout: duration
     .optional()
     .describe(
-      'Maximum time for the whole stop of the agent: open requests get up to half of it, then services get a third to end. ' +
-        'Set it below the time after which the service manager kills, in a container below its `stop_grace_period`. Default: no maximum.',
+      "The maximum time that the agent may take to shut down. Open requests get up to half of this time to finish, and services then get a third of it to exit. Choose a value below the service manager's kill timeout, or below the container's `stop_grace_period`. Default: no limit.",
     ),
-  state_dir: path.prefault('/var/lib/muster').describe('Files that must survive a restart.'),
-  run_dir: path.prefault('/run/muster').describe('Sockets and locks.'),
+  state_dir: path
+    .prefault('/var/lib/muster')
+    .describe('The directory for files that must survive a restart.'),
+  run_dir: path.prefault('/run/muster').describe('The directory for sockets and lock files.'),
 })
 
 /** All settings with their defaults. Durations are in milliseconds. */

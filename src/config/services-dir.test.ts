@@ -92,11 +92,11 @@ test('wrong service directories give warnings, and the others run', () => {
     expect.stringMatching(/^folder: EISDIR/),
     expect.stringMatching(/^haproxy: is not used: .*reserved/),
     expect.stringMatching(/^loop: ELOOP/),
-    'no-mode: run is not executable; to repair it: chmod +x run',
-    'no-run: run is missing, so nothing is started',
+    'no-mode: run is not executable; fix this with: chmod +x run',
+    'no-run: the run script is missing, so nothing is started',
     'numbers: timeout-kill has no effect, because it is not a number',
     expect.stringMatching(/^php\+fpm: is not used: .*letters, digits/),
-    expect.stringMatching(/^signal: down-signal has no effect; it takes one of SIGTERM/),
+    expect.stringMatching(/^signal: down-signal has no effect, because it must be one of SIGTERM/),
     expect.stringMatching(/^two.names: is not used, because service two-names already exists/),
   ])
 })

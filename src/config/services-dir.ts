@@ -41,7 +41,7 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
         const source = { ...EMPTY_SOURCE, value: { services: { [name]: settings } } }
         const [problem] = checkAgainst(FileSchema, source).problems
         if (hasCommand(given['services'], name))
-          warn(`is not used, because services.${name} has another command`)
+          warn(`is not used, because services.${name} has a different command`)
         else if (problem !== undefined) warn(`is not used: ${problem.message}`)
         else if (Object.hasOwn(services, name))
           warn(`is not used, because service ${name} already exists`)
@@ -57,7 +57,7 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
   }
   const count = Object.keys(services).length
   if (count > SERVICES_EXPECTED)
-    warnings.push(`${directory}: has ${count} services; to start so many takes minutes`)
+    warnings.push(`${directory}: has ${count} services, which will take minutes to start`)
   const place: SettingsSource['place'] = ([section, name]) => {
     const isOwn = section === 'services' && Object.hasOwn(services, String(name))
     return isOwn ? { where: `${directory}/${String(name)}`, details: [] } : undefined

@@ -105,30 +105,33 @@ test("HAProxy checks server certificates against a file in the folder of muster.
 
 test('the error for a setting of the wrong type says what it takes, and default settings cause no errors', () => {
   expect(complaintAbout('{ frontends: { a: { bind: 80, pool: w } } }')).toContain(
-    'balancer.frontends.a.bind: takes an address such as :80, or a list of them, not 80',
+    'balancer.frontends.a.bind: must be an address such as :80, or a list of them, not 80',
   )
   expect(complaintAbout('{ frontends: { a: { bind: ":80" } } }')).not.toContain('plain_pool')
 })
 
 test.each([
-  ['{ frontends: { a: { pool: web } } }', 'frontends.a.bind: is needed'],
-  ['{ frontends: { a: { bind: ":80" } } }', 'frontends.a.pool: is needed, or "routes"'],
+  ['{ frontends: { a: { pool: web } } }', 'frontends.a.bind: is required'],
+  [
+    '{ frontends: { a: { bind: ":80" } } }',
+    'frontends.a.pool: is required unless the frontend has "routes"',
+  ],
   [
     '{ frontends: { a: { bind: ":80", routes: [{ pool: web }] } } }',
-    'routes.0: takes a host, a path or both',
+    'routes.0: needs a host, a path or both',
   ],
   [
     '{ frontends: { a: { bind: ":80", routes: [{ path: /, pool: web }] } } }',
-    'routes.0: fits every request',
+    'routes.0: matches every request',
   ],
   ['{ frontends: { a: { bind: ":80", routes: [{ hots: x, pool: web }] } } }', 'did you mean "host"?'],
   [
     '{ frontends: { a: { bind: ":80", routes: [{ host: "a b", pool: web }] } } }',
-    'takes www.example.org or *.example.org, not "a b"',
+    'must be a domain such as www.example.org or *.example.org, not "a b"',
   ],
   [
     '{ frontends: { a: { bind: ":80", routes: [{ path: "/a b", pool: web }] } } }',
-    'takes the beginning of a path',
+    'must be a path prefix',
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: web, routes: [{ path: /a, pool: wbe }] } }, pools: { web: } }',
@@ -136,15 +139,15 @@ test.each([
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: web, redirect_to_https: true } } }',
-    'no "tls" in this frontend',
+    'this frontend has no "tls"',
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: web, tls: { bind: ":80", certificates: c } } } }',
-    ':80 is taken by frontends.a',
+    ':80 is already used by frontends.a',
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: web, tls: { bind: ":81", certificates: "a b" } } } }',
-    'takes a path of letters',
+    'must be a path that contains only letters',
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: w, mode: tcp } }, pools: { w: { mode: http } } }',
@@ -152,28 +155,28 @@ test.each([
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: w } }, pools: { w: { mode: tcp, sticky: cookie } } }',
-    'takes source only',
+    'only supports source',
   ],
   ['{ pools: { w: { scale: { min: 1, max: 2, command: x } } } }', 'needs "concurrency"'],
-  ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'no requests that could wait'],
-  ['{ pools: { w: { balance: roundrobbin } } }', 'takes leastconn, roundrobin, '],
-  ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'mode tcp cannot see requests'],
+  ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'cannot queue requests'],
+  ['{ pools: { w: { balance: roundrobbin } } }', 'must be leastconn, roundrobin, '],
+  ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'cannot see requests'],
   [
     '{ pools: { w: { hold: { time: 30s } } } }',
-    'hold.time: must be at least 500 ms below timeouts.server',
+    'hold.time: must be at least 500 ms shorter than timeouts.server',
   ],
   [
     '{ pools: { w: { sticky: { header: X, cookie: Y } } } }',
-    '"header" and "cookie" exclude each other',
+    '"header" and "cookie" cannot be used together',
   ],
-  ['{ pools: { w: { check: { expect: "20" } } } }', 'takes a status such as 200'],
-  ['{ pools: { w: { check: { expect: 200 } } } }', 'is for a check with "http"'],
+  ['{ pools: { w: { check: { expect: "20" } } } }', 'must be an HTTP status such as 200'],
+  ['{ pools: { w: { check: { expect: 200 } } } }', 'only applies to a health check with "http"'],
   [
     '{ frontends: { www: { bind: ":80", pool: web, accept_proxy: true } } }',
     'balancer.trusted_proxies',
   ],
-  ['{ trusted_proxies: [cdn.example.org] }', 'takes an address or a network'],
-  ['{ extra: { defaults: "http-request track-sc2 src" } }', 'write track-sc0'],
+  ['{ trusted_proxies: [cdn.example.org] }', 'must be an address or a network'],
+  ['{ extra: { defaults: "http-request track-sc2 src" } }', 'use track-sc0'],
   ['{ pools: { w: { server_tls: { verify: none, ca: x } } } }', 'has no effect with "verify: none"'],
 ])('the agent refuses the invalid settings %s', (balancer, words) => {
   expect(complaintAbout(balancer)).toContain(words)
@@ -198,7 +201,7 @@ test("the user's own lines for HAProxy can be one line, a list or a text, and ca
     pools: { web: ['# slow reports', 'timeout server 5m'] },
   })
   const complaint = complaintAbout('{ extra: { global: ["maxconn 5", "frontend x"] } }')
-  expect(complaint).toContain('balancer.extra.global: "frontend x" begins another section')
+  expect(complaint).toContain('balancer.extra.global: "frontend x" starts another section')
   expect(complaintAbout('{ extra: { pools: { wbe: "timeout server 5m" } } }')).toContain(
     'balancer.extra.pools.wbe: there is no pool "wbe"; did you mean "web"?',
   )
@@ -233,10 +236,10 @@ test('a name for which no authority would sign is refused', () => {
     'a.*.org',
     'ü.org',
   ])
-    expect(complaint([host]), host).toContain('takes a name such as www.example.org')
+    expect(complaint([host]), host).toContain('must be a domain in ASCII')
   expect(complaint(['*.a.org'])).toContain('*.a.org needs acme.dns_hook')
   expect(complaint(Array.from({ length: 1_001 }, (_, index) => `a${index}.org`))).toContain(
-    'at most 1000 names',
+    'at most 1000 domains',
   )
 })
 
@@ -260,10 +263,10 @@ test('of the paths in domains, the longest comes first, and a whole name beats a
 })
 
 test.each([
-  ['a.example.org/api', 'a.example.org/api/', 'a.example.org/api leads to pool a already'],
-  ['a.example.org', 'http://a.example.org/api', 'is written with and without http://'],
-  ['a.example.org', 'a.example.org/../api', 'takes shop.example.org, shop.example.org/api'],
-  ['a.example.org', 'a.example.org/a b', 'takes shop.example.org, shop.example.org/api'],
+  ['a.example.org/api', 'a.example.org/api/', 'a.example.org/api is already routed to pool a'],
+  ['a.example.org', 'http://a.example.org/api', 'is listed both with and without http://'],
+  ['a.example.org', 'a.example.org/../api', 'such as shop.example.org, shop.example.org/api'],
+  ['a.example.org', 'a.example.org/a b', 'such as shop.example.org, shop.example.org/api'],
 ])('the domains %s and %s are refused', (first, second, complaint) => {
   expect(
     complaintAbout(`{ pools: { a: { domains: "${first}" }, b: { domains: "${second}" } } }`),

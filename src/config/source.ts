@@ -10,7 +10,7 @@ export function yamlSource(name: string, text: string): SettingsSource {
   const problems = [...file.problems]
   if (text.trim() === '')
     // as a full disk can leave it
-    problems.push({ path: '', where: name, message: 'is empty. Without settings, write {}' })
+    problems.push({ path: '', where: name, message: 'is empty. If you need no settings, write {}' })
   return { ...file, problems, value: file.value ?? {} } // a file with comments only has the value null
 }
 
@@ -29,7 +29,7 @@ export function serfSource(name: string, text: string): SettingsSource {
     if (setting !== undefined) {
       const [expected, isValid] = JSON_TYPES[setting.kind]
       if (!isValid(value))
-        problems.push({ path: key, message: `${key} takes ${expected}`, ...file.place([key]) })
+        problems.push({ path: key, message: `${key} must be ${expected}`, ...file.place([key]) })
       else if (!isUnset(value)) {
         keyByPath.set(setting.path, key)
         setAt(settings, setting.path, setting.kind === 'role' ? { role: value } : value)
@@ -88,7 +88,7 @@ export function replacedLists(files: readonly SettingsSource[]): string[] {
     const earlier = mergeSources(files.slice(0, index))
     return pathsOfLostItems(earlier.value, file.value, []).map(
       path =>
-        `${file.place(path)?.where}: ${path.join('.')} replaces the list in ${earlier.place(path)?.where}. If both are meant, write one list`,
+        `${file.place(path)?.where}: ${path.join('.')} replaces the list in ${earlier.place(path)?.where}. To keep both, combine them into one list`,
     )
   })
 }
@@ -157,13 +157,13 @@ const isBoolean = (value: unknown) => typeof value === 'boolean'
 
 /** The JSON type of each kind of setting: its name for errors, and a check. */
 const JSON_TYPES: Readonly<Record<Setting['kind'], readonly [string, (value: unknown) => boolean]>> = {
-  text: ['text', isText],
-  role: ['text', isText],
+  text: ['a string', isText],
+  role: ['a string', isText],
   number: ['a number', value => typeof value === 'number'],
   boolean: ['true or false', isBoolean],
   inverted: ['true or false', isBoolean],
-  list: ['a list of text', value => Array.isArray(value) && value.every(isText)],
-  tags: ['a map of text to text', value => isRecord(value) && Object.values(value).every(isText)],
+  list: ['a list of strings', value => Array.isArray(value) && value.every(isText)],
+  tags: ['a map of strings to strings', value => isRecord(value) && Object.values(value).every(isText)],
 }
 
 function unknownSerfKey(key: string, file: SettingsSource): ConfigProblem {

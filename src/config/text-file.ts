@@ -114,7 +114,7 @@ function unsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' 
   visit(document, {
     Pair: (_, { key }) => {
       const value = isScalar(key) ? key.value : key
-      if (typeof value === 'object' && value !== null) addError(key, 'a key must be text')
+      if (typeof value === 'object' && value !== null) addError(key, 'a key must be a string')
     },
     Alias: (_, alias, ancestors) => {
       if (++aliases > ALIASES_MAX) {

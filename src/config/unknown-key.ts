@@ -17,7 +17,7 @@ export function adviseOnKey(key: string, known: readonly string[]): { hint: stri
     detail:
       distinct.length <= LISTED_KEYS_MAX
         ? `  allowed: ${distinct.join(', ')}`
-        : "  All keys are in docs/reference/configuration.md of Muster's manual",
+        : "  All keys are listed in Muster's manual, in docs/reference/configuration.md",
   }
 }
 

@@ -34,14 +34,17 @@ export function substitute(
     if (found) onValue(found)
     // Node has replaced such bytes already, so the hosts would get another value.
     if (found?.includes('\uFFFD'))
-      report(path, `the variable ${name} is not UTF-8; encode it, for example with base64`)
+      report(
+        path,
+        `the environment variable ${name} is not valid UTF-8; encode it, for example with base64`,
+      )
     if (found || (found === '' && ['-', '?'].includes(sign))) return found
     if (sign.endsWith('-')) return word
-    const lack = `the variable ${name} is ${found === undefined ? 'not set' : 'empty'}${word && `: ${word}`}`
+    const lack = `the environment variable ${name} is ${found === undefined ? 'not set' : 'empty'}${word && `: ${word}`}`
     const advice =
       found === ''
-        ? `Give it a value. If it may be empty, write \${${name}:-}`
-        : `${name ? 'Set it in .env.muster, or in the environment. ' : ''}For a plain $, write $$`
+        ? `Give it a value, or write \${${name}:-} if it may be empty`
+        : `${name ? 'Set it in .env.muster or in your environment. ' : ''}For a literal $, write $$`
     report(
       path,
       `${name === undefined ? 'write ${NAME} or ${NAME:-default}' : lack}. ${advice}`,

@@ -100,7 +100,7 @@ test('only the line for a second balancer has the balancer key, and only a balan
   await configure(second)
   expect(written().cluster.balancer_key).toBeUndefined()
   const { notes } = await configure({ ...second, ...BALANCER, balancerKey: undefined })
-  expect(notes.join()).toContain('this balancer has no balancer key')
+  expect(notes.join()).toContain('has no balancer key')
 })
 
 test('the file names the network interface and not its address, unless --bind is given', () => {
@@ -149,7 +149,7 @@ test('a program that already listens on the port of the balancer is named', asyn
   const sockets = readFileSync('/proc/net/tcp', 'utf8').split('\n')
   const own = sockets.filter(line => line.includes(`:${hexPort} 00000000:`)) // others belong to other tests
   write('/proc/net/tcp', `${own.join('\n')}\n`)
-  const holder = `(pid ${process.pid}) listens on port ${port}`
+  const holder = `(pid ${process.pid}) is listening on port ${port}`
   await expect(configure({ ...BALANCER, listen: `:${port}` })).rejects.toThrow(holder)
 })
 

@@ -6,10 +6,10 @@ import type { Setup } from './plan.ts'
 /** Returns the text of `muster.yaml`, with comments for the person who will edit it. */
 export function musterYaml(setup: Setup): string {
   const sections = [
-    '# What Muster does on this host. After a change: muster plan, then muster apply',
+    '# Configuration of the Muster agent on this host. After editing it, run muster plan and then muster apply.',
     ...(setup.name === undefined ? [] : [`node:\n  name: ${scalar(setup.name)}\n`]),
     clusterSection(setup),
-    'firewall:\n  enabled: true # only the hosts of the cluster reach the services\n',
+    'firewall:\n  enabled: true # only hosts in the cluster can reach the services\n',
     ...(setup.balancer ? [balancerSection(setup)] : []),
   ]
   return sections.join('\n')
@@ -18,16 +18,16 @@ export function musterYaml(setup: Setup): string {
 function clusterSection(setup: Setup): string {
   const { join, key, balancerKey } = setup
   const lines = ['cluster:', ...addressLines(setup)]
-  if (join.length > 0) lines.push('  join: # one that answers is enough')
+  if (join.length > 0) lines.push('  join: # only one of these hosts needs to be reachable')
   lines.push(...join.map(peer => `    - ${scalar(peer)}`))
-  lines.push('  rejoin_after_leave: true # after a boot, also tries the hosts that it knew')
+  lines.push('  rejoin_after_leave: true # after a reboot, also try to join previously known hosts')
   if (key !== undefined)
     lines.push(
-      `  encrypt: ${scalar(key)} # the cluster key: a secret. To see the present one: muster keys --list`,
+      `  encrypt: ${scalar(key)} # the cluster key; keep it secret. To see the current key: muster keys --list`,
     )
   if (balancerKey !== undefined)
     lines.push(
-      `  balancer_key: ${scalar(balancerKey)} # guards the certificates: a secret, only on balancers`,
+      `  balancer_key: ${scalar(balancerKey)} # protects the certificates; keep it secret, and only on load balancers`,
     )
   return [...lines, ''].join('\n')
 }
@@ -35,10 +35,10 @@ function clusterSection(setup: Setup): string {
 function addressLines({ bind, interface: name, gossipPort: port }: Setup): string[] {
   if (name === undefined)
     return [
-      `  bind: ${scalar(formatAddress({ ip: bind, port }))} # the address of this host for the others`,
+      `  bind: ${scalar(formatAddress({ ip: bind, port }))} # the address at which other hosts reach this host`,
     ]
   return [
-    `  interface: ${scalar(name)} # other hosts use its address, also if that changes`,
+    `  interface: ${scalar(name)} # other hosts use the address of this interface, even if it changes`,
     ...(port === GOSSIP_PORT ? [] : [`  bind: 0.0.0.0:${port}`]),
   ]
 }
@@ -48,7 +48,7 @@ function balancerSection({ listen }: Setup): string {
   frontends:
     http:
       bind: ${scalar(listen)}
-  pools: {} # muster deploy adds those of each application. By hand: { web: { domains: [example.org] } }
+  pools: {} # muster deploy adds the pools of your applications. To add one manually: { web: { domains: [example.org] } }
 `
 }
 

@@ -27,33 +27,33 @@ export function sentenceFor(message: InitProblem | Note): string {
 
 const PROBLEMS = {
   configured:
-    '/etc/muster/muster.yaml exists. To change what this host does, edit it and run `muster apply`. To start over, add --force; the old file is kept as muster.yaml.old',
+    '/etc/muster/muster.yaml already exists. To change what this host does, edit it and run `muster apply`. To start over, add --force; the old file is kept as muster.yaml.old',
   'agent-runs': ({ pid }: { pid: number | undefined }) =>
-    say`an agent runs on this host. Stop it first: ${shell`systemctl stop muster`}${ifKnown`, or ${pid && shell`kill ${pid}`}`}`,
+    say`an agent is already running on this host. Stop it first: ${shell`systemctl stop muster`}${ifKnown`, or ${pid && shell`kill ${pid}`}`}`,
   'balancer-port': ({ process, port, unit }: TakenPort) =>
-    say`${process} listens on port ${port}, which the balancer needs.${ifKnown` To stop it: ${unit && shell`systemctl disable --now ${unit}`}.`} To use another port` +
-    ', write into muster.yaml: balancer: { frontends: { http: { bind: ":8080" } } }. Without muster deploy, first run muster init without --balancer, and restart the agent afterwards',
+    say`${process} is listening on port ${port}, which the load balancer needs.${ifKnown` To stop it: ${unit && shell`systemctl disable --now ${unit}`}.`} To use another port` +
+    ', add this to muster.yaml: balancer: { frontends: { http: { bind: ":8080" } } }. If you are setting up the host manually, first run muster init without --balancer, then add that setting and restart the agent',
   'serf-runs': ({ process }: { process: string }) =>
-    say`${process} is a Serf agent. Muster takes its place: stop it first`,
+    say`${process} is a Serf agent. Muster replaces Serf on this host, so stop that agent first`,
   'no-haproxy': 'HAProxy is missing. To install it: apt install haproxy',
   'own-haproxy':
-    'somebody has changed /etc/haproxy/haproxy.cfg. To keep that site: muster import /etc/haproxy/haproxy.cfg. To begin without it, add --force',
-  'no-ip': 'this host has no address that other hosts can reach. Name one: --bind IP',
+    '/etc/haproxy/haproxy.cfg has been customized. To keep that configuration, run: muster import /etc/haproxy/haproxy.cfg. To start without it, add --force',
+  'no-ip': 'found no address at which other hosts can reach this host. Specify one with --bind IP',
   'name-taken': ({ name, ip, freeName }: { name: string; ip: string; freeName: string }) =>
-    say`the cluster already has a host ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
+    say`the cluster already has a host named ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
   'needs-key': ({ peer }: { peer: string }) =>
-    say`the cluster key is missing: --key-file FILE. To see it, run on ${peer}: muster keys --list`,
+    say`the cluster key is missing. Pass it with --key-file FILE. To see the key, run this on ${peer}: muster keys --list`,
   'wrong-key': ({ peer }: { peer: string }) =>
-    say`this is not the cluster key of ${peer}. To see it, run there: muster keys --list`,
+    say`this is not the cluster key of ${peer}. To see the correct key, run this on that host: muster keys --list`,
 }
 
 const NOTES = {
   silent: ({ peer }: { peer: string }) =>
-    say`${peer} does not answer, and this host keeps trying. An agent must run there, and firewalls must let gossip through: port 7946, TCP and UDP`,
+    say`${peer} does not answer, so this host will keep trying to join it. Check that an agent is running there, and that firewalls allow gossip on port 7946 (TCP and UDP)`,
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
-    say`${process} uses the port of gossip, as Docker Swarm does. So Muster uses port ${gossipPort} on this host`,
+    say`${process} is using the default gossip port (Docker Swarm does this, for example), so Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>
-    say`other hosts reach this one at ${bind}. It also has ${others}. To use another address, change the section cluster in muster.yaml`,
+    say`other hosts will reach this host at ${bind}, although it also has ${others}. To use another address, edit the cluster section of /etc/muster/muster.yaml`,
   'public-ip': ({
     bind,
     gossipPort,
@@ -63,13 +63,13 @@ const NOTES = {
     gossipPort: number
     peerPort: number
   }) =>
-    say`${bind} is a public address. In the firewall, open port ${gossipPort}, port ${peerPort} and that of the application only to your own hosts`,
+    say`${bind} is a public address. Configure your firewall so that only your own hosts can reach port ${gossipPort}, port ${peerPort} and the application's port`,
   'no-balancer-key':
-    'this balancer has no balancer key. Before it serves HTTPS, add cluster.balancer_key to its muster.yaml. It is in /etc/muster/muster.yaml of the other balancers, at balancer_key',
+    'this load balancer has no balancer key, which it needs to serve HTTPS. Copy cluster.balancer_key from /etc/muster/muster.yaml on another load balancer into the same file on this host',
   'no-key': ({ peer }: { peer: string }) =>
-    say`the cluster of ${peer} has no key, so whoever reaches its gossip port can join and get traffic. To make one: muster keygen`,
+    say`the cluster of ${peer} has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
 }
 
 /** Ends a sentence that names the hosts which others reach at a public address. */
 export const IN_CLEAR =
-  'at a public address, without encryption. Whoever is on that way can read cookies, passwords and the queries of a database. A deploy sets WireGuard up only for a new cluster. In this one, give the hosts a private network or a tunnel, and its addresses as cluster.bind'
+  'at a public address, without encryption. Anyone on the network path can read cookies, passwords and database queries. A deploy only sets up WireGuard for a new cluster. For this existing cluster, connect the hosts with a private network or a tunnel, and set cluster.bind to their addresses in that network'

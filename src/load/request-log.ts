@@ -170,7 +170,10 @@ export class RequestLog {
    */
   killEnds(server?: string): void {
     const index = server === undefined ? 0 : this.#killing.indexOf(server)
-    assert(this.#killing.length > 0 && index >= 0, 'a kill ended that had not begun')
+    assert(
+      this.#killing.length > 0 && index >= 0,
+      'the end of a kill was reported, but no kill had begun',
+    )
     this.#killing.splice(index, 1)
   }
 

@@ -19,7 +19,7 @@ export function findObjections(stats: LoadStats): string[] {
       `${unsent} requests could not be sent, because too many were in flight. Use a lower --rate`,
     )
   if (sent === 0 || good + unexecuted === 0)
-    objections.push('no request was answered, so nothing is proved')
+    objections.push('no request was answered, so nothing was proved')
   if (lost > 0)
     objections.push(
       `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${besides}${unexecutedText(stats)}`,
@@ -40,7 +40,7 @@ export function findObjections(stats: LoadStats): string[] {
 function unexecutedText({ unexecuted, kinds }: LoadStats): string {
   if (unexecuted === 0) return ''
   const hint = kinds.post?.good === 0 ? '; does --ledger belong to these servers?' : ''
-  return `, ${unexecuted} of them POSTs with a good response that are in no ledger${hint}`
+  return `, ${unexecuted} of them POSTs that got a good response but are not in any ledger${hint}`
 }
 
 /**
@@ -53,8 +53,8 @@ export function lagWarning(
 ): string | undefined {
   if (p99Ms <= LAG_P99_MS_MAX && slowOwn === 0) return undefined
   return (
-    `muster prove itself was late, by ${p99Ms.toFixed(0)} ms in one of a hundred ticks and by ` +
-    `${maxMs.toFixed(0)} ms at worst, and caused most of the delay of ${slowOwn} of the ${slow} responses that ` +
+    `muster prove itself fell behind, by ${p99Ms.toFixed(0)} ms at the 99th percentile and by ` +
+    `${maxMs.toFixed(0)} ms at worst. That caused most of the delay in ${slowOwn} of the ${slow} responses that ` +
     `took over ${SLOW_MS} ms. Use a lower --rate to measure latencies`
   )
 }

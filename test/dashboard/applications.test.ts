@@ -60,7 +60,7 @@ test('a good and a failed deploy show in the report, in muster status and on the
     ended => /^web +1 ready +host-2$/m.test(ended.output),
   )
   expect(output).toMatch(/^jobs +1 ready +host-2$/m)
-  expect(output).toMatch(/^variables +LEDGER MIGRATIONS SECRET QUEUE_PASSWORD$/m)
+  expect(output).toMatch(/^environment +LEDGER MIGRATIONS SECRET QUEUE_PASSWORD$/m)
   expect(output).toMatch(
     /^failed .* by anna.* Make it crash.*\n.*does not work on host-2.*\ncomplete .* Add <b>coupons$/m,
   )
@@ -95,7 +95,9 @@ test('a good and a failed deploy show in the report, in muster status and on the
 
   // Without a balancer, the user still gets the status of a host.
   await fleet.tier.signal('host-1', 'KILL')
-  await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(/cannot show shop/)
+  await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(
+    /cannot get the status of shop/,
+  )
 })
 
 test('the page shows a build with its last lines, and opens on the service that is in trouble', {
@@ -126,7 +128,7 @@ test('the page shows a build with its last lines, and opens on the service that 
   writeFileSync(gate, '')
   expect((await building).status).toBe(1)
   await until('.deploys .look', /failed.*no such module/s)
-  await until('h1', 'shop does not run: its deploy has failed')
+  await until('h1', 'shop is not running: its deploy failed')
   expect(await axeFindings(page)).toEqual([])
 
   const server = `require('http').createServer(({ url }, to) => to.writeHead(url === '/api/bad' ? 500 : 200).end()).listen(process.env.PORT, () => console.log('the API listens'))`
@@ -135,7 +137,7 @@ test('the page shows a build with its last lines, and opens on the service that 
     api: { command: ['node', '-e', server], domains: `${domain}/api`, data: true },
   })
   expect(ended.status, ended.output).toBe(0)
-  await until('h1', /^shop runs\./)
+  await until('h1', /^shop is running\./)
   await until('.resources', /host-1.*\d [KM]iB/)
   await until('.volumes', /DATA_DIR.*Last backup/)
   await fetch(`${fleet.tier.site}api/bad`)

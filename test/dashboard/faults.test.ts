@@ -121,14 +121,14 @@ test('the slider and muster history --at show the alert and the servers of that 
 
   await page.evaluate(`location.hash = 'at=${faultMs}'`)
   await untilSummary(page, new RegExp(`^${alert}`))
-  await page.locator('.past .entries', { hasText: '2 of 3 in traffic' }).waitFor()
+  await page.locator('.past .entries', { hasText: '2 of 3 in rotation' }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'history', '--at', new Date(faultMs).toISOString())).toContain(
     alert,
   )
   await checkViews(page, 'past')
   await page.evaluate(`location.hash = 'at=${calmMs}'`)
   await untilSummary(page, /^No warning/)
-  await page.locator('.past .entries', { hasText: '3 of 3 in traffic' }).waitFor()
+  await page.locator('.past .entries', { hasText: '3 of 3 in rotation' }).waitFor()
 })
 
 test('an open page says that its agent is gone, and is right again soon after the next one is up', {
@@ -174,16 +174,16 @@ test('the buttons drain, take back and restart, and muster history names the per
   await checkViews(page, 'card')
   await press('Drain…')
   await page.keyboard.type('new disk\n')
-  await page.getByText('2 of 3 in traffic').first().waitFor()
-  await press('Take it back')
-  await page.getByText('3 of 3 in traffic').first().waitFor()
+  await page.getByText('2 of 3 in rotation').first().waitFor()
+  await press('Undo drain')
+  await page.getByText('3 of 3 in rotation').first().waitFor()
   const pid = await shop.pidOf('web-2')
   await press('Restart')
   await eventually(
     () => shop.pidOf('web-2'),
     now => now !== undefined && now !== pid,
   )
-  await page.getByText('3 of 3 in traffic').first().waitFor()
+  await page.getByText('3 of 3 in rotation').first().waitFor()
   const history = await shop.tier.ask(shop.lb, 'history', '--kind', 'command')
   expect(history).toContain('new disk')
   for (const command of ['drain web-2', 'drain --undo web-2', 'restart web'])
@@ -199,7 +199,7 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   await shop.load.stop()
   await using page = await shop.openPage(browser)
   shop.setFault('web-2', 'exit')
-  await untilSummary(page, /web does not run on web-2/)
+  await untilSummary(page, /web is not running on web-2/)
   const words =
     /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/s
   const onPage = /ago: exit status 0; .* muster restart web --on web-2.*\(says web-2\)/s
@@ -209,10 +209,10 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   )
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)
   expect(await shop.tier.ask(shop.agents['web-2'], 'status')).toMatch(
-    /web +ended .*muster restart web$/ms,
+    /web +exited .*muster restart web$/ms,
   )
 
   shop.setFault('web-2', '')
   await page.locator('.card').getByRole('button', { name: 'Restart', exact: true }).click()
-  await page.getByText('3 of 3 in traffic').first().waitFor()
+  await page.getByText('3 of 3 in rotation').first().waitFor()
 })

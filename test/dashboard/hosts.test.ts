@@ -68,9 +68,7 @@ test('muster restart --on says that it needs a cluster key', { tags: 'slow' }, a
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
-  await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow(
-    'only with a cluster key',
-  )
+  await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('need a cluster key')
 })
 
 test('a deploy that is stopped on the balancer goes back, and leaves the remaining hosts alone', {

@@ -83,7 +83,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
     'api-1 is slow.',
   ])
   expect(await page.locator('.card').innerText()).toContain(
-    'No log and no restart: the cluster has no key.',
+    'Log and restart are unavailable: the cluster has no key.',
   )
   expect(await button(page, 'Restart').count()).toBe(0)
 
@@ -149,7 +149,7 @@ test('the search finds a container from each view', { tags: 'slow' }, async () =
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
   await page.locator('.alerts', { hasText: 'Requests to shop.example.org fail' }).waitFor()
   await page.getByRole('searchbox').fill('wiki-web')
-  await page.getByText('No host is found.').waitFor()
+  await page.getByText('No matching host.').waitFor()
   await page.locator('.elsewhere').getByText('wiki.example.org').click()
   await page.locator('.server', { hasText: 'wiki-web-2' }).waitFor()
   await page.getByRole('searchbox').fill('gitea')
@@ -163,11 +163,11 @@ test('what the metrics lack is one click away, and a card has the facts of a con
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   agent.notes = ['For 3 s of this time, lb-1 has counted nothing.']
   await using page = await openPage(browser, agent.link(), PHONE)
-  await button(page, 'These metrics are not complete').click()
+  await button(page, 'These metrics are incomplete').click()
   await page.getByText('has counted nothing').waitFor()
   expect(await flawsOf(page)).toEqual([])
   expect(await page.locator('.entries tbody', { hasText: 'wiki' }).innerText()).toContain(
-    '0 of 2 in traffic',
+    '0 of 2 in rotation',
   )
   await page.locator('.entries th > a', { hasText: 'shop' }).click()
   await page.locator('.server', { hasText: 'shop-web-2' }).click()
@@ -186,12 +186,12 @@ test("applications in trouble are first, and an application's page has only its 
   )
 
   await names.getByText('shop').click()
-  await untilSummary(page, /^shop runs\. 0 of .* web keeps crashing/)
+  await untilSummary(page, /^shop is running\. 0 of .* web keeps crashing/)
   expect(await page.locator('main').innerText()).not.toContain('careers')
   await page.locator('.deploys', { hasText: /failed.*COUPON_KEY.*active.*rolled back/ }).waitFor()
   await page.locator('.service-log mark').waitFor()
   await page.getByRole('link', { name: 'api', exact: true }).click()
-  await page.getByText('2 of 2 in traffic').waitFor()
+  await page.getByText('2 of 2 in rotation').waitFor()
   await page.locator('.chart').first().locator('.deploy.look').waitFor({ state: 'attached' })
 })
 
@@ -236,7 +236,7 @@ test('a pool with replicas does not show a total that contradicts their number (
   }))
   await using agent = await ScriptedAgent.start({ ...REPORTS.scale, pools })
   await using page = await openPage(browser, agent.link())
-  await page.locator('.pool h2', { hasText: '4 in traffic, 1 out' }).waitFor()
+  await page.locator('.pool h2', { hasText: '4 in rotation, 1 out' }).waitFor()
 })
 
 test('no band and no count looks well while every request fails', { tags: 'slow' }, async () => {
@@ -265,11 +265,11 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   await page.keyboard.type('/b-3\n')
   await button(page, 'Restart').waitFor()
   expect(await focusOn(page)).toBe('Server web-3')
-  await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
+  await page.locator('.lines', { hasText: /5432\s+restarted at/ }).waitFor()
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
   for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
   await page
-    .getByText('The restart is ordered. The last server of a pool may wait for another one.')
+    .getByText('Restart requested. If this is the last server in its pool, the restart may wait')
     .waitFor()
   await page.keyboard.type('\nnew disk\n')
   await page.getByText('pool web would have too few servers.').waitFor()
@@ -305,11 +305,11 @@ test('the past has its alerts and no buttons, and a link can name it', { tags: '
 
   const timeSlider = page.getByRole('slider', { name: 'as it was' })
   await timeSlider.press('PageDown')
-  await untilSummary(page, 'No warning.')
+  await untilSummary(page, 'No warnings.')
   expect(page.url()).toMatch(/\/#at=\d+$/)
   expect(await page.title()).toBe('web keeps crashing on web-2 · shop')
   await timeSlider.press('Home')
-  await untilSummary(page, 'Nothing is known of 13:0')
+  await untilSummary(page, 'There is no data for 13:0')
   expect(await flawsOf(page)).toEqual([])
   await page.getByText('Back to live').click()
   await untilSummary(page, CRASHING)
@@ -322,7 +322,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'slo
   const iconOf = () => page.locator('link').getAttribute('href')
   const calmIcon = await iconOf()
   agent.isFrozen = true
-  await untilSummary(page, 'No contact with lb-1. What this page shows is old.')
+  await untilSummary(page, 'No contact with lb-1. This page is out of date.')
   expect(await page.title()).toMatch(/^No contact/)
   expect(await iconOf()).not.toBe(calmIcon)
   expect(await flawsOf(page)).toEqual([])
@@ -332,7 +332,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'slo
   agent.send({ event: 'bye', data: { why: 'handover' } })
   agent.isFrozen = true
   agent.cut()
-  await untilSummary(page, 'The agent of lb-1 restarts.')
+  await untilSummary(page, 'The agent on lb-1 is restarting.')
   await eventually(
     () => agent.streams.size,
     size => size === 1,

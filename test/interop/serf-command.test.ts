@@ -58,7 +58,7 @@ test.concurrent('serf event at a Muster agent runs the handler of each member', 
 })
 
 test.concurrent('muster event runs the handler of each member', async () => {
-  expect(await cluster.ask(ours, 'event', 'by-muster', 'v2')).toContain('has sent the event by-muster')
+  expect(await cluster.ask(ours, 'event', 'by-muster', 'v2')).toContain('sent the event by-muster')
   expect(await handled('by-muster')).toEqual(['ours v2', 'stock v2'])
 })
 

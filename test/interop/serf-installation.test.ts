@@ -147,12 +147,14 @@ test('the files and data of a Serf installation start Muster unchanged, and then
       expect(ours.output).toMatch(
         new RegExp(`^\\S+ \\S+ \\[WARN\\] agent: .*"${key}" has no effect: `, 'm'),
       )
-    expect(ours.output).toContain('cluster.retry_max has no effect: muster tries to join for ever')
+    expect(ours.output).toContain(
+      'cluster.retry_max has no effect, because Muster never stops trying to join',
+    )
     const logged = () =>
       existsSync(join(root, 'syslog')) ? readFileSync(join(root, 'syslog'), 'utf8') : ''
     await eventually(logged, text => /^<156>.* serf\[\d+\]: agent: .*statsd_addr/m.test(text)) // 19 (LOCAL3) · 8 + 4 (warning)
     await namespace.exec('kill', '-s', 'USR1', readFileSync(join(root, 'pid'), 'utf8').trim()) // Serf prints metrics
-    await ours.untilOutput('SIGUSR1 prints no metrics')
+    await ours.untilOutput('does not print metrics on SIGUSR1')
     expect(ours.output).not.toContain('Debugger')
     expect(await end(ours, 'INT')).toBe(0)
 

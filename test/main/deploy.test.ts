@@ -48,6 +48,6 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   // These hosts have no systemd.
   await eventually(
     () => fleet.muster('shop', ['doctor']),
-    ({ output }) => output.includes("without Muster's limits"),
+    ({ output }) => output.includes("without Muster's CPU and process limits"),
   )
 })

@@ -66,7 +66,7 @@ try {
 async function noteMessage(message: IncomingMessage): Promise<void> {
   const { text: line } = (await json(message)) as { text: string }
   console.log(`notify: ${line}`)
-  ;(line.includes(': The visitors of') ? toldMoves : messages).push(line)
+  ;(line.includes(' now go to ') ? toldMoves : messages).push(line)
 }
 
 /** The cuts in which a failover can do harm, or the hosts alone cannot see the outage. */
@@ -100,7 +100,7 @@ async function cutBesideData(): Promise<void> {
     await type('shop', 'status'),
     new RegExp(`status: outage[^]*muster move-address ${active.name}`),
   )
-  assert.match(await type('shop', `move-address ${active.name}`), /the hook has sent the visitors/)
+  assert.match(await type('shop', `move-address ${active.name}`), /the hook sent the clients/)
   assert.equal(await activeIp(), active.ip)
   await watch(async () => {
     await sh(`ip link set ${backup.name} master site`)
@@ -214,7 +214,7 @@ async function firstDeploy(): Promise<void> {
   assert.match(await type('shop', 'deploy', 1), /Open UDP port 51820/)
   await setFirewall(second, undefined)
   process.env['DNS_KEY'] = 'hmac-sha256:muster d3Jvbmc='
-  assert.match(await type('shop', 'deploy', 1), /check of balancer.failover.hook has failed/)
+  assert.match(await type('shop', 'deploy', 1), /check of balancer.failover.hook failed/)
   process.env['DNS_KEY'] = bind.key
   const output = await type('shop', 'deploy')
   assert.match(output, /when this deploy is complete, balancer.failover.hook/)
@@ -277,7 +277,7 @@ async function cutActiveHost(): Promise<void> {
   )
   await eventually(() => messages.length, Boolean)
   console.log(`its loss is told after ${Math.round(performance.now() - cutAtMs)} ms`)
-  assert.match(toldMoves.join(), new RegExp(`go to ${other.name} now`))
+  assert.match(toldMoves.join(), new RegExp(`now go to ${other.name}`))
   await pause(QUIET_MS)
   assert.equal(messages.length, 1, 'not ONE alert')
   const moves = await watch(async () => {
@@ -363,7 +363,7 @@ async function reinstall(): Promise<void> {
   await destroy(second)
   await second.setUp()
   await second.sh('hostname fresh')
-  assert.match(await type('shop', 'deploy'), /joined the cluster as host-2, a balancer/)
+  assert.match(await type('shop', 'deploy'), /joined the cluster as host-2, a load balancer/)
   await expectSites(second, { shop: 200, blog: 200, wiki: 401 })
   await eventually(() => second.sh('pgrep -u muster-blog perl && pgrep -u muster-wiki perl'), Boolean)
   await eventually(() => first.sh('muster doctor'), Boolean)
@@ -375,10 +375,10 @@ async function loseOnlyBalancer(): Promise<void> {
   await write('blog', {}, { balancers })
   await write('wiki', { basic_auth: { ada: 'hunter2' } }, { balancers })
   await writeShop({ balancers })
-  assert.match(await type('blog', 'deploy'), /stays a balancer, for shop and wiki/)
+  assert.match(await type('blog', 'deploy'), /remains a load balancer for shop and wiki/)
   await type('wiki', 'deploy')
   const output = await type('shop', 'deploy')
-  assert.match(output, /is no balancer any more/)
+  assert.match(output, /is no longer a load balancer/)
   assert.match(output, /if 203.0.113.10 dies, shop.example.org is down/)
   await eventually(
     () => second.sh('! pgrep haproxy && ! ls /var/lib/muster/certificates'),
@@ -393,7 +393,7 @@ async function loseOnlyBalancer(): Promise<void> {
   await first.cutPower()
   await eventually(
     () => messages.join(),
-    all => all.includes('No balancer is left'),
+    all => all.includes('No load balancer is reachable'),
   )
   await writeShop({ hosts: [second.ip] })
   const afterLoss = await type('shop', 'deploy')
@@ -402,7 +402,7 @@ async function loseOnlyBalancer(): Promise<void> {
   await write('blog', {}, { hosts: [second.ip] })
   await write('wiki', { basic_auth: { ada: 'hunter2' } }, { hosts: [second.ip] })
   for (const name of ['blog', 'wiki']) {
-    assert.match(afterLoss, new RegExp(`no balancer here has the routes of ${name}`))
+    assert.match(afterLoss, new RegExp(`none of these load balancers has the routes of ${name}`))
     assert.doesNotMatch(await visit(`${name}.example.org`, second.ip).catch(String), /^200/)
     await second.sh(`pgrep -u muster-${name} perl`)
     await type(name, 'deploy')
@@ -496,7 +496,7 @@ async function restore(): Promise<void> {
   await type('shop', 'force-leave host-2 --prune')
   assert.match(
     await type('shop', `restore --from ${second.ip} --yes`),
-    /does not work from here.*must lead to 203.0.113.10/,
+    /does not work from your machine.*must resolve to 203.0.113.10/,
   )
   assert.match(await query('table orders'), /a red bicycle/)
   await setDns(first)

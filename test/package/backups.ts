@@ -62,7 +62,7 @@ async function start(): Promise<void> {
     ),
   )
   assert.match(await shop.type('status'), /data .* ago on another host/)
-  assert.match(await shop.type('doctor'), /lacks the last \d minute/)
+  assert.match(await shop.type('doctor'), /lose the last \d minute/)
 }
 
 async function destroyed(): Promise<void> {
@@ -102,7 +102,7 @@ async function returns(): Promise<void> {
   await keepOn(otherThan(host))
   await host.boot()
   for (const { name } of ALL)
-    await doctorSays(new RegExp(`data of ${name} went on .* the copies differ`))
+    await doctorSays(new RegExp(`${name} continued with its data .* the copies differ`))
   await eventually(
     () => host.sh('docker ps -q; pgrep -f orders.p[y] || :'),
     writers => writers === '',
@@ -151,7 +151,7 @@ async function move(): Promise<void> {
 
 async function upgrade(): Promise<void> {
   await shop.edit({ image: 'postgres:16' })
-  assert.match(await shop.type(`deploy ${ACCEPT}`, 1), /postgres:16 does not start[^]*as before/)
+  assert.match(await shop.type(`deploy ${ACCEPT}`, 1), /postgres:16 failed to start[^]*as before/)
   await shop.check()
   await shop.edit({ image: 'postgres:17' })
   await shop.type(`deploy ${ACCEPT}`)
@@ -177,14 +177,14 @@ async function faults(): Promise<void> {
   await boot(host)
   await forAll(backUp)
 
-  await wiki.interrupt('backup', 'making the snapshots', ctrlC)
+  await wiki.interrupt('backup', 'taking snapshots', ctrlC)
   await wiki.check()
 
   say('the disk is full')
   await host.sh(
     'rm -rf /var/lib/muster/apps/.ballast; fallocate -l $(($(df --output=avail -k /var/lib | tail -1) - 30000))K /var/lib/filler',
   )
-  assert.match(await wiki.type('backup', 1), /there is no room/)
+  assert.match(await wiki.type('backup', 1), /there is not enough disk space/)
   await doctorSays(/skips the backup of wiki/)
   assert.match(await shop.type('restore --yes', 1), /the disk is too full/)
   await host.sh('rm /var/lib/filler')
@@ -385,7 +385,7 @@ async function reboots(): Promise<void> {
   await spare.powerOff()
   await eventually(
     () => messages.at(-1)?.text ?? '',
-    last => last.includes(`${spare.name} has shut down, and has not come back`),
+    last => last.includes(`${spare.name} shut down and has not come back`),
     1_000,
     300_000,
   )

@@ -45,8 +45,8 @@ async function greedy(): Promise<void> {
     const told = {
       memory: 'of memory',
       shm: 'of memory',
-      threads: 'limit of tasks',
-      forks: 'limit of tasks',
+      threads: 'process limit',
+      forks: 'process limit',
     }
     await Promise.all(
       Object.entries(told).map(([role, words]) =>

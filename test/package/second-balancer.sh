@@ -29,7 +29,7 @@ wait_until() { # wait_until PROBLEM COMMAND…
 
 holds() { ip -n "$1" -o addr show dev eth0 | grep -q " $shared/"; }
 answers() { [ "$(curl -s -m 2 http://$shared/)" = hello ]; }
-is_backup() { "$on" "$1" "muster doctor && muster status -o json" | grep -q '"backup"'; }
+is_standby() { "$on" "$1" "muster doctor && muster status -o json" | grep -q '"standby"'; }
 
 # The application sends a line every 100 ms, until it gets a request for /end.
 start_download() {
@@ -83,7 +83,7 @@ type_on lb-1 "sed -i '/^balancer:/a\\  address: $shared' /etc/muster/muster.yaml
 wait_until 'the shared address does NOT answer' answers
 type_on lb-2 "$join_as_balancer"
 "$on" lb-1 "sed -n '/^balancer:/,\$p' /etc/muster/muster.yaml" | apply_on lb-2 || fail 'lb-2 does NOT take the settings of lb-1'
-wait_until 'lb-2 does NOT become the backup' is_backup lb-2
+wait_until 'lb-2 does NOT become the backup' is_standby lb-2
 type_on lb-2 'muster status; muster doctor; ps -o nice,args -C keepalived'
 holds lb-1 && ! holds lb-2 || fail 'the new balancer has TAKEN the address'
 
@@ -92,7 +92,7 @@ under_load lb-1 'muster move-address --no-wait'
 holds lb-2 && ! holds lb-1 || fail 'the address has NOT moved'
 end_download
 
-wait_until 'lb-1 does NOT become the backup' is_backup lb-1
+wait_until 'lb-1 does NOT become the backup' is_standby lb-1
 start_download
 under_load lb-2 'systemctl stop --no-block muster'
 wait_until 'a balancer that stops KEEPS the address' holds lb-1
@@ -100,7 +100,7 @@ end_download
 type_on lb-2 'systemctl stop muster; systemctl show -P Result muster; ip -br addr'
 grep -qx success "$SITE_FILES/output" && ! grep -q $shared "$SITE_FILES/output" || fail 'the stop was NOT clean'
 type_on lb-2 'systemctl start muster'
-wait_until 'lb-2 does NOT become the backup again' is_backup lb-2
+wait_until 'lb-2 does NOT become the backup again' is_standby lb-2
 
 say 'lb-1 loses its cable'
 ip link set lb-1 down

@@ -97,7 +97,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
   expect(await pidOf(web)).toBe(pid)
 
   await consul.kill()
-  const sentence = /cannot keep web up to date in Consul's service shop: .* refuses the connection/
+  const sentence = /unable to update web in Consul's service shop for [^:]+: .* refused the connection/
   await untilAlert(web, sentence)
   await expect(tier.ask(web, 'doctor')).rejects.toThrow(sentence)
   expect(await tier.ask(web, 'why', 'web').catch(String)).toMatch(sentence)
@@ -217,7 +217,7 @@ test('a token without the right is named, a better one needs no restart, and a f
   writeFileSync(good, await consul.token('service "web" { policy = "write" }'))
   const providers = { consul: { address: consul.address, token_file: weak } }
   const web = server(tier, consul, 2, { stop: { drain: '1h' } }, { providers })
-  await untilAlert(web, /answers 403.* needs a token with service "web" \{ policy = "write" \}/)
+  await untilAlert(web, /answered 403.* needs a token with service "web" \{ policy = "write" \}/)
   const pid = await pidOf(web)
 
   await apply(tier, web, 'weak.token', 'good.token')

@@ -114,7 +114,7 @@ test('servers that lose their data behind a running agent, and have no leader, a
   const provider = await follow(scope, at(client))
   await untilListed(provider, [`${client.ip}:3001 ready`])
   await server.kill()
-  await untilUnknown(provider, /answers 500/)
+  await untilUnknown(provider, /answered 500/)
   await server.startEmpty()
   await server.api('PUT', `agent/join/${client.ip}`)
   await eventually(
@@ -144,7 +144,7 @@ test('odd entries are named, and the others are used', async () => {
   expect(provider.list()).toMatchObject({ refused: [expect.stringContaining('as its address')] })
   await untilUnknown(await follow(scope, at(consul), { datacenter: 'moon' }), /No path to datacenter/)
   const env = { CONSUL_HTTP_ADDR: consul.address, CONSUL_NAMESPACE: 'shop' }
-  await untilUnknown(await follow(scope, { env }), /answers 400.*Namespace/i)
+  await untilUnknown(await follow(scope, { env }), /answered 400.*Namespace/i)
 })
 
 test('a wrong token and a token without a right are named, and a new token file counts', async () => {
@@ -190,7 +190,7 @@ test("TLS with a client certificate works from the settings and from Consul's va
     await follow(scope, { env: { ...client, CONSUL_HTTP_SSL_VERIFY: 'false' } }),
     listed,
   )
-  await untilUnknown(await follow(scope, { env: client }), /unknown authority/)
+  await untilUnknown(await follow(scope, { env: client }), /unknown certificate authority/)
   const withoutClient = { ...base, CONSUL_CACERT: files.ca_file }
   await untilUnknown(await follow(scope, { env: withoutClient }), /client certificate/)
 })

@@ -24,7 +24,7 @@ test('the demo adds replicas, replaces a killed host, removes replicas, and lose
     'traffic rises',
     'web: 3 → \\d+ replicas',
     'Killing (host-\\d)',
-    'starts, because \\1 is lost',
+    'starting replica \\S+ because \\1 was lost',
     'traffic falls',
     'web: \\d+ → 3 replicas',
     'requests: 0 lost, 0 ran twice',

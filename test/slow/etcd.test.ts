@@ -44,7 +44,7 @@ test('a prefix takes no keys of a longer name, and an odd key is named without i
     ETCDCTL_ENDPOINTS: `${tier.ip(9)}:2379,${etcd.url}`,
   })
   await untilListed(provider, [])
-  expect(provider.alerts?.()).toMatchObject([{ why: 'no key begins with it' }])
+  expect(provider.alerts?.()).toMatchObject([{ why: 'no key has that prefix' }])
   await etcd.ctl('put', '/services/web-old/c', C)
   await etcd.ctl('put', '/services/web/password', 'hunter2')
   await etcd.ctl('put', '/services/web/twice', A)
@@ -53,7 +53,7 @@ test('a prefix takes no keys of a longer name, and an odd key is named without i
   await untilListed(provider, ready(A, B))
   expect(provider.list()).toMatchObject({
     servers: [{ name: 'server_evil' }, { name: B }],
-    refused: ['"password" has no address such as 10.0.0.1:3000'],
+    refused: ['"password" does not contain an address such as 10.0.0.1:3000'],
   })
 })
 
@@ -107,7 +107,7 @@ test('a missing user, a wrong password and a missing right each get their senten
   await untilUnknown(await as('muster:hunter2'), /^(?!.*hunter2).*invalid user ID or password/)
   await untilUnknown(
     await as('muster:open: sesame', '/db'),
-    /needs the right read on the prefix \/db\//,
+    /needs the permission read on the prefix \/db\//,
   )
   await untilUnknown(await follow(scope, undefined, { ETCDCTL_DISCOVERY_SRV: 'test' }), /SRV is not/)
 })

@@ -51,7 +51,7 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   const withoutAutoscalers = ROLE.replace(/.*horizontalpodautoscalers.*\n/, '')
   await using site = await Site.start({ min: 3, max: 5, concurrency: 2 }, withoutAutoscalers)
   const { cluster, balancer } = site
-  await untilAlert(balancer, /needs the right to list horizontalpodautoscalers in namespace prod/)
+  await untilAlert(balancer, /needs permission to list horizontalpodautoscalers in namespace prod/)
 
   const scaleTargetRef = { apiVersion: 'apps/v1', kind: 'Deployment', name: 'web' }
   const autoscaler = { metadata: { name: 'keda-hpa-web' }, spec: { scaleTargetRef, maxReplicas: 9 } }
@@ -59,7 +59,7 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   await cluster.apply(ROLE)
   await untilAlert(
     balancer,
-    /HorizontalPodAutoscaler keda-hpa-web sets the replicas of deployment prod\/web/,
+    /HorizontalPodAutoscaler keda-hpa-web controls the replica count of deployment prod\/web/,
   )
 
   site.startsPods = false
@@ -73,7 +73,7 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   await cluster.ask('DELETE', `${AUTOSCALERS}/keda-hpa-web`)
   await untilAlert(
     balancer,
-    /should have 3 replicas, but deployment prod\/web keeps 1 until a rollout is over/,
+    /should have 3 replicas, but deployment prod\/web stays at 1 until a rollout has finished/,
   )
   site.startsPods = true
   await site.untilReplicas(3)

@@ -218,7 +218,7 @@ describe('in one cluster', () => {
     await addService(cluster, 'shop')
     const observe = async (deployment?: string) =>
       (await follow(scope, { service: 'shop', deployment })).workload?.observe(signal)
-    await expect(observe()).rejects.toThrow('selects the pods of no deployment')
+    await expect(observe()).rejects.toThrow('does not select the pods of any deployment')
     await addDeployment('shop-blue', 'shop', 0)
     await addDeployment('shop-green', 'shop', 1)
     await expect(observe()).rejects.toThrow('shop-blue and shop-green; choose one with')
@@ -259,7 +259,7 @@ describe('in one cluster', () => {
     const access = { env, settings: { kubernetes: { context: 'mine' } } }
     await untilShows(await follow(scope, 'web', access), /^web-2 .* ready$/)
     second({ 'tls-server-name': 'other.example.org' })
-    await untilShows(await follow(scope, 'web', access), /certificate for another name/)
+    await untilShows(await follow(scope, 'web', access), /certificate for a different name/)
   })
 
   test('a dead address is passed over, and a wrong token or a missing right is named', async () => {
@@ -273,7 +273,7 @@ describe('in one cluster', () => {
     await untilShows(provider, /^web-2 .* ready$/)
     await untilShows(
       await follow(scope, 'default/web'),
-      'system:serviceaccount:prod:muster needs the right to list endpointslices in namespace default',
+      'system:serviceaccount:prod:muster needs permission to list endpointslices in namespace default',
     )
   })
 

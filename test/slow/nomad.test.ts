@@ -71,7 +71,7 @@ for (const provider of ['nomad', 'consul'] as const)
       await nomad.scale(count)
       await untilCount(balancer, count)
     }
-    expect(balancer.process.output).not.toContain('has lost it')
+    expect(balancer.process.output).not.toContain('disappeared from')
     expect(sentencesIn(await balancer.status()).join()).not.toContain('service web')
   })
 

@@ -84,12 +84,12 @@ test('a data stream takes the lines', async () => {
 test('an index that is read-only or closed says 200, but the lines are kept until it takes them', async () => {
   await server.api('PUT', 'blocked', { settings: { 'index.blocks.read_only_allow_delete': true } })
   await expect(write('blocked', numberedRecords(3))).rejects.toThrow(
-    /index blocked answers 429: "cluster_block/,
+    /index blocked returned 429: "cluster_block/,
   )
   await server.api('PUT', 'blocked/_settings', { 'index.blocks.read_only_allow_delete': null })
   await server.api('POST', 'blocked/_close')
   await expect(write('blocked', numberedRecords(3))).rejects.toThrow(
-    /answers 400: "index_closed_exception/,
+    /returned 400: "index_closed_exception/,
   )
   await server.api('POST', 'blocked/_open')
   expect(await write('blocked', numberedRecords(3))).toEqual(ALL_IS_WELL)
@@ -117,7 +117,7 @@ test.each([
     const outcome = await write(index, numberedRecords(1))
     expect(outcome).toEqual({
       rejected: undefined,
-      warnings: [expect.stringContaining('only time and text')],
+      warnings: [expect.stringContaining('only their time and text')],
     })
     expect((await server.search(index)).map(hit => hit._source)).toEqual([
       { '@timestamp': '2026-11-21T23:59:59.999Z', message: 'line 0' },

@@ -111,9 +111,9 @@ listen logs
   })
   await writer.write(100)
 
-  await untilRefused(agent, 'unknown authority (see ca_file)')
+  await untilRefused(agent, 'unknown certificate authority (see ca_file)')
   write('trusted.pem', readFileSync(files.ca_file))
-  await untilRefused(agent, 'answers 401: "who are you?"')
+  await untilRefused(agent, 'answered 401: "who are you?"')
   write('password', 'open: sesame\n')
   await untilShipped(agent)
 

@@ -59,7 +59,7 @@ test('no line is missing after a wrong token, and after a kill of the receiver a
   const log = { ship: { otlp: { url: receiver.url, token_file } } }
   const agent = tier.muster('n1', 1, { log, services: { web: { command: writer.command } } })
   await writer.write(100)
-  await agent.process.untilOutput('answers 401')
+  await agent.process.untilOutput('answered 401')
   writeFileSync(token_file, TOKEN)
   await untilShown(0)
 

@@ -103,11 +103,13 @@ test('services stop and start again without loss while their balancer has the ot
     await untilReady(lb, NAMES)
     await using load = loadOn(tier, { rates: RATES })
     await load.untilServed('web-2')
-    expect(await tier.ask(lb, 'why', 'web-2')).toContain('web-2 takes traffic in pool web')
+    expect(await tier.ask(lb, 'why', 'web-2')).toMatch(
+      /web-2 (takes traffic|is in rotation) in pool web/,
+    )
     await tier.signal('web-2', 'TERM')
     expect(await backends[0]?.process.exited).toBe(0)
     expect(backends[0]?.process.output).not.toMatch(
-      /still use (the service|it)|could not be asked|cannot ask the balancers/,
+      /still use (the service|it)|could not be asked|cannot ask the (load )?balancers/,
     )
     const again = backendOf(tier, backend, 2)
     await untilReady(lb, NAMES)

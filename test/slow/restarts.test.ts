@@ -134,9 +134,9 @@ test.concurrent('if the only server has a fixed port and its new version does no
   site.release('echo "Error: no such table: users"; exit 1')
   const failure = String(await tier.ask(web, 'restart', 'web').catch(String))
   expect(failure).toContain('no such table: users')
-  expect(failure).toContain('pool web has no server in traffic')
+  expect(failure).toContain('pool web has no server in rotation')
   site.release(RUN)
-  expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
+  expect(await tier.ask(web, 'restart', 'web')).toContain('in rotation in pool web')
 })
 
 test.concurrent('a new version that never gets ready reaches only the first host, and the error says why', async () => {
@@ -170,7 +170,7 @@ test.concurrent('a server that was kept out after many crashes gets requests rig
     servers => servers.some(({ why }) => why?.code === 'ejected-flapping'),
   )
   site.load.killEnds()
-  expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
+  expect(await tier.ask(web, 'restart', 'web')).toContain('in rotation in pool web')
   await untilReady(site.lb, ['web-2', 'web-3'])
   await site.load.stop()
 })

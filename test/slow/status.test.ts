@@ -43,7 +43,7 @@ test('a time without an agent is not known, and its old counters raise no alert'
   await pause(5)
   const bringBack = await site.killAgent(lb2)
   for (const server of SERVERS) site.setFault(server, 'errors')
-  await untilSaid(site, lb1, /^outage: web: .* failed .*, without those of lb-2\./)
+  await untilSaid(site, lb1, /^outage: web: .* failed .*, not counting requests to lb-2\./)
   const duringMs = Date.now()
   await pause(5)
   for (const server of SERVERS) site.setFault(server, '')
@@ -60,7 +60,7 @@ test('a pool that only has its backup server is an outage, and no balancer calls
   const said = await saidIn(site, 30)
 
   expect(site.requests.findLast(({ pool }) => pool === 'web')?.server).toBe(BACKUP)
-  expect.soft(said).not.toContain('hears no other host')
+  expect.soft(said).not.toContain('cannot reach any other host')
   expect(said).toMatch(/^outage: .*requests go to the backup server fallback/m)
   expect(site.messages().at(-1)?.status).toBe('outage')
 })
@@ -72,7 +72,7 @@ test('a balancer whose link is down does not blame the servers', async () => {
   const said = await saidIn(site, 25, [lb1])
 
   expect(said).not.toMatch(/web-\d.* do(es)? not answer/)
-  expect(said).toMatch(/^outage: .*lb-1 hears no other host/m)
+  expect(said).toMatch(/^outage: .*lb-1 cannot reach any other host/m)
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
 })
 

@@ -118,7 +118,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     expect(await store.value(idOf(tier, 2))).toMatchObject({ ...fields(tier.ip(2)), port: 3000 })
 
     await store.server.kill()
-    await untilAlert(stopped, /cannot keep web up to date in .* refuses the connection/)
+    await untilAlert(stopped, /unable to update web in .* refused the connection/)
     await store.server.startEmpty()
     await untilNames(store, idOf(tier, 2), idOf(tier, 3))
 

@@ -56,7 +56,7 @@ describe('with an open port', () => {
     await untilListed(await follow('direct'), [`${tier.ip(WORKER)}:3000 ready`])
     await untilListed(await follow('hidden', {}, OVERLAY), [/^10\.99\.\d+\.\d+:3000 ready$/])
     await untilListed(await follow('hidden'), [
-      /^"hidden\.1\.\w+" is out of reach: publish port 3000 .*"site"/,
+      /^"hidden\.1\.\w+" is unreachable: publish port 3000 .*"site"/,
     ])
     await untilListed(await follow('hidden', {}, 'other'), [
       /has no address on other \(its networks: "site"\)/,
@@ -108,7 +108,7 @@ describe('with an open port', () => {
     const problemWith = (env: Record<string, string>) =>
       problemOf('web', { settings: {}, env: { DOCKER_HOST: swarm.addressOf(MANAGER), ...env } })
     expect(await problemWith({ DOCKER_HOST: `tcp://${tier.ip(1)}` })).toMatch(
-      /:2375 refuses the connection/,
+      /:2375 refused the connection/,
     )
     expect(await problemWith({ DOCKER_HOST: swarm.addressOf(WORKER) })).toMatch(
       /not a swarm manager.*address to the managers/,
@@ -206,11 +206,11 @@ describe('with an open port', () => {
     expect(await workload.observe(signal)).toEqual({
       name: 'service web',
       replicas: 2,
-      autoscaler: 'the autoscaler of the label swarm.autoscaler',
+      autoscaler: 'the autoscaler enabled by the label swarm.autoscaler',
     })
     const settings = await behindRelay(({ method }) => (method === 'POST' ? 403 : undefined))
     await expect(registryOf('web', { settings }).workload.scaleTo(3, signal)).rejects.toThrow(
-      /403; Muster needs the right to POST \/services/,
+      /403; Muster needs permission to POST \/services/,
     )
 
     await swarm.docker('service update --detach --force web')
@@ -259,7 +259,7 @@ test("TLS with a client certificate works by Docker's variables, and by settings
   await swarm.createService('web', HOST_PORT)
   const address = [swarm.addressOf(MANAGER)]
   await untilListed(await follow('web', { settings: { swarm: { address, ...files } } }), [/ready/])
-  expect(await problemOf('web')).toMatch(/set DOCKER_TLS_VERIFY|has closed the connection/)
+  expect(await problemOf('web')).toMatch(/set DOCKER_TLS_VERIFY|closed the connection/)
 
   const directory = join(tier.directory, 'certificates')
   mkdirSync(directory)
@@ -271,7 +271,7 @@ test("TLS with a client certificate works by Docker's variables, and by settings
   expect(await problemOf('web', { settings: {}, env })).toMatch(/ca\.pem does not exist/)
   copyFileSync(ca_file, join(directory, 'ca.pem'))
   expect(await problemOf('web', { settings: {}, env })).toMatch(
-    /client certificate|has closed the connection/,
+    /client certificate|closed the connection/,
   )
   copyFileSync(cert_file, join(directory, 'cert.pem'))
   copyFileSync(key_file, join(directory, 'key.pem'))
@@ -293,7 +293,7 @@ test('a second manager gives the same list, and the loss of the leader is an err
   const lists: object[] = []
   provider.onChange(() => lists.push(provider.list()))
   await swarm.engines.kill(MANAGER)
-  await untilListed(provider, [/does not have a leader|has not answered within/])
+  await untilListed(provider, [/does not have a leader|did not answer within/])
   expect(lists.filter(list => !('unknown' in list))).toEqual([])
 })
 

@@ -80,7 +80,7 @@ test('labels on a service are named, and its host name reaches no other site', a
   const balancer = tier.balancer({}, { docker, services: tier.services('lb', 1) })
   await untilAlert(
     balancer,
-    /kiosk on lb gets no requests for kiosk.test: the labels are on the service/,
+    /kiosk on lb gets no requests for kiosk.test: the labels are on the Swarm service/,
   )
   const statusOf = (host: string) =>
     tier.exec('curl', '-so/dev/null', '-w%{http_code}', `-Hhost:${host}`, tier.site).catch(String)

@@ -58,7 +58,9 @@ test('a node in a chroot is followed before it exists, through many changes, and
     'create /prod/web/lock x',
   )
   await untilListed(provider, ready(A))
-  expect(provider.list()).toMatchObject({ refused: ['"lock" has no address such as 10.0.0.1:3000'] })
+  expect(provider.list()).toMatchObject({
+    refused: ['"lock" does not contain an address such as 10.0.0.1:3000'],
+  })
 
   // Prometheus lost changes when nodes came and went quickly.
   const churn = Array.from({ length: 200 }, () => [
@@ -96,7 +98,7 @@ test('a provider logs in, and names the node for which it lacks the right', asyn
   const address = [zookeeper.address]
   await untilUnknown(await follow(scope, { address }), /READ on "\/web" \(see providers.zookeeper.user/)
   const provider = await follow(scope, { address, user: 'muster', password_file })
-  await untilUnknown(provider, /muster lacks the right READ on "\/web", or its password is wrong/)
+  await untilUnknown(provider, /muster lacks the READ permission on "\/web", or its password is wrong/)
   writeFileSync(password_file, 'sesame\n')
   await untilListed(provider, ready(A))
   expect(provider.list()).toMatchObject({ refused: [expect.stringContaining('READ on "/web/b"')] })
@@ -112,13 +114,16 @@ test('a provider speaks TLS with a client certificate, and names what is missing
   await zookeeper.cli('create /web', `create /web/a ${A}`)
   const address = [zookeeper.tlsAddress]
   await untilListed(await follow(scope, { address, ...tls }), ready(A))
-  await untilUnknown(await follow(scope, { address }), /want TLS/)
+  await untilUnknown(await follow(scope, { address }), /require TLS/)
   await untilUnknown(
     await follow(scope, { address, ca_file: tls.ca_file }),
     /client certificate|cert_file/,
   )
   await untilUnknown(await follow(scope, { address, ...tls, ca_file: undefined }), /ca_file/)
-  await untilUnknown(await follow(scope, { address: [zookeeper.address], ...tls }), /speak (no )?TLS/)
+  await untilUnknown(
+    await follow(scope, { address: [zookeeper.address], ...tls }),
+    /(speak|support) (no )?TLS/,
+  )
 })
 
 test('a provider says when there is no leader, and leaves a member that hangs', async () => {

@@ -214,7 +214,7 @@ function recordsOf(logServer: Rsyslog, hosts: readonly Host[]): LogRecord[] {
     atMs: Date.parse(time),
     host,
     // HAProxy's own gaps are reported in the agent's log.
-    dataset: text.includes('HAProxy has dropped log lines') ? 'dropped' : dataset,
+    dataset: text.includes('dropped log lines') ? 'dropped' : dataset,
     id: / \/(r\d+)/.exec(text)?.[1],
     server: addresses.find(({ ip }) => fields.includes(` address="${ip}:`))?.name,
   }))

@@ -86,7 +86,7 @@ export function registryConformance(
     expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
 
     await rig.kill()
-    const silent = /pool web cannot use .* The last good list stays active, with 2 servers/
+    const silent = /pool web has been unable to use .* The last good list stays active, with 2 servers/
     await untilAlert(balancer, silent)
     await tier.signal('lb', 'KILL')
     await balancer.process.exited

@@ -89,7 +89,7 @@ test('the event log has the changes of services even if HAProxy does not change'
   await site.configuring.apply({ dryRun: false })
   site.services = ['web: restarted']
   await site.configuring.apply({ dryRun: false })
-  expect(site.outcomes).toEqual(['nothing had to be done', 'applied to services: web: restarted'])
+  expect(site.outcomes).toEqual(['no changes were needed', 'applied to services: web: restarted'])
 })
 
 test('an outdated plan causes no alert about the configuration', async () => {

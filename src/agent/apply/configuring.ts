@@ -120,7 +120,8 @@ export class Configuring {
     const { services } = this.#deps
     return this.#queue.run(async () => {
       // Its automatic rollback would bring the former release back.
-      if (services.mayRollBack) throw new RefusedError('a muster apply on this host has not ended yet')
+      if (services.mayRollBack)
+        throw new RefusedError('a muster apply is still in progress on this host')
       const all = this.withReleaseSet(application, releaseSet)
       // `muster restart` may have read a newer `env_file` of another service.
       const others = services.wanted.filter(spec => spec.application !== application)
@@ -278,8 +279,8 @@ export class Configuring {
       this.#queue
         .run(() => undo(reason))
         .catch((failure: unknown) => {
-          const outcome = `undone only in part: ${messageOf(failure)}`
-          this.#lastProblem = { code: 'balancer-problem', message: `a failed apply is ${outcome}` }
+          const outcome = `only partly undone: ${messageOf(failure)}`
+          this.#lastProblem = { code: 'balancer-problem', message: `a failed apply was ${outcome}` }
           eventLog.append({ kind: 'command', actor, command: 'apply', outcome })
         })
   }
@@ -403,5 +404,5 @@ function outcomeOf({ receipt, plan }: ApplyReport): string {
   const parts = receipt === undefined ? [] : [`applied, receipt ${receipt.id}`]
   if (plan.services.length > 0) parts.push(`applied to services: ${plan.services.join('; ')}`)
   if (parts.length > 0) return parts.join('; ')
-  return plan.settings.length > 0 ? 'applied' : 'nothing had to be done'
+  return plan.settings.length > 0 ? 'applied' : 'no changes were needed'
 }

@@ -184,7 +184,7 @@ test('each setting that a template ignores is reported or refused, and none with
       const path = pathOf(key)
       const unused = await unusedIn(withSet(merged(BASE, beside), path, set), own).catch(
         (refusal: Error) => {
-          expect(refusal.message).toMatch(/would have no effect|exclude each other/)
+          expect(refusal.message).toMatch(/would have no effect|cannot be used together/)
           return undefined
         },
       )

@@ -18,6 +18,6 @@ test('a single balancer says that it will lose certificates that are only in mem
     balancing: undefined,
   })
   expect(alerts.map(alert => toSentence(alert))).toContainEqual(
-    expect.stringMatching(/lost at each boot\..*only five a week.*Move state_dir/),
+    expect.stringMatching(/lost at every reboot\..*only five per week.*Move state_dir/),
   )
 })

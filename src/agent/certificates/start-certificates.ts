@@ -95,7 +95,7 @@ export function keepCertificates(
     if (await balancer.setCertificates(texts, author)) return
     await balancer.reload(author)
     if (!(await balancer.setCertificates(texts, author)))
-      throw new Error('they cannot be written to the disk')
+      throw new Error('they cannot be written to disk')
   }
   // A new HAProxy reads the files, which may be gone or old.
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && certificates.wake()))

@@ -133,7 +133,7 @@ export async function shareAddresses(
 }
 
 const CONNECTIONS_BREAK =
-  'connections to the shared address are still open, and end with this balancer; balancer.failover.drain and stop_timeout limit the wait'
+  'connections to the virtual IP are still open, and will be closed when this load balancer stops; balancer.failover.drain and stop_timeout limit the wait'
 
 function balancerStatesOf(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> {
   const self = serf.local().name
@@ -185,12 +185,15 @@ function healthOf(
  */
 async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
   try {
-    const causes = [{ what: 'a shared address has moved, so its clients should reconnect' }]
+    const causes = [{ what: 'a virtual IP moved, so its clients should reconnect' }]
     await balancer.reload({ actor: 'muster', causes })
     return true
   } catch (failure) {
     if (!(failure instanceof MusterError)) throw failure
-    log.warn({ reason: messageOf(failure) }, 'cannot reload HAProxy, so keep-alive clients stay here')
+    log.warn(
+      { reason: messageOf(failure) },
+      'cannot reload HAProxy, so keep-alive clients stay connected to this load balancer',
+    )
     return false
   }
 }

@@ -7,7 +7,7 @@ import type { HostServices } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 
 const HANDOVER_ENDS_CONTAINER =
-  'nothing was done: this agent is the main process of a container, which would end with it. Restart the container instead'
+  'nothing was done: this agent is the main process of a container, which would exit with it. Restart the container instead'
 
 /** Creates the `Agent` object. Signals and commands use it to end this agent. */
 export function createAgent(

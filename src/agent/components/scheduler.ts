@@ -61,7 +61,7 @@ export function announceAllowedServers(node: NewNode, balancing: Balancing | und
         if (!hasWarned)
           log.warn(
             { reason: messageOf(failure) },
-            'cannot tell the hosts of allow_servers; refused members get no requests, but count for replicas',
+            'cannot send allow_servers to the other hosts; refused members get no requests, but their replicas are still counted',
           )
         hasWarned = true
       })

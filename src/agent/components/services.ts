@@ -160,7 +160,7 @@ export function watchLimits({ config, clock, log, supervisor, scope, components 
     supervisor.services(),
   )
   const warn = (failure: unknown) =>
-    log.warn({ reason: messageOf(failure) }, 'cannot read what the services use')
+    log.warn({ reason: messageOf(failure) }, 'cannot read the resource usage of the services')
   const repeat = (look: (signal: AbortSignal) => Promise<void>) =>
     scope.run(signal =>
       poll(() => look(signal).catch(warn), { pauseMs: LIMITS_PAUSE_MS, clock, signal }),

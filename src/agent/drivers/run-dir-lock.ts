@@ -69,6 +69,6 @@ export function claimDirectory(setting: keyof typeof MODES, path: string): void 
   }
   if (otherUid === undefined) return
   throw new RunDirError(
-    `${path} belongs to another user (uid ${otherUid}), who could take over the agent; nothing was started. Remove it, give it to the agent's user with chown, or set another ${setting}`,
+    `${path} belongs to another user (uid ${otherUid}), who could take over the agent; nothing was started. Remove it, chown it to the agent's user, or choose a different ${setting}`,
   )
 }

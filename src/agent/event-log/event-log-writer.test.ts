@@ -153,7 +153,7 @@ test('the event log has each new state of an instance, and one record for an ado
       before: null,
       after: 'ready',
       pid: 12,
-      reason: 'kept running while there was no agent',
+      reason: 'kept running while the agent was down',
     },
     { kind: 'service', service: 'web', before: null, after: 'stopped' },
     { kind: 'service', service: 'web', before: 'ready', after: 'backoff', reason: 'exit status 3' },
@@ -201,7 +201,7 @@ test('the event log knows the pools at any time, and a new agent records changes
   expect((await recordsOf(after)).at(-1)).toMatchObject({
     causes: [{ what: 'found when the agent started' }],
     changes: [
-      { server: 'web-3', after: null, reason: 'not in HAProxy any more', why: { code: 'vanished' } },
+      { server: 'web-3', after: null, reason: 'no longer in HAProxy', why: { code: 'vanished' } },
     ],
   })
   const receipts = (await recordsOf(after)).flatMap(record =>

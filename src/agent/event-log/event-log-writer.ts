@@ -79,7 +79,7 @@ export class EventLogWriter {
     this.#clock = clock
     this.#pid = pid
     this.#restartQuota = new Quota(clock, RESTART_RECORDS, (service, missing) => {
-      const reason = `${service} restarts too often; its records are left out`
+      const reason = `${service} restarts too often; its records are omitted from the event log`
       eventLog.append({ kind: 'agent', event: 'gap', missing, reason })
     })
   }
@@ -100,7 +100,7 @@ export class EventLogWriter {
   recordDetection(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
     // The fault need not be over: detection also ends when the server is down or gone.
-    const what = isActing ? toSentence(change) : `no longer acts on this: ${toSentence(change)}`
+    const what = isActing ? toSentence(change) : `no longer in effect: ${toSentence(change)}`
     this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 

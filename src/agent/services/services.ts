@@ -68,7 +68,8 @@ const ADOPTED_WAIT_MS = 1_000
  */
 const COPIED_OUTPUT = { bytes: 2 ** 20, perMs: 60_000 }
 const LINE_OVERHEAD_BYTES = 64
-const NOT_COPIED = 'a service writes too much; lines are left out of this log, but muster logs has them'
+const NOT_COPIED =
+  'a service is writing too much output; some lines are omitted from this log, but muster logs still shows them'
 
 /**
  * Starts the configured services and adopts those that already run. If the agent's start
@@ -231,13 +232,13 @@ export class HostServices {
       const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
       if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
       if (spec.schedule !== undefined)
-        return `${name}: runs with these settings from its next time on (${spec.schedule})`
+        return `${name}: uses these settings from its next run (${spec.schedule})`
       if (change === 'new')
         return `${name}: new${spec.scale ? '; this host runs some of the replicas' : ''}`
       const files = before === undefined ? [] : envFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
       if (isIdle && spec.scale)
-        return `${name}: no replica runs here; the next one is different, because ${cause}`
+        return `${name}: no replica runs here; future replicas will be different, because ${cause}`
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)
@@ -253,14 +254,15 @@ export class HostServices {
     return next.flatMap(({ name, scale }) => {
       const before = supervisor.wanted('configuration').find(spec => spec.name === name)
       if (before === undefined || isDeepStrictEqual(before.scale, scale)) return []
-      if (scale === undefined) return `${name}: this host no longer shares its replicas`
+      if (scale === undefined)
+        return `${name}: its replicas on this host are no longer scaled across the cluster`
       const number = scale.min === scale.max ? scale.min : `${scale.min} to ${scale.max}`
       const byHand = overrides.get(name)
       const limit =
         byHand === undefined
-          ? 'If other hosts have higher limits, those count'
-          : `The number stays ${byHand}, because it is set by hand; to end that: ${shell`muster scale ${name} --auto`}`
-      return `${name}: has new settings for scale (${number} in the cluster). ${limit}`
+          ? 'If other hosts have higher limits, those limits apply'
+          : `The replica count stays at ${byHand}, because it was set manually; to undo that: ${shell`muster scale ${name} --auto`}`
+      return `${name}: has new scale settings (${number} in the cluster). ${limit}`
     })
   }
 
@@ -332,7 +334,10 @@ export class HostServices {
   #setServices(next: readonly ServiceSpec[]): void {
     const { log, supervisor } = this.#deps
     if (this.#drainsEndAtMs !== undefined)
-      return log.info({}, 'the agent is stopping; the new configuration starts no services')
+      return log.info(
+        {},
+        'the agent is stopping; services from the new configuration will not be started',
+      )
     supervisor
       .setServices('configuration', next)
       .catch((failure: unknown) =>
@@ -354,7 +359,7 @@ export class HostServices {
   restart(service: string, actor = 'operator'): void {
     if (this.#specOf(service)?.schedule !== undefined)
       throw new RefusedError(
-        `${service} has a schedule. To run it now: ${shell`muster run ${service}`}`,
+        `${service} is a scheduled job. To run it now: ${shell`muster run ${service}`}`,
       )
     const names = this.#namesOf(service)
     const { supervisor, eventLog } = this.#deps
@@ -574,19 +579,19 @@ function removalText(
   next: readonly ServiceSpec[],
   isIdle: boolean,
 ): string {
-  if (before?.schedule !== undefined) return 'removed; a run that has begun may finish'
+  if (before?.schedule !== undefined) return 'removed; a run in progress is allowed to finish'
   if (isIdle) return 'removed; no replica runs here'
   if (before?.scale !== undefined)
     return 'drained and stopped, after other hosts have replaced its replicas'
   const isAdopted = next.some(
     spec => spec.scale !== undefined && replicaNumber(spec.name, name) !== undefined,
   )
-  return isAdopted ? 'becomes one of the replicas that the hosts share' : 'drained and stopped'
+  return isAdopted ? 'becomes a replica that is scaled across the cluster' : 'drained and stopped'
 }
 
 function replacementText(next: ServiceSpec): string {
   if (startsFirst(next)) return 'the new instance starts first'
-  if (next.ownsData === true) return 'the old instance stops first: two cannot share a volume'
+  if (next.ownsData === true) return 'the old instance stops first: two instances cannot share a volume'
   if (next.port === undefined && next.image === undefined) return 'the old instance stops first'
   return 'the old instance stops first: its port is fixed'
 }

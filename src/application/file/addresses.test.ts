@@ -77,13 +77,13 @@ test('each single point of failure has one line', () => {
       nowMs: 400_000,
     })
   const data =
-    'if b dies, db of shop is down until you restore a backup, which lacks the last 7 minutes now'
+    'if b dies, db of shop is down until you restore a backup, which would currently lose the last 7 minutes of writes'
   expect(linesOf([A.ip], true)).toEqual([
-    'if a dies, shop.example.org is down, because no other host is a balancer',
+    'if a dies, shop.example.org is down, because no other host is a load balancer',
     data,
   ])
   expect(linesOf([A.ip, B.ip], false)[0]).toMatch(
-    /^if the balancer that DNS leads to dies, shop.example.org is down until you change DNS/,
+    /^if the load balancer that DNS points to dies, shop.example.org is down until you change DNS/,
   )
   expect(linesOf([A.ip, B.ip], true)).toEqual([data])
 })

@@ -42,7 +42,8 @@ export function hostPortsFor(
       (_, step) => HOST_PORTS.first + ((start.readUInt32BE() + step) % HOST_PORTS.count),
     )
     const port = running[service.name] ?? candidates.find(each => !used.has(each))
-    if (port === undefined) throw new Error(`no port of its host is left for ${service.name}`)
+    if (port === undefined)
+      throw new Error(`there is no free port left for ${service.name} on its host`)
     ports[service.name] = port
     used.add(port)
   }

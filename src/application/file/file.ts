@@ -34,29 +34,34 @@ export const APPLICATION_FILE = 'muster.yaml'
 /** Has values for the `${NAME}` in an application's file. It never leaves the laptop. */
 export const VARIABLES_FILE = '.env.muster'
 
-const destination = line.regex(/^[^\s-]\S*$/, 'takes what ssh takes, such as root@203.0.113.10')
-const destinations = listOf('takes a host', destination)
+const destination = line.regex(/^[^\s-]\S*$/, 'must be an SSH destination, such as root@203.0.113.10')
+const destinations = listOf('must be a host', destination)
 /** A path that stays inside the repository. */
-const ownPath = line.regex(/^(?![/-])(?!(.*\/)?\.\.(\/|$)).+$/, 'takes a path inside this folder')
+const ownPath = line.regex(
+  /^(?![/-])(?!(.*\/)?\.\.(\/|$)).+$/,
+  "must be a path inside the application's directory",
+)
 
 /** YAML would read 3.10 as the number 3.1. */
-const RANGE = 'takes a version or a range in quotes, such as "3.13" or ">=1.22"'
+const RANGE = 'must be a version or a range in quotes, such as "3.13" or ">=1.22"'
 const range = z.string(RANGE).refine(written => /\d/.test(written) && validRange(written), RANGE)
 
 const hostSettings = settings({
   public_ip: z
-    .union([z.ipv4(), z.ipv6()], 'takes an IP address')
+    .union([z.ipv4(), z.ipv6()], 'must be an IP address')
     .optional()
     .describe(
-      'Its address for visitors and for the tunnel. Default: a public one of its interfaces, or else the one that `ssh` uses.',
+      "The IP address at which clients and the WireGuard tunnel reach this host. Default: a public address of one of the host's interfaces, or else the address that `ssh` uses.",
     ),
-  node: settings({ name: line.optional().describe("Default: the host's name.") }).optional(),
+  node: settings({
+    name: line.optional().describe("The host's name in the cluster. Default: its hostname."),
+  }).optional(),
   cluster: settings({
     bind: z
-      .union([z.ipv4(), z.ipv6()], 'takes an IP address')
+      .union([z.ipv4(), z.ipv6()], 'must be an IP address')
       .optional()
       .describe(
-        'Its address for the other hosts. Default: one of a private network that they share, or else one of the tunnel. For a host that is set up, it confirms an address that has changed.',
+        'The IP address at which the other hosts reach this host. Default: its address on a private network that the hosts share, or else its WireGuard address. If the address of an existing host has changed, set this to confirm the new address.',
       ),
   }).optional(),
 })
@@ -64,102 +69,121 @@ const hostSettings = settings({
 /** The keys that describe the application as a whole. */
 export const head = z.object({
   name: text
-    .regex(APPLICATION_NAME, 'takes up to 24 small letters, digits and -, such as shop')
+    .regex(APPLICATION_NAME, 'must be up to 24 lowercase letters, digits and hyphens, such as shop')
     .refine(
       name => name !== 'site',
-      'takes another name, because the pools of container labels begin with site_',
+      'must not be "site", because the prefix site_ is reserved for pools that come from container labels',
     )
-    .describe('The name of the application. On the hosts, its service `web` is called `NAME_web`.'),
+    .describe(
+      'The name of the application. It prefixes service names on the hosts, so the service `web` is called `NAME_web` there.',
+    ),
   hosts: z
     .union(
       [destinations, z.record(destination, hostSettings.nullable())],
-      'takes a list of hosts, or a map from each host to its settings',
+      'must be a list of hosts, or a map from each host to its settings',
     )
-    .describe('The hosts, as `ssh` takes them. `node` and `cluster` change only a new host.'),
+    .describe(
+      'The hosts to deploy to, written as you would pass them to `ssh`. The `node` and `cluster` settings of a host only apply when the host is first set up.',
+    ),
   balancers: destinations
     .optional()
     .describe('The hosts that run a load balancer. Default: the first two in `hosts`.'),
   wireguard: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .optional()
     .describe(
-      'Whether new hosts get a tunnel to the others. Default: those that share no private network with them.',
+      'Whether new hosts connect to the other hosts through a WireGuard tunnel. By default, a host only gets a tunnel if it shares no private network with the others.',
     ),
   runtimes: z
-    .partialRecord(z.enum(RUNTIME_NAMES), range, `takes versions of ${RUNTIME_NAMES.join(', ')}`)
+    .partialRecord(
+      z.enum(RUNTIME_NAMES),
+      range,
+      `must be a map with versions of ${RUNTIME_NAMES.join(', ')}`,
+    )
     .prefault({})
     .describe(
-      'The version or range of `node`, `bun`, `python`, `ruby`, `go` and `java`, in quotes. Builds and processes find these in their `PATH`.',
+      'The versions of `node`, `bun`, `python`, `ruby`, `go` and `java` to use, each as a version or range in quotes. These runtimes are in the `PATH` of your builds and processes.',
     ),
-  packages: listOf('takes a package', line.regex(/^[a-z0-9][a-z0-9+.-]+$/, 'is not a package of apt'))
+  packages: listOf(
+    'must be a package',
+    line.regex(/^[a-z0-9][a-z0-9+.-]+$/, 'is not a valid apt package name'),
+  )
     .prefault([])
-    .describe('The packages that apt installs on each host. Their daemons are not started.'),
-  include: listOf('takes a path', ownPath)
+    .describe(
+      'The packages to install with apt on every host. Any daemons that they contain are not started.',
+    ),
+  include: listOf('must be a path', ownPath)
     .prefault([])
-    .describe('Files and folders that git ignores, and that are sent, too.'),
+    .describe('Files and directories to upload even though git ignores them.'),
 })
 
 const dockerBuild = settings({
   dockerfile: ownPath.default('Dockerfile').describe('The path of the Dockerfile.'),
-  context: ownPath.default('.').describe('The folder that Docker builds from.'),
-  target: line.optional().describe('The stage to build. Default: the last.'),
-  args: z.record(text, text).default({}).describe('The values for `ARG`.'),
+  context: ownPath.default('.').describe('The directory that Docker uses as the build context.'),
+  target: line.optional().describe('The Dockerfile stage to build. Default: the last stage.'),
+  args: z.record(text, text).default({}).describe("Values for the Dockerfile's `ARG` instructions."),
 })
 
 /** The keys that a service has only in this file. */
 export const APPLICATION_KEYS = {
   hosts: destinations
     .optional()
-    .describe('The hosts that run it. Default: all hosts or, if it has data, the first host.'),
+    .describe(
+      'The hosts that run this service. Default: all hosts, or only the first host if the service has data.',
+    ),
   build: z
-    .union([line.min(1), dockerBuild], 'takes a command, or { dockerfile: Dockerfile }')
-    .optional()
-    .describe("A command that runs on one host, with the service's variables. Or a Dockerfile."),
-  domains: listOf('takes a name', line)
+    .union([line.min(1), dockerBuild], 'must be a command, or { dockerfile: Dockerfile }')
     .optional()
     .describe(
-      'Its host names, each with or without a path. They give it a pool, a port, routes and certificates.',
+      "How to build the service: either a command, which runs on one host with the service's environment variables, or a Dockerfile.",
+    ),
+  domains: listOf('must be a domain', line)
+    .optional()
+    .describe(
+      'The domains that the service answers, each with an optional path. Muster sets up a pool, a port, routes and certificates for them.',
     ),
   static: ownPath
     .optional()
-    .describe('A folder with a static site, which nginx serves. It replaces `command`.'),
+    .describe('A directory that nginx serves as a static site. Use it instead of `command`.'),
   php: ownPath
     .optional()
-    .describe('The folder with `index.php`, which Apache serves. It replaces `command`.'),
+    .describe(
+      'The directory that contains `index.php`, which Apache serves. Use it instead of `command`.',
+    ),
   data: z
     .union(
-      [z.literal(true), listOf('takes a path', ownPath)],
-      'takes true, or the files and folders with data',
+      [z.literal(true), listOf('must be a path', ownPath)],
+      'must be true, or the files and directories that contain data',
     )
     .optional()
     .describe(
-      'The service has data: it runs once, stays on its host, and stops before its next instance starts. The listed paths lead into `DATA_DIR`, so they outlast a deploy. `~/` is its HOME.',
+      "Declares that the service has [data](../guides/data.md), so it runs as a single replica, stays on its host, and stops before its next instance starts. Any paths that you list are linked into `DATA_DIR`, so that they survive deploys. `~/` stands for the service's home directory.",
     ),
-  public_data: listOf('takes a path', ownPath)
+  public_data: listOf('must be a path', ownPath)
     .optional()
     .describe(
-      'With `static` or `php`: the paths in `data` whose files visitors may download. No script runs there.',
+      'For a `static` or `php` service, the paths in `data` from which clients may download files. Scripts in these paths are never executed.',
     ),
-  executable_data: listOf('takes a path', ownPath)
+  executable_data: listOf('must be a path', ownPath)
     .optional()
     .describe(
-      'With `php`: the paths in `data` whose scripts run, and whose other files are served, as for plugins.',
+      'For a `php` service, the paths in `data` in which scripts are executed and other files are served, such as a plugin directory.',
     ),
   assets: line
     .min(1)
     .optional()
     .describe(
-      'A folder of files with hashes in their names. Each release also serves those of the other.',
+      "A directory of files that have content hashes in their names. During a deploy, the old and the new release both serve each other's files from this directory.",
     ),
   secrets: z
     .record(
-      text.regex(/^(\w[\w.-]*|(\/(?!\.\.?(\/|$))[\w.@-]+)+)$/, 'takes a name, or an absolute path'),
+      text.regex(/^(\w[\w.-]*|(\/(?!\.\.?(\/|$))[\w.@-]+)+)$/, 'must be a name, or an absolute path'),
       text,
-      'takes a map from names to values, such as { db-password: "${DB_PASSWORD}" }',
+      'must be a map from names to values, such as { db-password: "${DB_PASSWORD}" }',
     )
     .optional()
     .describe(
-      'For a container: read-only files with these values. Each key is a name in `/run/secrets`, or an absolute path.',
+      'Secret values to mount into a container as read-only files. Each key is either a file name in `/run/secrets` or an absolute path.',
     ),
 }
 
@@ -167,7 +191,7 @@ export const APPLICATION_KEYS = {
 export const POOL_KEYS = {
   ...PROTECTION_KEYS,
   client_limits: visitorLimits,
-  redirect_from: listOf('takes a name', line)
+  redirect_from: listOf('must be a domain', line)
     .optional()
     .describe(PROTECTION_KEYS.redirect_from.description ?? ''),
 }
@@ -260,7 +284,7 @@ export function readApplication(
   if (heads.length > 1 && [undefined, heads[0]?.['name']].includes(heads.at(-1)?.['name']))
     report(
       ['name'],
-      `${files.at(-1)?.path} needs a name of its own, or it would replace this application`,
+      `${files.at(-1)?.path} needs a different name, because otherwise it would replace this application`,
     )
   // Merged maps of hosts would bring staging to the hosts of production.
   const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object
@@ -270,7 +294,7 @@ export function readApplication(
   assertNoProblems(wrong)
   const checked = value as NonNullable<typeof value>
   const hosts = hostsOf(checked.hosts)
-  if (hosts.length === 0) report(['hosts'], 'needs a host')
+  if (hosts.length === 0) report(['hosts'], 'needs at least one host')
   const all = hosts.map(host => host.destination)
   const find = (names: readonly string[], path: Path) =>
     (substitute(names, path, variables, report) as string[]).flatMap(name => {

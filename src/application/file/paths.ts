@@ -18,13 +18,16 @@ export function checkPaths(
   const paths = pathsInCode(application)
   for (const { setting, path, isSecret } of paths) {
     const secret = paths.find(other => other.isSecret && isWithin(other.path, path))
-    if (isWithin('..', path)) report(setting, `${path} leads out of the application's folder`)
+    if (isWithin('..', path)) report(setting, `${path} is outside the application's directory`)
     else if (isSecret && isWithin(path, '.'))
-      report(setting, 'takes a file or a folder of its own, because the application must not read it')
+      report(
+        setting,
+        'must be a separate file or directory, because the application must not be able to read it',
+      )
     else if (!isSecret && secret !== undefined)
       report(
         setting,
-        `${path} is not in the code, because ${secret.setting.join('.')} makes it a secret. Use a copy of it`,
+        `${path} is not deployed with the code, because ${secret.setting.join('.')} makes it a secret. Use a copy of it`,
       )
   }
   for (const { name, settings } of application.services) {

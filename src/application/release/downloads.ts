@@ -49,7 +49,7 @@ export function downloadCommandsOf(
       command: lines.join('\n'),
       cwd: '/',
       env: MISE_SETTINGS,
-      failure: `mise could not install ${language} ${version}. Try again, or name another version in "runtimes". The other way is a Dockerfile, which can have any version`,
+      failure: `mise could not install ${language} ${version}. Try again, or choose another version in "runtimes". Alternatively, use a Dockerfile, which can install any version`,
     }
   })
 }

@@ -78,7 +78,7 @@ export function withSecrets(
     if (application.isInherited(path))
       report(
         path,
-        `${application.name} inherits no secret. Set it in the file that you give with -f, to its own value or to the same one`,
+        `${application.name} does not inherit secrets. Set this one in the file that you pass with -f, either to a new value or to the same one`,
       )
   }
   const secrets: string[] = []
@@ -112,7 +112,7 @@ export function withSecrets(
       try {
         Object.assign(all, parseEnvFile(readText(path)))
       } catch (failure) {
-        report(at('env_file'), `cannot read it on this computer: ${messageOf(failure)}`)
+        report(at('env_file'), `cannot read it on your machine: ${messageOf(failure)}`)
       }
     if (env_file !== undefined) refuseInherited(at('env_file'))
     secrets.push(...Object.values(all))
@@ -125,7 +125,7 @@ export function withSecrets(
       if (addressVariablesOf(other).some(isUsed))
         report(
           at('env'),
-          `${other.name} has no address. That needs a "port" and one host in "hosts", and neither "domains" nor "scale"`,
+          `${other.name} has no address. To have one, a service needs a "port" and exactly one host in "hosts", and neither "domains" nor "scale"`,
         )
     if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
       report(at('env'), 'a container has no DATA_DIR. Give it "volumes"')
@@ -138,7 +138,7 @@ export function withSecrets(
       ...withAll(service.secrets, ...at('secrets')),
     }
     if (textsIn(files).some(text => addresses.some(name => text.includes(`\${${name}}`))))
-      report(at('secrets'), 'only "env" takes the address of a service, or DATA_DIR')
+      report(at('secrets'), 'the address of a service and DATA_DIR can only be used in "env"')
     return { ...service, domains, secrets: files, settings: { ...others, env: all } }
   })
   checkPaths(application, report)
@@ -204,9 +204,13 @@ function withPoolKeys(
       if (!Object.hasOwn(POOL_KEYS, key)) continue
       const value = valueOf(key, written, [...path, key])
       const other = path[0] === 'services' ? pools[pool ?? '']?.[key] : undefined
-      if (pool === undefined) report([...path, key], 'needs "domains", because it is about requests')
+      if (pool === undefined)
+        report([...path, key], 'needs "domains", because it only applies to requests')
       else if (other !== undefined && !isDeepStrictEqual(other, value))
-        report([...path, key], `pool ${pool} has another value already; write it once`)
+        report(
+          [...path, key],
+          `pool ${pool} already has a different value for this setting; set it in one place only`,
+        )
       else pools[pool] = { ...pools[pool], [key]: value }
     }
   }
@@ -230,11 +234,11 @@ function checkService(
   )
     report(
       server,
-      'brings its own server. Remove "command", "image", a Dockerfile, or the other of "static" and "php"',
+      'starts its own web server. Remove "command", "image" or the Dockerfile, and use only one of "static" and "php"',
     )
   if (server !== undefined && poolOf(service) === undefined) report(server, 'needs "domains"')
   if (data !== undefined && scale !== undefined)
-    report('scale', 'a service with "data" runs once; remove this line')
+    report('scale', 'a service with "data" can only have one replica; remove this line')
   if (
     data !== undefined &&
     isContainer(service) &&
@@ -242,7 +246,7 @@ function checkService(
   )
     report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
   if (dataPathsOf(service).some(path => /^([.~]\/?$|\/)/.test(path)))
-    report('data', 'takes files and folders in the code, and not all of it')
+    report('data', 'must list files or directories inside the code directory, not the whole directory')
   if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
   if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
   for (const [key, paths = []] of Object.entries({
@@ -253,19 +257,25 @@ function checkService(
       if (typeof data !== 'object' || !data.some(folder => isWithin(folder, path)))
         report(key, `${path} is not at or below a path in "data" of this service`)
   if (image !== undefined && build !== undefined)
-    report('build', '"build" and "image" exclude each other')
+    report('build', '"build" and "image" cannot be used together')
   if (!isContainer(service) && (command ?? server) === undefined)
-    report('', '"command" is missing, or "static", "php", "image", or a Dockerfile in "build"')
+    report(
+      '',
+      '"command" is missing. A service needs either that, "static", "php", "image", or a Dockerfile in "build"',
+    )
   if (!isContainer(service) && service.secrets !== undefined)
-    report('secrets', 'is for a container. A process gets its secrets in "env"')
+    report('secrets', 'only applies to containers. Pass secrets to a process in "env"')
   if (!isContainer(service) && user !== undefined)
-    report('user', 'each application has a user of its own; remove this line')
+    report('user', 'every application runs as its own user, which cannot be changed; remove this line')
   if (isContainer(service) && poolOf(service) !== undefined && port === undefined)
     report('', '"port" is missing: the port on which the container listens')
   if (assets !== undefined && (image !== undefined || assets.startsWith('/') !== isContainer(service)))
-    report('assets', 'takes a folder of the code, or with a Dockerfile an absolute path in the image')
+    report(
+      'assets',
+      'must be a directory in the code or, with a Dockerfile, an absolute path in the image',
+    )
   if (settings.schedule !== undefined && service.domains !== undefined)
-    report('domains', 'a service with a "schedule" takes no requests')
+    report('domains', 'a service with a "schedule" cannot receive requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
     report('hosts', 'a service with data runs on one host; name it in "hosts"')
 }
@@ -281,11 +291,11 @@ function checkBackup(
       if (!known.includes(plainPath(name)))
         report(key, `no service has the volume ${name}${hintFor(name, known)}`)
   if (repository === undefined ? password !== undefined : !/^\w+:./.test(repository))
-    report('repository', 'takes a place outside of the hosts, such as s3:s3.example.com/shop')
+    report('repository', 'must be a location outside the hosts, such as s3:s3.example.com/shop')
   else if (repository !== undefined && !password)
     report(
       'repository',
-      'needs "password", such as ${BACKUP_PASSWORD}. Choose a long one, and keep it outside of this computer, too',
+      'needs "password", such as ${BACKUP_PASSWORD}. Choose a long one, and keep a copy somewhere other than your machine',
     )
   else if (password !== undefined && password.length < PASSWORD_LENGTH_MIN)
     report(
@@ -314,7 +324,7 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
     if (detectDataMounts(settings).some(({ volume }) => volume === DATA_DIR))
       report(
         ['services', name, 'volumes'],
-        `${DATA_DIR} is the volume of the processes; choose another name`,
+        `${DATA_DIR} is reserved for the volume of services that run as processes; choose another name`,
       )
 }
 

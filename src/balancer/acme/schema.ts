@@ -4,21 +4,23 @@ import { command, line, path, section } from '../../base/tools/schema.ts'
 
 export const acme = section({
   directory: line
-    .regex(/^https:\/\/[!-~]{1,500}$/, 'takes a URL that begins with https://')
+    .regex(/^https:\/\/[!-~]{1,500}$/, 'must be a URL that begins with https://')
     .default('https://acme-v02.api.letsencrypt.org/directory')
-    .describe("The URL of the certificate authority. The default is Let's Encrypt."),
+    .describe("The ACME directory URL of the certificate authority. The default is Let's Encrypt."),
   email: line
-    .regex(/^[^\s@]+@[^\s@]+$/, 'takes an address such as ops@example.org')
+    .regex(/^[^\s@]+@[^\s@]+$/, 'must be an email address such as ops@example.org')
     .optional()
-    .describe('An address for messages from the authority.'),
+    .describe('An email address for notices from the certificate authority.'),
   ca: path
     .optional()
     .describe(
-      'If `directory` is not a public authority: a PEM file with the CA certificate of its URL, and the root of the certificates that it signs.',
+      'For a private certificate authority, a PEM file that contains both the CA certificate for the `directory` URL and the root of the certificates that it issues.',
     ),
   dns_hook: command
     .optional()
-    .describe('A command that adds and removes TXT records. Names such as `*.example.org` need it.'),
+    .describe(
+      'A command that adds and removes DNS TXT records. It is required for wildcard domains such as `*.example.org`.',
+    ),
 })
 
 export type AcmeSettings = z.output<typeof acme>

@@ -76,59 +76,60 @@ export type CertificateAlert =
     }
 
 const NOT_KEPT: Readonly<Record<string, string>> = {
-  memory: 'which is in memory, and lost at each boot',
-  container: 'which is lost with this container',
-  'anonymous-volume': 'a volume without a name, which a new container does not get',
+  memory: 'which is in memory and is lost at every reboot',
+  container: 'which is lost when this container is removed',
+  'anonymous-volume': 'an anonymous volume, which a new container will not inherit',
 }
 
 const LIMITS: Readonly<Record<string, string>> = {
-  orders: "Let's Encrypt takes only 300 new orders in 3 hours",
-  domain: "Let's Encrypt signs only 50 new names a week below one domain. A wildcard counts as one",
-  name: "Let's Encrypt signs only five certificates a week for one name",
-  failures: "Let's Encrypt allows only five failed checks an hour for one name",
-  'retry-after': 'the certificate authority has demanded a pause',
+  orders: "Let's Encrypt allows only 300 new orders in 3 hours",
+  domain:
+    "Let's Encrypt issues only 50 new certificates per week for each registered domain. A wildcard counts as one",
+  name: "Let's Encrypt issues only five certificates per week for the same domain",
+  failures: "Let's Encrypt allows only five failed validations per hour for the same domain",
+  'retry-after': 'the certificate authority asked Muster to wait',
 }
 
 export const CERTIFICATE_SENTENCES: Sentences<
   CertificateMessage | NonNullable<CertificateMessage['also']>
 > = {
   'certificate-valid': ({ name, until, balancers, renewal }) =>
-    say`the certificate ${name} is valid until ${utc(until)}, on ${balancers}${ifKnown`; Muster renews it at ${utc(renewal)}`}`,
+    say`the certificate ${name} is valid until ${utc(until)} and is installed on ${balancers}${ifKnown`; Muster will renew it at ${utc(renewal)}`}`,
   'certificate-missing': ({ name, orderedBy }) =>
-    say`${name} has no certificate yet${ifKnown`; ${orderedBy} orders it now`}`,
+    say`${name} has no certificate yet${ifKnown`; ${orderedBy} is ordering one`}`,
   'certificate-not-renewed': ({ name, until, orderedBy }) =>
-    say`the certificate ${name} is not renewed yet, but is valid until ${utc(until)}${ifKnown`; ${orderedBy} renews it now`}`,
+    say`the certificate ${name} has not been renewed yet, but is valid until ${utc(until)}${ifKnown`; ${orderedBy} is renewing it`}`,
   'certificate-expires': ({ name, until, orderedBy }) =>
-    say`the certificate ${name} expires at ${utc(until)}${ifKnown`; ${orderedBy} renews it now`}`,
+    say`the certificate ${name} expires at ${utc(until)}${ifKnown`; ${orderedBy} is renewing it`}`,
   'certificate-expired': ({ name, until, orderedBy }) =>
-    say`the certificate ${name} has expired at ${utc(until)}${ifKnown`; ${orderedBy} renews it now`}`,
+    say`the certificate ${name} expired at ${utc(until)}${ifKnown`; ${orderedBy} is renewing it`}`,
   'certificate-unused': ({ name }) =>
-    say`HAProxy does not use the certificate ${name}: no bind line of the template has acme.crt (the guide to HTTPS in the manual of Muster)`,
+    say`HAProxy does not use the certificate ${name}, because no bind line in the template contains acme.crt (see the HTTPS guide in Muster's manual)`,
   'certificate-own': 'renew the file, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
-    say`${name} has no address in DNS (${detail}). Add a record for each balancer${nextOrder(retryInMs)}`,
+    say`${name} does not resolve to an address (${detail}). Add a DNS record for each load balancer${nextOrder(retryInMs)}`,
   'acme-no-response': ({ name, ip, detail, retryInMs }) =>
-    say`${name} points to ${ip}, where no balancer of this cluster answers on port 80 (${detail}). Check DNS and the firewall${nextOrder(retryInMs)}`,
+    say`${name} resolves to ${ip}, but none of this cluster's load balancers answers there on port 80 (${detail}). Check DNS and the firewall${nextOrder(retryInMs)}`,
   'acme-wrong-response': ({ name, ip, detail, retryInMs }) =>
-    say`${name} points to ${ip}, not to a balancer of this cluster: the challenge gets ${detail} there. Correct DNS. If that is a balancer, it needs the name in tls.hosts, and acme.lines in a template of your own${nextOrder(retryInMs)}`,
+    say`${name} resolves to ${ip}, which does not appear to be one of this cluster's load balancers: a test of the ACME challenge returned ${detail}. Correct the DNS record. If that address is a load balancer, add the domain to its tls.hosts, and make sure that a custom template includes acme.lines${nextOrder(retryInMs)}`,
   'acme-unreachable': ({ by, detail, retryInMs }) =>
-    say`${by} gets no response from the certificate authority: ${detail}${nextOrder(retryInMs)}`,
+    say`${by} got no response from the certificate authority: ${detail}${nextOrder(retryInMs)}`,
   'acme-refused': ({ detail, retryInMs }) =>
-    say`the certificate authority has refused the order: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority refused the order: ${detail}${nextOrder(retryInMs)}`,
   'acme-challenge': ({ detail, retryInMs }) =>
-    say`the certificate authority could not check the name: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority could not validate the domain: ${detail}${nextOrder(retryInMs)}`,
   'acme-blocked': ({ name, ip, detail, retryInMs }) =>
-    say`the certificate authority cannot connect to ${ip ?? name}, port 80, although this balancer can. Look at the firewall: port 80 must be open to all addresses. The authority says: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextOrder(retryInMs)}`,
   'acme-bad-response': ({ detail, retryInMs }) =>
-    say`the response of the certificate authority cannot be used: ${detail}. Check acme.directory${nextOrder(retryInMs)}`,
+    say`the certificate authority sent an unusable response: ${detail}. Check acme.directory${nextOrder(retryInMs)}`,
   'acme-ca-file': ({ by, detail, retryInMs }) =>
     say`${by} cannot read acme.ca: ${detail}${nextOrder(retryInMs)}`,
   'acme-hook': ({ by, detail, retryInMs }) =>
-    say`acme.dns_hook has failed on ${by}: ${detail}${nextOrder(retryInMs)}`,
+    say`acme.dns_hook failed on ${by}: ${detail}${nextOrder(retryInMs)}`,
   'acme-clock': ({ by, detail }) =>
-    say`the clock of ${by} is wrong, so nothing was ordered. The time of the certificate authority was ${utc(detail)}. Set the clock`,
+    say`the clock on ${by} is wrong, so no certificate was ordered. According to the certificate authority, the time was ${utc(detail)}. Correct the clock`,
   'acme-limit': ({ name, limit, until }) =>
-    say`${name} waits until ${utc(until)}, because ${LIMITS[say`${limit}`]}`,
+    say`the order for ${name} is postponed until ${utc(until)}, because ${LIMITS[say`${limit}`]}`,
   'acme-disk': ({ by, detail }) => say`${by} cannot write its certificates: ${detail}`,
   'acme-not-loaded': ({ by, detail }) =>
     say`HAProxy on ${by} has not loaded the newest certificates: ${detail}`,
@@ -145,19 +146,19 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
     severity: 'warning',
     // The first name of a group changes with each new certificate, but the alert is the same.
     subject: ({ code: state, name, others, also }: CertificateMessage) =>
-      others === undefined ? name : say`many names (${state}, ${also?.code ?? 'pending'})`,
+      others === undefined ? name : say`many domains (${state}, ${also?.code ?? 'pending'})`,
     summary: ({ name, others }: CertificateMessage) =>
-      say`The certificate ${name.slice(name.lastIndexOf('/') + 1)} ${words}${ifKnown`, like ${others} others`}`,
+      say`The certificate ${name.slice(name.lastIndexOf('/') + 1)} ${words}${ifKnown`, and the same applies to ${others} more`}`,
     description: (message: CertificateMessage) =>
       certificateSentence(isOwn(message) ? { ...message, also: undefined } : message),
     next: (message: CertificateMessage): NextStep =>
       isOwn(message)
         ? [
-            'Renew the file, or remove it from tls.certificates if Muster has a certificate for its domains. Then run',
+            'Renew the file, or remove it from tls.certificates if Muster already manages a certificate for its domains. Then run',
             'muster apply',
           ]
         : [
-            'See the guide to HTTPS in the manual of Muster. To look again',
+            "See the HTTPS guide in Muster's manual. To check the certificate again",
             shell`muster why ${message.name}`,
           ],
   } as const
@@ -169,7 +170,7 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     severity: ({ isNew, also }) => (isNew === true && also === undefined ? 'info' : 'warning'),
   },
   'certificate-unused': certificateAlert('certificate-missing', 'is not used'),
-  'certificate-not-renewed': certificateAlert('certificate-expires', 'is not renewed'),
+  'certificate-not-renewed': certificateAlert('certificate-expires', 'has not been renewed'),
   'certificate-expires': certificateAlert('certificate-expires', 'expires soon'),
   'certificate-expired': {
     ...certificateAlert('certificate-expires', 'has expired'),
@@ -180,17 +181,17 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     topic: 'host',
     severity: 'warning',
     subject: ({ balancer }) => balancer,
-    summary: ({ balancer }) => say`${balancer} may show an expired certificate`,
+    summary: ({ balancer }) => say`${balancer} may be serving an expired certificate`,
     description: ({ balancer, host, until }) =>
-      say`the last certificate that ${balancer} had for ${host} has expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still show that certificate`,
-    next: ({ balancer }) => say`Start the agent of ${balancer} again, or stop its HAProxy`,
+      say`the last certificate that ${balancer} had for ${host} expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still be serving that certificate`,
+    next: ({ balancer }) => say`Start the agent on ${balancer} again, or stop HAProxy there`,
   },
   'certificates-without-key': {
     ...NO_KEY,
     description:
-      'certificates stay on this balancer, and orders can fail, because balancers share them only with a cluster key and a balancer key',
+      'this load balancer cannot share its certificates, and certificate orders may fail, because sharing requires both a cluster key and a balancer key',
     next: [
-      'Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one',
+      "Set the same cluster.balancer_key in the agent's configuration on every load balancer, then restart those agents. To generate a key",
       'muster keygen',
     ],
   },
@@ -199,14 +200,14 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     severity: 'warning',
     summary: ({ node }) => say`${node} will lose its certificates`,
     description: ({ stateDir, place }) =>
-      say`the certificates are in ${stateDir}, ${NOT_KEPT[say`${place}`]}. Lost certificates are ordered again, and Let's Encrypt signs only five a week for one name`,
+      say`the certificates are stored in ${stateDir}, ${NOT_KEPT[say`${place}`]}. Lost certificates have to be ordered again, and Let's Encrypt issues only five per week for the same domain`,
     next: ({ place }) =>
       place === 'memory' ? 'Move state_dir to a disk' : 'Mount a named volume there',
   },
   'certificates-unshared': {
     ...CANNOT_ASK,
     description: ({ silent }) =>
-      say`this balancer cannot copy certificates from ${silent}, and orders its own`,
+      say`this load balancer cannot copy certificates from ${silent}, so it orders its own`,
   },
   'clock-differs': {
     topic: 'host',
@@ -214,11 +215,11 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     subject: ({ ahead }) => ahead,
     summary: ({ ahead, behind }) => say`The clocks of ${ahead} and ${behind} differ`,
     description: ({ ahead, behind, differenceMs }) =>
-      say`the clock of ${ahead} is ${age(differenceMs)} ahead of that of ${behind}. Muster judges certificates by the earlier one`,
-    next: ['Set the wrong clock', 'timedatectl'],
+      say`the clock on ${ahead} is ${age(differenceMs)} ahead of the clock on ${behind}. Muster uses the earlier time when it checks certificates`,
+    next: ['Correct the clock that is wrong', 'timedatectl'],
   },
 }
 
 function nextOrder(retryInMs: number | undefined): string {
-  return ifKnown`. The next order is in ${age(retryInMs)}`
+  return ifKnown`. The next attempt is in ${age(retryInMs)}`
 }

@@ -33,12 +33,12 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
         // Without a cluster key, nobody can be asked, and nobody shares an address.
         if (!(failure instanceof KeyNeededError)) failures.push(messageOf(failure))
       })
-      if (!list?.addresses.length) throw new NotFoundError(`${node} tells no address`)
+      if (!list?.addresses.length) throw new NotFoundError(`${node} did not report any virtual IP`)
       return list
     })
   const first = await Promise.any(asking).catch(() => undefined)
   if (first !== undefined || failures.length === 0) return first ?? { addresses: [] }
-  throw new NotFoundError(`cannot ask the balancers for their shared addresses: ${failures[0]}`)
+  throw new NotFoundError(`cannot ask the load balancers for their virtual IPs: ${failures[0]}`)
 }
 
 /**
@@ -52,7 +52,7 @@ export async function moveAddress(
 ): Promise<AddressMoved> {
   const status = addresses?.status().find(shared => shared.ip === ip)
   if (addresses === undefined || status === undefined)
-    throw new NotFoundError(`${node} does not share the address ${ip}; see balancer.address`)
+    throw new NotFoundError(`${node} is not configured with the virtual IP ${ip}; see balancer.address`)
   const request = { ip, to, isForced: yes }
   const checked = addresses.checkMove(request)
   if ('code' in checked) throw toRefusedError(checked)
@@ -65,6 +65,6 @@ export async function moveAddress(
 
 function toRefusedError(refusal: MoveRefusal): RefusedError {
   const canBeForced = ['move-breaks', 'move-to-worse', 'move-running'].includes(refusal.code)
-  const hint = canBeForced ? '; to move it anyway: --yes' : ''
-  return new RefusedError(`${refusal.ip} has not moved: ${addressSentence(refusal)}${hint}`, refusal)
+  const hint = canBeForced ? '; to move it anyway, add --yes' : ''
+  return new RefusedError(`${refusal.ip} was not moved: ${addressSentence(refusal)}${hint}`, refusal)
 }

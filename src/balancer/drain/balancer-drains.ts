@@ -203,7 +203,7 @@ export class BalancerDrains {
   async #admit(request: RequestOf<'POST /internal/own-drain'>): Promise<OwnDrain> {
     const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
     if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
-      throw new NotFoundError('no server or pool can have this name; nothing is drained')
+      throw new NotFoundError('this is not a valid name for a server or pool; nothing was drained')
     const target = { server, pool }
     const current = this.#drains.find(target)
     const isNew = current === undefined || (forced && !current.forced)
@@ -379,10 +379,10 @@ export class BalancerDrains {
   #record({ target: { server, pool }, before, after, writer }: DrainChange): void {
     const { log, eventLog } = this.#deps
     if (before === undefined && after === undefined) return
-    const by = after?.by ?? writer ?? 'the limit of the shared state'
+    const by = after?.by ?? writer ?? 'the size limit of the shared state'
     const what = after === undefined ? `drain undone by ${by}` : `drained by ${by}`
     const reason = after?.reason
-    log.info({ server, pool, reason, by }, after ? 'an operator drains a server' : 'a drain ends')
+    log.info({ server, pool, reason, by }, after ? 'an operator drained a server' : 'a drain ended')
     eventLog?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
   }
 
@@ -401,7 +401,7 @@ export class BalancerDrains {
       if (nowMs - sinceMs < ALL_DRAINED_MS) continue
       suspended.add(pool)
       if (before.has(pool)) continue
-      const what = 'all live servers of the pool are drained, so they take traffic again'
+      const what = 'all live servers in the pool are drained, so they were put back in rotation'
       log.warn({ pool }, what)
       eventLog?.append({ kind: 'guard', guard: 'last server', what, pool })
     }

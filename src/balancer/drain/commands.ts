@@ -39,7 +39,10 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
     'POST /internal/leave-check': request =>
       runAndRecord(deps, `leave of ${node}`, request, async () => {
         if (request.force)
-          log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
+          log.warn(
+            {},
+            'an operator is forcing this node to leave, even if that leaves pools with too few servers',
+          )
         else {
           await drains.assertMayLeave(balancer?.status().pools ?? [])
           assertAddressesMove(deps, request.yes)
@@ -85,7 +88,7 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
 function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
   const refusal = addresses && findMoveRefusal(addresses, node)
   const reason = moveRefusalText(refusal, yes)
-  if (reason !== undefined) throw new RefusedError(`${node} does not leave: ${reason}`, refusal)
+  if (reason !== undefined) throw new RefusedError(`${node} cannot leave: ${reason}`, refusal)
 }
 
 function addressesToMove({ node, addresses, connectionWaitMs }: CommandDeps) {
@@ -114,7 +117,7 @@ export async function runAndRecord<T>(
     })
   try {
     if (force && reason === undefined)
-      throw new RefusedError('--force needs a reason: --reason "why"; nothing is changed')
+      throw new RefusedError('--force requires a reason, so add --reason "why"; nothing was changed')
     const result = await run()
     writeToEventLog('done')
     return result

@@ -239,7 +239,7 @@ test('a drain is active on every balancer, survives their restarts, and is cance
   expect((await drains.list()).drains).toMatchObject([{ server: 'web-2', takenBack: false }])
   expect((await drains.undo({ server: 'web-2' })).drains).toMatchObject([{ takenBack: true }])
   expect([again.drained(), second.drained()]).toEqual([[], []])
-  await expect(drains.undo({ server: 'web-2' })).rejects.toThrow('not drained by an operator')
+  await expect(drains.undo({ server: 'web-2' })).rejects.toThrow('not been drained by an operator')
 })
 
 test('a drain with any user name is valid for balancers, and one with an invalid reason is refused', async () => {
@@ -325,7 +325,7 @@ test('a drain is refused if too few servers would be left, even if the balancer 
   two.balancer.min = 2
   const drains = await operator(fakeCluster)
   const words =
-    'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
+    'web-2 was not drained: pool web has 2 servers in rotation on lb-2 and must keep at least 2, but 1 would remain'
   await expect(drains.drain(ORDER)).rejects.toThrow(words)
   expect([first.drained(), two.drained()]).toEqual([[], []])
   await forgeDrain(fakeCluster, 'lb-2', 'web-2')
@@ -353,7 +353,7 @@ test('a balancer may leave unless it is the only one and its pools have servers'
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
   const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
-    'lb-1 does not leave: no other balancer is alive in the cluster, and pool web has 2 servers; no balancer would send requests to them; ' +
+    'lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 2 servers; no load balancer would send requests to them; ' +
       'to continue anyway: --force --reason "why"',
   )
   await alone.assertMayLeave([{ name: 'web', servers: [] }])
@@ -367,7 +367,7 @@ test('a server that its pool needs may not leave, even if the first response of 
   first.balancer.min = 2
   fakeCluster.lostQueries = fakeCluster.queries + 1
   const leaving = await operator(fakeCluster, 'web-2')
-  await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 does not leave')
+  await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 cannot leave')
 })
 
 test('a list of more than 64 drains says that it is incomplete, and each drain can be listed by name', async () => {
@@ -408,7 +408,9 @@ test('a forced drain without a reason is refused', async () => {
   const deps = { node: 'lb-1', clock: systemClock, log: silentLog, eventLog: { append: () => 0 } }
   const drains = await operator(new FakeCluster(['lb-1']))
   const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
-  await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')
+  await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow(
+    '--force requires a reason',
+  )
 })
 
 test('a drain of an unknown server or pool fails and says what is missing', async () => {
@@ -416,14 +418,12 @@ test('a drain of an unknown server or pool fails and says what is missing', asyn
   using _one = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
   await expect(drains.drain({ ...ORDER, server: 'web-9' })).rejects.toThrow(
-    'no server of any pool is called web-9',
+    'no server in any pool is called web-9',
   )
-  await expect(drains.drain({ ...ORDER, server: '../x' })).rejects.toThrow(
-    'cannot be the name of a server',
-  )
-  await expect(drains.drain({ ...ORDER, pool: 'api' })).rejects.toThrow('no server of pool api')
+  await expect(drains.drain({ ...ORDER, server: '../x' })).rejects.toThrow('is not a valid server name')
+  await expect(drains.drain({ ...ORDER, pool: 'api' })).rejects.toThrow('no server in pool api')
   const nobody = await operator(new FakeCluster([]))
-  await expect(nobody.drain(ORDER)).rejects.toThrow('no balancer is alive')
+  await expect(nobody.drain(ORDER)).rejects.toThrow('no load balancer is alive')
 })
 
 test('a server of a sticky pool counts as drained only 5 s after its last request', async () => {
@@ -526,7 +526,7 @@ test('the drain of an active balancer needs --yes if connections would break, an
   const { fakeCluster, addresses, drains } = cluster
   addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }
   await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
-    /no other balancer.*--force/,
+    /no other load balancer.*--force/,
   )
   addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
   await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
@@ -541,5 +541,5 @@ test('a balancer that shares no address and has no server is not drained', async
   const fakeCluster = new FakeCluster(['lb-1'])
   using _balancer = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
-  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow('no virtual IP (balancer.address)')
 })

@@ -21,7 +21,9 @@ export interface DrainChange {
   readonly writer: string | undefined
 }
 
-export const oneLine = z.string().regex(/^\P{C}{1,200}$/u, 'write one line of at most 200 characters')
+export const oneLine = z
+  .string()
+  .regex(/^\P{C}{1,200}$/u, 'must be a single line of at most 200 characters')
 /** A Unix time in ms, limited to what JavaScript can format. */
 const time = z.int().min(0).max(1e14)
 

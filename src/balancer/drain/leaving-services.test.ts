@@ -39,7 +39,7 @@ async function waitForBudget(...responses: Readonly<Record<string, string | unde
 test('the first balancer decides who may stop, even if another one answers sooner', async () => {
   const granted = { 'lb-1': undefined, 'lb-2': undefined }
   const result = await waitForBudget({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
-  expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 takes traffic')] })
+  expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 is in rotation')] })
 })
 
 test('if the first balancer stays silent, the next one decides', async () => {

@@ -219,7 +219,7 @@ export class LeavingServices implements Drainer {
       if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
     } catch (failure) {
       const fields = { service: name, reason: messageOf(failure) }
-      log.warn(fields, 'cannot ask the balancers whether they use the service')
+      log.warn(fields, 'cannot ask the load balancers whether they still use the service')
     } finally {
       this.alerts.delete(name)
       course.waitsFor = undefined
@@ -240,7 +240,10 @@ export class LeavingServices implements Drainer {
     const { serf, clock, log } = this.#deps
     if (signal.aborted || traefikAgentsIn(serf).length === 0) return
     const slow = clock.after(TRAEFIK_LOG_AFTER_MS, () =>
-      log.info({ service: name }, 'waiting until Traefik has fetched its servers without the service'),
+      log.info(
+        { service: name },
+        'waiting until Traefik has fetched a server list without this service',
+      ),
     )
     const agents = await waitForTraefik(address, untilMs, this.#deps, signal)
     slow.cancel()
@@ -324,7 +327,7 @@ export class LeavingServices implements Drainer {
       tags.undrain(name, instance?.id ?? '')
       log.info(
         { service: name },
-        'the last server of its pool takes new requests while long ones are open',
+        'this is the last server in its pool, so it keeps accepting new requests while long-running ones finish',
       )
     }
     const deps = { clock, ask, setDraining }
@@ -382,8 +385,10 @@ export class LeavingServices implements Drainer {
     }
     course.cutTransfers = open
     if (open === 0) return
-    const why = signal.aborted ? 'because it has to stop now' : 'because stop.transfers is over'
-    const what = `stopping ${name} cuts off ${describeTransfers(open)}, ${why}`
+    const why = signal.aborted
+      ? 'because it has to stop now'
+      : 'because the stop.transfers timeout expired'
+    const what = `stopping ${name} interrupts ${describeTransfers(open)}, ${why}`
     log.warn({ service: name }, what)
     eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
@@ -497,8 +502,8 @@ export class LeavingServices implements Drainer {
     const balancers = [...usedBy.keys(), ...silent]
     if (balancers.length > 0) {
       const fields = { service, phase, use: describeUse(use), silent }
-      log.warn(fields, 'stopping the service although balancers still use it')
-      const what = `${service} stops, but is still in use by ${balancers.join(', ')}`
+      log.warn(fields, 'stopping the service although load balancers still use it')
+      const what = `${service} is stopping, but is still in use by ${balancers.join(', ')}`
       if (phase === 'drain') eventLog.append({ kind: 'guard', guard: 'drain', what })
     }
     if (phase === 'out' || poolBelowMinimum === undefined) return
@@ -516,9 +521,9 @@ export class LeavingServices implements Drainer {
     const { log, eventLog } = this.#deps
     log.warn(
       { service, silent },
-      'balancers do not answer; the service keeps running and waits for them',
+      'some load balancers do not answer; the service keeps running until they do',
     )
-    const what = `${service} waits for a response from ${silent.join(', ')}`
+    const what = `${service} is waiting for a response from ${silent.join(', ')}`
     eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
 }

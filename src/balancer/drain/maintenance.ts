@@ -94,15 +94,19 @@ export class Maintenance {
     const alive = balancers.filter(({ status }) => status === 'alive').map(member => member.name)
     const ask = () => peers.askEach(alive, 'GET /internal/own-maintenance', { name }, ASKING)
     const before = [...(await ask()).responses.values()]
-    if (before.length === 0) throw new RefusedError('no balancer answers; nothing is changed')
+    if (before.length === 0) throw new RefusedError('no load balancer answered; nothing was changed')
     const known = before.flatMap(({ pools }) => pools.map(({ pool }) => pool))
     // A pool that is gone can still have its entry.
     const stored = isOn ? [] : [...this.pages().keys()].filter(pool => isMeant(pool, name))
     const pools = [...new Set([...known, ...stored])].sort()
     if (pools.length === 0)
-      throw new NotFoundError('no balancer has such a pool or application; muster status lists them')
+      throw new NotFoundError(
+        'no load balancer has a pool or application with that name; muster status lists them',
+      )
     if (name === undefined && pools.length > 1)
-      throw new RefusedError(`name an application, or one of ${joinNames(pools)}; nothing is changed`)
+      throw new RefusedError(
+        `specify an application, or one of the pools ${joinNames(pools)}; nothing was changed`,
+      )
     for (const pool of pools)
       await (isOn ? this.#table.set(pool, { by: user, message }) : this.#table.delete(pool))
     await state.syncWith(alive)
@@ -111,7 +115,7 @@ export class Maintenance {
       const response = responses.get(balancer)
       const reason = response
         ? reasonIn(response, isOn)
-        : (failures.get(balancer)?.message ?? 'it has failed')
+        : (failures.get(balancer)?.message ?? 'the request failed')
       return reason === undefined ? [] : { balancer, reason }
     })
     return { pools, missing }
@@ -133,7 +137,7 @@ export class Maintenance {
   /** Gives HAProxy the table. Never throws. @returns why that has failed */
   #update(actor = 'muster'): Promise<string | undefined> {
     return this.#updates.run(async () => {
-      const author = { actor, causes: [{ what: 'maintenance has begun or ended' }] }
+      const author = { actor, causes: [{ what: 'maintenance mode was turned on or off' }] }
       const problem = await this.#balancer
         ?.setMaintenance(this.pages(), author)
         .then(() => undefined, messageOf)
@@ -154,5 +158,7 @@ function isMeant(pool: string, name: string | undefined): boolean {
 function reasonIn({ pools, problem }: OwnMaintenance, isOn: boolean): string | undefined {
   if (pools.some(pool => pool.isOn !== isOn)) return 'the change has not reached it yet'
   const lacking = isOn ? pools.find(({ hasLines }) => !hasLines) : undefined
-  return lacking ? `its template lacks protectionLines in the backends of ${lacking.pool}` : problem
+  return lacking
+    ? `its template is missing protectionLines in the backends of ${lacking.pool}`
+    : problem
 }

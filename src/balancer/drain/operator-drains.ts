@@ -113,7 +113,7 @@ export class OperatorDrains {
           .map(({ server }) => server)
           .join(', ') || 'none'
       throw new NotFoundError(
-        `${request.server} is not drained by an operator; drained servers: ${others}`,
+        `${request.server} has not been drained by an operator; drained servers: ${others}`,
       )
     }
     const undone = matching.length > 0 ? matching : [target]
@@ -152,12 +152,12 @@ export class OperatorDrains {
   async assertMayLeave(pools: readonly { name: string; servers: readonly unknown[] }[]): Promise<void> {
     const { serf } = this.#deps
     const server = serf.local().name
-    const refusalText = (reason: string) => `${server} does not leave: ${reason}; ${FORCE_HINT}`
+    const refusalText = (reason: string) => `${server} cannot leave: ${reason}; ${FORCE_HINT}`
     const pool = pools.find(({ servers }) => servers.length > 0)
     if (pool !== undefined && otherBalancers(serf).length === 0) {
       const servers = formatCount(pool.servers.length, 'server')
-      const reason = `no other balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
-      throw new RefusedError(refusalText(`${reason}; no balancer would send requests to them`))
+      const reason = `no other load balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
+      throw new RefusedError(refusalText(`${reason}; no load balancer would send requests to them`))
     }
     this.#refuseIfNoOtherPlace({ server }, refusalText)
     if (!isServerName(server)) return // no balancer accepts servers of such a member
@@ -186,9 +186,11 @@ export class OperatorDrains {
       ({ hasOtherPlace }) => !hasOtherPlace,
     )
     if (stuck === undefined) return
-    const advice = `Add a host, or lower the number with ${shell`muster scale ${stuck.service} N`}`
+    const advice = `Add a host, or reduce the number of replicas with ${shell`muster scale ${stuck.service} N`}`
     throw new RefusedError(
-      refusalText(`${stuck.service} has no other place, so it would have too few replicas. ${advice}`),
+      refusalText(
+        `${stuck.service} cannot run on any other host, so it would have too few replicas. ${advice}`,
+      ),
     )
   }
 
@@ -225,7 +227,7 @@ export class OperatorDrains {
     const record = this.#drains.find(target)
     if (record !== undefined) return record
     throw new PeerUnreachableError(
-      `${balancer} has stored the drain of ${target.server}, but has not confirmed it; run the command again`,
+      `${balancer} stored the drain of ${target.server}, but did not confirm it; run the command again`,
     )
   }
 
@@ -248,10 +250,9 @@ export class OperatorDrains {
   #resolve(input: DrainTarget): DrainTarget {
     const servers = namedServers(this.#deps.serf.members())
     const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
-    if (!isServerName(server))
-      throw new NotFoundError(`${quote(server)} cannot be the name of a server`)
+    if (!isServerName(server)) throw new NotFoundError(`${quote(server)} is not a valid server name`)
     if (pool !== undefined && !isPoolName(pool))
-      throw new NotFoundError(`${quote(pool)} cannot be the name of a pool`)
+      throw new NotFoundError(`${quote(pool)} is not a valid pool name`)
     return { server, pool }
   }
 
@@ -259,10 +260,10 @@ export class OperatorDrains {
   #assertKnown({ server, pool }: DrainTarget, responses: Responses): void {
     const balancers = balancersIn(this.#deps.serf)
     if (balancers.length === 0)
-      throw new NotFoundError('no balancer is alive in the cluster; nothing is drained')
+      throw new NotFoundError('no load balancer is alive in the cluster; nothing was drained')
     if (responses.size === 0)
       throw new NotFoundError(
-        `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,
+        `no load balancer answered (${balancers.join(', ')}); nothing was drained; try again`,
       )
     const isKnownTo = ({ servers, drainedAtMs, addresses }: OwnDrain) =>
       servers > 0 || drainedAtMs !== undefined || addresses !== undefined
@@ -282,11 +283,11 @@ export class OperatorDrains {
       return
     if (pool === undefined && balancers.includes(server) && responses.has(server))
       throw new NotFoundError(
-        `${server} is a balancer without a server and without balancer.address, so nothing is drained. To stop it: muster leave`,
+        `${server} is a load balancer that has no servers of its own and no virtual IP (balancer.address), so there is nothing to drain. To stop it: muster leave`,
       )
     const place = pool === undefined ? 'any pool' : `pool ${pool}`
     throw new NotFoundError(
-      `no server of ${place} is called ${server}; nothing is drained; use a name or an address from muster status`,
+      `no server in ${place} is called ${server}; nothing was drained; use a name or an address from muster status`,
     )
   }
 
@@ -352,13 +353,13 @@ function refuseIfAddressesStay(server: string, responses: Responses, yes: boolea
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
     own === undefined && (addressUseIn(responses, server)?.held ?? 0) > 0
-      ? `it holds a shared address, and its agent does not answer; ${FORCE_HINT}`
+      ? `it holds a virtual IP, and its agent does not answer; ${FORCE_HINT}`
       : moveRefusalText(refusal, yes)
-  if (reason !== undefined) throw new RefusedError(`${server} is not drained: ${reason}`, refusal)
+  if (reason !== undefined) throw new RefusedError(`${server} was not drained: ${reason}`, refusal)
 }
 
 function drainRefusalText({ server }: DrainTarget): (reason: string) => string {
-  return reason => `${server} is not drained: ${reason}; ${FORCE_HINT}`
+  return reason => `${server} was not drained: ${reason}; ${FORCE_HINT}`
 }
 
 /** @throws RefusedError if too few servers would be left */

@@ -55,21 +55,21 @@ export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
     ...STOP_WAITS,
     severity: 'warning',
     description: ({ service, silent }) =>
-      say`${service} is being stopped and waits for a response from ${silent}`,
-    next: ({ silent }) => ['Look at that balancer', shell`muster why ${silent?.[0]}`],
+      say`${service} is being stopped and is waiting for a response from ${silent}`,
+    next: ({ silent }) => ['Check that load balancer', shell`muster why ${silent?.[0]}`],
   },
   'budget-waits': {
     ...STOP_WAITS,
     severity: 'info',
     description: ({ service, member }) =>
-      say`${service} keeps running until ${member} takes traffic, because its pool would fall below min_servers`,
-    next: ({ member }) => ['If that lasts, look at it', shell`muster why ${member}`],
+      say`${service} keeps running until ${member} is in rotation, because its pool would otherwise fall below min_servers`,
+    next: ({ member }) => ['If this persists, check that member', shell`muster why ${member}`],
   },
 }
 
 export const DRAIN_SENTENCES: Sentences<PoolBelowMinimum> = {
   'below-minimum': ({ pool, has, balancer, min, left }) =>
-    say`pool ${pool} has ${count(has, 'server')} in traffic on ${balancer} and must keep ${min}; ${left} would remain`,
+    say`pool ${pool} has ${count(has, 'server')} in rotation on ${balancer} and must keep at least ${min}, but ${left} would remain`,
 }
 
 export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({

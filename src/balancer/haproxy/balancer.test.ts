@@ -199,7 +199,7 @@ test.each([
     await balancer.whenIdle()
     for (let i = 0; i < 10; i++) expect((await get(port)).body).toBe('127.0.21.3')
     expect(balancer.status().haproxy.state).toBe('ready')
-    expect(balancer.status().problem?.message).toContain("HAProxy's file cannot be written")
+    expect(balancer.status().problem?.message).toContain('configuration file cannot be written')
     await rename(`${directory}-away`, directory)
     await until(() => balancer.status().problem === undefined)
     expect(await readFile(join(directory, 'haproxy.cfg'), 'utf8')).toContain(b.server.name)
@@ -259,7 +259,7 @@ test.each(['has no saved servers', 'was changed'])(
     const responses: number[] = []
     for (let i = 0; i < 20; i++) responses.push((await get(port)).status)
     await second.whenIdle()
-    expect(second.status().problem?.message).toContain('until the cluster has been joined')
+    expect(second.status().problem?.message).toContain('until this agent has joined')
     second.setServers([a.server], { joinedAtMs: systemClock.nowMs() })
     await until(
       async () =>

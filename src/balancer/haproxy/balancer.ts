@@ -488,7 +488,7 @@ function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
 /** Throws the error again, with a clearer message if HAProxy does not run. */
 function throwClearly(failure: unknown): never {
   if (!isNotRunning(failure)) throw failure
-  throw new RuntimeSocketError('HAProxy is just being started; try again in a moment', {
+  throw new RuntimeSocketError('HAProxy is still starting; try again in a moment', {
     cause: failure,
   })
 }

@@ -43,6 +43,6 @@ function assertProtections(render: Render, config: BalancerConfig, path: string)
   for (const [name, pool] of pools)
     if (!hasProtectionLines(structure, name))
       throw new TemplateError(
-        `${path}: ${protectionsOf(pool).join(', ')} of pool ${name} would have no effect. Begin each backend of the pool with the lines of protectionLines, as muster template shows`,
+        `${path}: ${protectionsOf(pool).join(', ')} of pool ${name} would have no effect. Begin each backend of the pool with protectionLines, as in the output of muster template`,
       )
 }

@@ -211,10 +211,10 @@ test('a template that would ignore a protection is refused', async () => {
 test.each<[Pool, string]>([
   [{ domains: 'http://a.test', basic_auth: { a: 'b' } }, 'needs HTTPS'],
   [{ domains: '*', basic_auth: { a: 'b' } }, 'needs HTTPS'],
-  [{ domains: '*', redirect_from: 'a.test' }, 'the name to redirect to'],
+  [{ domains: '*', redirect_from: 'a.test' }, 'the domain to redirect to'],
   [{ domains: 'a.test', redirect_from: 'http://a.test' }, 'is also in'],
-  [{ mode: 'tcp', ip_allow_list: '10.0.0.1' }, 'cannot see requests'],
-  [{ ip_allow_list: [] }, 'takes 1 to'],
+  [{ mode: 'tcp', ip_allow_list: '10.0.0.1' }, 'cannot be used in mode tcp'],
+  [{ ip_allow_list: [] }, 'must have 1 to'],
 ])('the pool %j is refused', (web, message) => {
   expect(() => settingsOf({ pools: { web } })).toThrow(message)
 })

@@ -22,7 +22,7 @@ function extraOf(title: string): Extra {
 
 test('a closed path is closed in each spelling', async () => {
   const servers = await serversWith(1, (_, response) => response.end())
-  const www = extraOf('A path for your own network').frontends.http
+  const www = extraOf('Restrict a path to your own network').frontends.http
   const site = await siteWith(servers, { extra: { frontends: { www } } })
   for (const path of [
     '/admin',
@@ -45,7 +45,7 @@ test('a header name keeps its case, and a large cookie passes', async () => {
   const servers = await serversWith(1, ({ rawHeaders }, response) =>
     response.setHeader('set-cookie', 'x'.repeat(20_000)).end(rawHeaders.join()),
   )
-  const [cases, cookies] = [extraOf('Upper case in header names'), extraOf('Large cookies')]
+  const [cases, cookies] = [extraOf('Preserve the case of header names'), extraOf('Large cookies')]
   const site = await siteWith(servers, { extra: { ...cases, global: [cases.global, cookies.global] } })
   expect(await curl('-H', 'SOAPAction: a', site.http)).toContain('SOAPAction')
 })

@@ -57,7 +57,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   'config-refused': {
     ...INVALID_CONFIGURATION,
     description: ({ message }) =>
-      say`HAProxy refuses the newest configuration; the previous one stays active: ${message}`,
+      say`HAProxy rejected the new configuration; the previous one stays active: ${message}`,
   },
   'config-invalid': {
     ...INVALID_CONFIGURATION,
@@ -69,7 +69,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
     severity: 'warning',
     summary: ({ node }) => say`HAProxy on ${node} cannot be updated`,
     description: ({ message }) => say`HAProxy cannot be updated: ${message}`,
-    next: ['Read its log', 'muster logs haproxy'],
+    next: ["Check HAProxy's log", 'muster logs haproxy'],
   },
   disk: {
     ...UNWRITABLE_DISK,
@@ -79,23 +79,23 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   maintenance: {
     ...OF_POOL,
     severity: 'info',
-    summary: ({ pool }) => say`${pool} is in maintenance`,
+    summary: ({ pool }) => say`${pool} is in maintenance mode`,
     description: ({ pool, by }) =>
-      say`${by} has put ${pool} into maintenance, so its visitors get a page with status 503`,
-    next: ({ pool }) => ['To end that', shell`muster maintenance off ${pool}`],
+      say`${by} put ${pool} into maintenance mode, so its users get a page with status 503`,
+    next: ({ pool }) => ['To turn maintenance mode off', shell`muster maintenance off ${pool}`],
   },
   'open-files': {
     topic: 'host',
     severity: 'info',
-    summary: ({ node }) => say`${node} may open too few files for balancer.max_connections`,
+    summary: ({ node }) => say`The open file limit on ${node} is too low for balancer.max_connections`,
     description: ({ filesMax, allowed, wanted }) =>
-      say`HAProxy takes only ${allowed} of the ${wanted} connections of balancer.max_connections, because the agent may open only ${filesMax} files`,
-    next: 'Raise the limit of open files (LimitNOFILE, or ulimit -Hn), then stop and start the agent',
+      say`HAProxy accepts only ${allowed} of the ${wanted} connections set in balancer.max_connections, because the agent is limited to ${filesMax} open files`,
+    next: 'Raise the open file limit (LimitNOFILE, or ulimit -Hn), then stop and start the agent',
   },
   'stick-tables-unshared': {
     ...CANNOT_ASK,
     description: ({ silent }) =>
-      say`this balancer does not share its stick tables with ${silent}, so sticky clients can get another server there`,
+      say`this load balancer does not share its stick tables with ${silent}, so clients with sticky sessions may be sent to a different server there`,
     next: `${CANNOT_ASK.next}, and the same sticky pools`,
   },
   'template-server-down': {
@@ -105,21 +105,21 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
     subject: ({ server }) => server,
     summary: ({ server }) => say`${server} fails its health check`,
     description: ({ pool, server, address }) =>
-      say`${server} (${address}) fails HAProxy's health check, and gets no requests of pool ${pool}. Only the template lists it`,
-    next: 'Start it. If it is gone for good, remove its line, or add "disabled"',
+      say`${server} (${address}) is failing HAProxy's health check, so it gets no requests from pool ${pool}. This server is listed only in the template`,
+    next: 'Start the server. If it is gone for good, remove its line from the template, or add "disabled" to that line',
   },
 }
 
 /** Explains what happens if the template lacks a setting. */
 export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
   'option redispatch 1': ({ setting }) =>
-    say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or wait for seconds until checks notice`,
+    say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or wait for seconds until the health checks notice`,
   'retry-on conn-failure empty-response': ({ setting }) =>
-    say`${setting} is missing: if a server crashes, its running requests fail. Add http-request disable-l7-retry unless METH_GET with it, so that no POST runs twice`,
+    say`${setting} is missing: if a server crashes, the requests it was handling fail. When you add it, also add "http-request disable-l7-retry unless METH_GET", so that no POST runs twice`,
   check: ({ setting, servers }) =>
-    say`${setting} is missing for ${servers}: a dead server gets requests until its member has failed and this agent cannot connect to the server`,
+    say`${setting} is missing for ${servers}: a dead server keeps getting requests until its member is marked as failed and this agent can no longer connect to the server`,
   'option idle-close-on-response': ({ setting }) =>
-    say`${setting} is missing: each reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
+    say`${setting} is missing: every reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': socketOutOfReach,
   'user haproxy': socketOutOfReach,
   unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
@@ -138,8 +138,8 @@ export function unusedSettingsText(paths: readonly string[]): string {
 /** Explains what Muster did about a change that somebody else made in HAProxy. */
 export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
   restored: 'restored',
-  kept: 'kept by balancer.drift: adopt, until somebody runs muster apply',
-  left: 'left alone for a while, because somebody changes it again and again; muster apply restores it',
+  kept: 'kept because of balancer.drift: adopt, until someone runs muster apply',
+  left: 'left alone for now, because someone keeps changing it; muster apply restores it',
 }
 
 const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
@@ -160,5 +160,5 @@ export function toBalancerProblem({ code, message }: HaproxyProblem): BalancerPr
 }
 
 function socketOutOfReach({ setting }: MissingSetting): string {
-  return say`${setting} is missing in the template's section global: requests do not wait while no server is up, because HAProxy cannot open the agent's socket`
+  return say`${setting} is missing from the template's global section: requests cannot be queued while all servers are down, because HAProxy cannot open the agent's socket`
 }

@@ -26,7 +26,7 @@ export class ServerFilter {
 
   #accept(server: WantedServer, index: number): boolean {
     const refusal =
-      index < SERVERS_MAX ? refusalOf(server) : `a balancer takes at most ${SERVERS_MAX} servers`
+      index < SERVERS_MAX ? refusalOf(server) : `a load balancer accepts at most ${SERVERS_MAX} servers`
     if (refusal === undefined) return true
     const { name } = server
     this.refusedCount++

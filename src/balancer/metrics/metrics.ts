@@ -157,7 +157,7 @@ export class Metrics {
       const level = failure instanceof MusterError ? 'debug' : 'error'
       this.#deps.log[level](
         { reason: messageOf(failure) },
-        'cannot count the traffic; requests are not affected',
+        'cannot collect traffic metrics; requests are not affected',
       )
       this.#misses.notify()
     }

@@ -2,19 +2,19 @@
 
 const FAILURES = {
   'server-error': 'the server answered with an error',
-  refused: 'HAProxy was nearly full, and refused the connection',
-  limited: 'there was no room, and its address or its pool had its share',
-  'no-route': 'no route fits the request',
-  'no-server': 'no server was in traffic',
-  'no-connection': 'the server took no connection',
+  refused: 'HAProxy was near its connection limit and refused the connection',
+  limited: 'capacity was short, and the client or its pool had used up its share',
+  'no-route': 'no route matches the request',
+  'no-server': 'no server was in rotation',
+  'no-connection': 'the server did not accept the connection',
   busy: 'all servers were busy for too long',
   'timed-out': 'the server did not answer in time',
   closed: 'the server closed the connection without a response',
   'invalid-response': 'the response was not valid HTTP',
-  'broken-off': 'the server broke off its response',
-  'call-failed': 'the gRPC call ended with an error of the server',
+  'broken-off': 'the server aborted its response',
+  'call-failed': 'the gRPC call ended with a server error',
   'given-up': 'the client gave up waiting',
-  other: 'HAProxy ended the request; muster logs access has the cause',
+  other: 'HAProxy aborted the request; muster logs access shows why',
 } as const
 
 export type FailureCode = keyof typeof FAILURES
@@ -26,11 +26,11 @@ export function failureText(code: FailureCode): string {
 }
 
 const ABSENCES = {
-  'too-many': 'is not asked, because the cluster has more than 16 other balancers',
+  'too-many': 'was not queried, because the cluster has more than 16 other load balancers',
   silent: 'does not answer',
   left: 'has left the cluster',
-  'no-key': 'cannot be asked without a cluster key (cluster.encrypt)',
-  invalid: 'has sent metrics that cannot be read',
+  'no-key': 'cannot be queried without a cluster key (cluster.encrypt)',
+  invalid: 'sent unreadable metrics',
   unmeasured: 'has no metrics from its HAProxy',
 } as const
 

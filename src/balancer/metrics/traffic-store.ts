@@ -220,7 +220,7 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   #warn(verb: 'read' | 'save', failure: unknown): void {
-    const text = `cannot ${verb} the metrics of traffic, so charts have a gap; requests are not affected`
+    const text = `cannot ${verb} traffic metrics, so the charts will have a gap; requests are not affected`
     this.#deps.log.warn({ reason: messageOf(failure) }, text)
   }
 }

@@ -3,67 +3,71 @@ import { age, count, ifKnown, say, type Sentences, share, shell, utc } from '../
 import type { Detection, Reason } from './index.ts'
 
 const outlierFault = (cause: unknown) =>
-  cause === 'hung' ? 'answers none of its requests' : 'answers with errors'
+  cause === 'hung' ? 'is not answering any requests' : 'is returning errors'
 
 export const SERVER_REASONS: Sentences<Reason> = {
   'new': 'new',
   announced: 'announced ready',
-  alive: "alive; in traffic while HAProxy's checks pass",
-  unchecked: 'alive, waits for its first good check',
-  unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
+  alive: 'alive; in rotation while its health checks pass',
+  unchecked: 'alive; waiting to pass its first health check',
+  unproven: ({ problem }) => say`waiting for its first successful probe${ifKnown`: ${problem}`}`,
   'ejected-flapping': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
-  ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
-  outdated: 'its host has missed a deploy; to admit it again, repeat that deploy',
-  'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
+  ejected: ({ cause }) => say`it ${outlierFault(cause)}, while other servers respond normally`,
+  outdated: 'its host missed a deploy; repeat that deploy to put it back in rotation',
+  'backup-line':
+    'the template marks it as a backup server; it gets requests only while no active server is up',
   disabled: ({ place }) =>
-    say`the template has it disabled (${place}); to use it, remove \`disabled\` there, then run muster apply`,
-  draining: 'its own agent drains it',
+    say`the template disables it (${place}); to use it, remove \`disabled\` there, then run muster apply`,
+  draining: 'its own agent is draining it',
   drained: ({ by, since, note, undo, heldBack }) =>
-    say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: ${undo && shell`muster drain --undo ${undo}`}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
+    say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: ${undo && shell`muster drain --undo ${undo}`}`}${ifKnown`; still in rotation, because pool ${heldBack} has no other live server`}`,
   'host-drained': ({ by }) =>
-    say`${by} has drained its host; it serves until another host has replaced it`,
-  failed: 'its member failed, but HAProxy checks the server itself',
-  'failed-answers': 'its member failed, but it answers this balancer; HAProxy does not check it',
-  'failed-silent': 'its member failed, and it does not answer this balancer; HAProxy does not check it',
-  'failed-unproven': 'its member failed before the first good probe',
+    say`${by} drained its host; it keeps serving until a replacement runs on another host`,
+  failed: "its member failed, so HAProxy's health checks decide whether it gets requests",
+  'failed-answers':
+    'its member failed, but the server still answers this load balancer; HAProxy has no health check for it',
+  'failed-silent':
+    'its member failed, and the server does not answer this load balancer; HAProxy has no health check for it',
+  'failed-unproven': 'its member failed before the first successful probe',
   'failed-draining': 'its member failed while the server was drained',
   'failed-down': ({ member }) =>
-    say`its member and its checks failed; it stays out until its agent is back. If only its agent is down: ${shell`muster drain --undo ${member}`}`,
-  'container-gone': 'its container has ended, and something else has its address',
+    say`its member failed and so did its health checks; it stays out of rotation until its agent is back. If only the agent is down, run: ${shell`muster drain --undo ${member}`}`,
+  'container-gone': 'its container exited, and something else now has its address',
   left: ({ requests, lateMs }) =>
     say`its member left${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
-  reaped: 'its member was reaped',
+  reaped: 'its member was removed from the member list',
   withdrawn: 'its member withdrew it',
-  moving: 'its member has moved, and the server at the new address is not ready yet',
-  replaced: ({ by }) => say`${by} has its address now`,
+  moving: 'its member changed its address, and the server at the new address is not ready yet',
+  replaced: ({ by }) => say`${by} now has its address`,
   unclaimed: ({ forMs }) =>
     say`no member announces it; if none does within ${age(forMs)}, it will be drained`,
   'unclaimed-unjoined': 'found in HAProxy; this node has not joined the cluster yet',
   'unclaimed-unknown':
-    "no member announces it, and less than half of HAProxy's servers are announced so far; it stays while checks pass",
-  'unclaimed-last': 'no member announces it, but it is the last server of its pool',
+    "no member announces it, but fewer than half of HAProxy's servers have been announced so far, so it stays while its health checks pass",
+  'unclaimed-last': 'no member announces it, but it is the last server in its pool',
   'unclaimed-leaves': ({ requests, lateMs }) =>
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
-  'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} can be used`,
+  'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} is usable`,
   listed: ({ list }) => say`listed in ${list}`,
-  backup: 'its list gives it a lower priority; it gets requests when no other server does',
-  'list-new': ({ list }) => say`new in ${list}; it gets requests when it has answered a probe`,
+  backup: 'its list gives it a lower priority; it gets requests only when no other server is available',
+  'list-new': ({ list }) => say`new in ${list}; it gets requests once it answers a probe`,
   'list-drains': ({ list, why }) => say`${list} ${why}`,
-  'list-lost': ({ list }) => say`${list} has lost it, perhaps by mistake; it stays while it answers`,
+  'list-lost': ({ list }) =>
+    say`it disappeared from ${list}, perhaps by mistake; it stays in rotation as long as it answers`,
   'list-unknown-down': ({ list }) =>
-    say`it was down, so another program may have its address. It stays out until ${list} can be read again, or the pool needs it`,
-  'list-lost-down': ({ list }) => say`${list} has lost it, and it has stopped answering`,
+    say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, or the pool needs it`,
+  'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
-    'no provider of its pool lists it; it stays a while, because no other server takes traffic yet',
+    'no provider of its pool lists it; it stays for now, because no other server is in rotation yet',
   unlisted: ({ requests, lateMs }) =>
     say`no provider of its pool lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
-  vanished: 'not in HAProxy any more',
-  'no-pool': 'its pool is not in the configuration any more',
-  'not-allowed': 'allow_servers of its pool lacks its address',
-  'checks-pass': "HAProxy's checks pass again",
-  'checks-fail': "HAProxy's checks fail",
-  maintenance: 'it is switched off in HAProxy',
-  'not-placed': 'HAProxy does not have it yet',
+  vanished: 'no longer in HAProxy',
+  'no-pool': 'its pool is no longer in the configuration',
+  'not-allowed': "its address is not in its pool's allow_servers",
+  'checks-pass': 'its health checks are passing again',
+  'checks-fail': 'its health checks are failing',
+  maintenance: 'it is disabled in HAProxy',
+  'not-placed': 'not added to HAProxy yet',
 }
 
 /** Explains a fault that outlier detection sees. */
@@ -72,13 +76,13 @@ export const DETECTIONS: Sentences<Detection, 'detector'> = {
   outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {
     const traffic = isEjected
       ? say`it gets no new requests in pool ${pool}`
-      : say`it stays in pool ${pool}, because no other server does better, or too many are out`
-    return say`${server} ${outlierFault(cause)}: ${traffic}${isEjected && isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+      : say`it stays in pool ${pool}, because no other server is doing better, or too many are already out of rotation`
+    return say`${server} ${outlierFault(cause)}: ${traffic}${isEjected && isConfirmed ? '. The problem persists, so its process needs to be restarted' : ''}`
   },
   'silent pool': ({ pool }) =>
-    say`the servers of pool ${pool} answer nothing: they hang, or are overloaded, or wait for something that they share, such as a database`,
+    say`the servers in pool ${pool} are not answering any requests: they are hung, overloaded, or waiting for something they share, such as a database`,
   'slow server': ({ server, pool, share: part }) =>
-    say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,
+    say`${server} is much slower than the other servers in pool ${pool}, so it gets only ${share(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>
-    say`${failed} of ${of} servers of pool ${pool} belong to failed members; they stay in traffic while HAProxy's checks pass`,
+    say`${failed} of ${of} servers in pool ${pool} belong to failed members; they stay in rotation while their health checks pass`,
 }

@@ -206,12 +206,12 @@ export function poolOf(backend: string): string {
  * HAProxy's file and commands, where a newline would begin another command.
  */
 export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): string | undefined {
-  if (!SERVER_NAME.test(server.name)) return 'its name cannot be a server name'
-  if (!SERVER_NAME.test(server.host)) return "its member's name cannot be a server name"
-  if (!isPoolName(server.pool)) return 'its pool cannot be a backend name'
+  if (!SERVER_NAME.test(server.name)) return 'its name is not a valid server name'
+  if (!SERVER_NAME.test(server.host)) return "its member's name is not a valid server name"
+  if (!isPoolName(server.pool)) return "its pool's name is not a valid backend name"
   if (isIP(server.ip) === 0 || server.ip.includes('%')) return 'its address is not an IP address'
-  if (!isInteger(server.port, 1, 65535)) return 'its port is not 1 to 65535'
-  if (!isInteger(server.weight, 0, 256)) return 'its weight is not 0 to 256'
+  if (!isInteger(server.port, 1, 65535)) return 'its port is not between 1 and 65535'
+  if (!isInteger(server.weight, 0, 256)) return 'its weight is not between 0 and 256'
   return undefined
 }
 

@@ -31,11 +31,11 @@ export const SITE_ALERTS: AlertTypes<SiteAlert> = {
       say`${url} ${outcome === 'elsewhere' ? 'does not reach this cluster' : 'does not work'}${isPartial ? ifKnown` at ${ip}` : ''}`,
     next: ({ outcome, isOurs, other }) => {
       if (other !== undefined)
-        return [say`${other} answers. To send the users there`, shell`muster move-address ${other}`]
-      if (isOurs) return 'See the other alerts, and the log of the application'
+        return [say`${other} is answering. To send users there`, shell`muster move-address ${other}`]
+      if (isOurs) return "See the other alerts and the application's log"
       return outcome === 'elsewhere'
         ? 'Point its DNS records, or the origin of its CDN, to a load balancer'
-        : 'Its DNS records must point to a load balancer that runs, and whose ports are open'
+        : 'Its DNS records must point to a load balancer that is running and whose ports are open'
     },
   },
   'site-unverified': {

@@ -58,13 +58,13 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   const host = entry.host.toLowerCase()
   const isName = isIP(host) === 0
   if (isName && !HOST_NAME.test(host)) return `has ${quoteLine(host) ?? 'nothing'} as its address`
-  if (!Number.isInteger(port) || port < 1 || port > 65535) return `has the port ${port}`
-  if (!Number.isSafeInteger(weight) || weight < 0) return `has the weight ${weight}`
+  if (!Number.isInteger(port) || port < 1 || port > 65535) return `has an invalid port (${port})`
+  if (!Number.isSafeInteger(weight) || weight < 0) return `has an invalid weight (${weight})`
   const found = isName ? addressOf(host) : { ip: host, failure: undefined }
   if (found.ip === undefined)
     return `has no address for ${host} (${found.failure ?? 'no response yet'})`
   const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
-  if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of one host`
+  if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of a specific host`
   if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
   if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud's metadata service`
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
@@ -74,7 +74,8 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
     .slice(-58)
     .replace(/^[^A-Za-z0-9]+/, '')
   const isDraining = state === 'draining' || weight === 0
-  const why = state === 'draining' ? (entry.why ?? 'says that it stops') : 'gives it the weight 0'
+  const why =
+    state === 'draining' ? (entry.why ?? 'says that it is stopping') : 'gives it a weight of 0'
   return {
     pool,
     name: given || `${shortHost}:${port}`,

@@ -65,7 +65,7 @@ const NAMED_MAX = 5
  */
 const OWN_LISTS = ['file', 'command']
 const LOOPBACK_REFUSAL =
-  "its address is the balancer's own loopback. If that is right, add loopback: true to the pool's from"
+  'its address is the load balancer\'s own loopback address. If that is intended, add loopback: true to the pool\'s "from" setting'
 
 const SavedServers = z.array(
   z.object({
@@ -124,7 +124,10 @@ export class PoolProviders implements AsyncDisposable {
       this.#savedOrigins = saved?.origins ?? []
     } catch (failure) {
       const reason = failure instanceof z.ZodError ? 'the file is invalid' : messageOf(failure)
-      this.#deps.log.warn({ reason }, 'cannot read the last lists of servers; HAProxy keeps its own')
+      this.#deps.log.warn(
+        { reason },
+        'cannot read the saved server lists; HAProxy keeps the servers it has',
+      )
     }
     return this.#saved
   }
@@ -241,12 +244,12 @@ export class PoolProviders implements AsyncDisposable {
     if ('unknown' in listing) {
       const problem = listing.unknown
       if (problem !== unknown?.problem)
-        log.warn({ ...about, problem }, 'cannot use a list of servers; the last one stays active')
+        log.warn({ ...about, problem }, 'cannot use a server list; the last good one stays active')
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
     const list = checked(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
-    if (unknown !== undefined) log.info(about, 'a list of servers can be used again')
+    if (unknown !== undefined) log.info(about, 'a server list is usable again')
     if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
       log.warn(
         { ...about, entries: firstOf(list.refused, '; ') },
@@ -286,7 +289,7 @@ export class PoolProviders implements AsyncDisposable {
     this.#saved = servers
     this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
       const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are active')
+      this.#deps.log.warn({ reason }, 'cannot save the server lists, but they are active')
     })
   }
 }

@@ -77,7 +77,7 @@ test('the next agent has the last list if the file is gone, but does not count i
     expect(await run({ file })).toEqual({
       servers: ['file 10.0.0.1:80 alive'],
       unread: file,
-      alerts: [expect.stringMatching(/servers.json: it does not exist.* 1 server/)],
+      alerts: [expect.stringMatching(/servers.json.*: it does not exist.* 1 server/)],
     })
 })
 
@@ -106,7 +106,7 @@ test('a member cannot join a pool without the cluster, and entries without an ef
   expect(alerts).toEqual([
     expect.stringContaining('"no:port" is not HOST:PORT'),
     expect.stringContaining('a second entry for 10.0.0.1:80'),
-    expect.stringMatching(/^web-2 is not taken into pool web/),
+    expect.stringMatching(/^web-2 was not added to pool web/),
   ])
 })
 
@@ -139,10 +139,10 @@ test("the settings need a source of servers, the cluster for labels, and a file 
     loopback: false,
     cluster: false,
   })
-  expect(() => load({ web: { from: {} } })).toThrow('names no source of servers')
-  expect(() => load(pools, {}, { pools: 'web' })).toThrow('only with "cluster: true"')
+  expect(() => load({ web: { from: {} } })).toThrow('does not name any source of servers')
+  expect(() => load(pools, {}, { pools: 'web' })).toThrow('includes "cluster: true"')
   expect(() => load({ web: { from: { file: '/srv/app/servers.json' } } }, { services })).toThrow(
-    'balancer.pools.web.from.file: user app of service web can change /srv/app.',
+    'balancer.pools.web.from.file: user app of service web can change /srv/app,',
   )
   for (const key of ['kubeconfig', 'token_file'])
     expect(() => load(pools, { services, providers: { kubernetes: { [key]: '/srv/app/x' } } })).toThrow(

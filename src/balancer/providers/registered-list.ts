@@ -139,13 +139,14 @@ export class RegisteredList {
     try {
       await registrar.set(instances, signal)
       this.#sent = instances
-      if (this.failure !== undefined) this.#log.info({ list }, 'a registry takes the services again')
+      if (this.failure !== undefined)
+        this.#log.info({ list }, 'a registry is accepting registrations again')
       this.failure = undefined
     } catch (failure) {
       if (signal.aborted) return
       const problem = messageOf(failure)
       if (this.failure === undefined)
-        this.#log.warn({ list, problem }, 'cannot announce services in a registry; trying again')
+        this.#log.warn({ list, problem }, 'cannot register services in a registry; trying again')
       this.failure = { problem, sinceMs: this.failure?.sinceMs ?? this.#clock.nowMs() }
     }
     for (const mark of marked) mark.untilMs ??= this.#clock.nowMs() + MARK_MS

@@ -181,6 +181,6 @@ class RegistryProvider implements Provider {
     if (json === this.#listingJson) return
     this.#listingJson = json
     this.#listing = listing
-    this.#changes.notify('unknown' in listing ? [] : [{ what: `${this.source.list} has changed` }])
+    this.#changes.notify('unknown' in listing ? [] : [{ what: `${this.source.list} changed` }])
   }
 }

@@ -10,14 +10,14 @@ const ADDRESSES_MAX = 16
 
 const addresses = (description: string) =>
   listOf(
-    'takes an address',
+    'must be an address',
     line
       .min(1, 'must not be empty')
-      .refine(text => !text.includes('@'), 'must not have a user or a password in it'),
+      .refine(text => !text.includes('@'), 'must not contain a user name or password'),
   )
     .refine(
       all => all.length >= 1 && all.length <= ADDRESSES_MAX,
-      `takes 1 to ${ADDRESSES_MAX} addresses`,
+      `must have 1 to ${ADDRESSES_MAX} addresses`,
     )
     .optional()
     .describe(description)
@@ -29,37 +29,58 @@ function connection<T extends z.ZodRawShape>(address: string, more: T) {
 }
 
 export const providers = {
-  consul: connection('One or several, such as `10.0.0.8:8500` or `https://consul.example.org`.', {
-    token_file: tokenFile,
-  }).describe('Default: `CONSUL_HTTP_ADDR` and the other variables of Consul.'),
+  consul: connection(
+    'One or more Consul addresses, such as `10.0.0.8:8500` or `https://consul.example.org`.',
+    {
+      token_file: tokenFile,
+    },
+  ).describe(
+    "How to connect to Consul. Default: `CONSUL_HTTP_ADDR` and Consul's other environment variables.",
+  ),
 
-  nomad: connection('One or several, such as `10.0.0.8:4646`.', {
+  nomad: connection('One or more Nomad addresses, such as `10.0.0.8:4646`.', {
     token_file: tokenFile,
-  }).describe('Default: `NOMAD_ADDR` and the other variables of Nomad.'),
+  }).describe(
+    "How to connect to Nomad. Default: `NOMAD_ADDR` and Nomad's other environment variables.",
+  ),
 
-  kubernetes: connection('The API servers, such as `https://10.0.0.8:6443`.', {
-    kubeconfig: secret(path).optional().describe('A kubeconfig. It is read for each request.'),
-    context: line.min(1, 'must not be empty').optional().describe('Default: its `current-context`.'),
-    token_file: tokenFile,
-  }).describe('Default: `KUBECONFIG`, the service account of the pod, or `~/.kube/config`.'),
+  kubernetes: connection(
+    'The addresses of the Kubernetes API servers, such as `https://10.0.0.8:6443`.',
+    {
+      kubeconfig: secret(path)
+        .optional()
+        .describe('The path of a kubeconfig file. Muster rereads it for every request.'),
+      context: line
+        .min(1, 'must not be empty')
+        .optional()
+        .describe("The kubeconfig context to use. Default: the file's `current-context`."),
+      token_file: tokenFile,
+    },
+  ).describe(
+    "How to connect to Kubernetes. Default: `KUBECONFIG`, the pod's service account, or `~/.kube/config`.",
+  ),
 
   swarm: connection(
-    'The managers, such as `unix:///var/run/docker.sock` or `tcp://10.0.0.8:2376`.',
+    'The addresses of the Swarm managers, such as `unix:///var/run/docker.sock` or `tcp://10.0.0.8:2376`.',
     {},
-  ).describe('Default: `DOCKER_HOST` and the other variables of Docker, or `docker.socket`.'),
+  ).describe(
+    "How to connect to Docker Swarm. Default: `DOCKER_HOST` and Docker's other environment variables, or else `docker.socket`.",
+  ),
 
-  etcd: connection('One or several, such as `10.0.0.8:2379`.', login).describe(
-    'Default: `ETCDCTL_ENDPOINTS` and the other variables of etcdctl.',
+  etcd: connection('One or more etcd addresses, such as `10.0.0.8:2379`.', login).describe(
+    "How to connect to etcd. Default: `ETCDCTL_ENDPOINTS` and etcdctl's other environment variables.",
   ),
 
   zookeeper: connection(
-    'One or several, such as `10.0.0.8:2181`, or `zk1,zk2,zk3/prod` with a chroot.',
+    'One or more ZooKeeper addresses, such as `10.0.0.8:2181`, or `zk1,zk2,zk3/prod` with a chroot.',
     login,
-  ).describe('Default: `127.0.0.1:2181`.'),
+  ).describe('How to connect to ZooKeeper. Default: `127.0.0.1:2181`.'),
 
-  dns: settings({ address: addresses('Name servers, such as `10.0.0.2` or `127.0.0.1:8600`.') })
+  dns: settings({
+    address: addresses('The name servers to query, such as `10.0.0.2` or `127.0.0.1:8600`.'),
+  })
     .optional()
-    .describe('Default: `/etc/resolv.conf`.'),
+    .describe('How to look up DNS records. Default: the name servers in `/etc/resolv.conf`.'),
 }
 
 export type ProviderSettings = z.output<z.ZodObject<typeof providers>>

@@ -55,37 +55,39 @@ export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
     severity: 'warning',
     summary: ({ service, node }) => say`${service} on ${node} is not registered`,
     description: ({ service, place, problem, forMs }) =>
-      say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
-    next: 'Check the registry, and the setting register',
+      say`this host has been unable to update ${service} in ${place} for ${age(forMs)}: ${problem}. Services still run, start and stop normally, and the agent keeps trying`,
+    next: 'Check the registry and the "register" setting',
   },
   'list-unknown': {
     ...SERVER_LIST,
     summary: ({ pool }) => say`Pool ${pool} has no usable list of servers`,
     description: ({ pool, list, problem, forMs, kept }) =>
-      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays active, with ${count(kept, 'server')}`}`,
-    next: ({ pool }) => say`Repair it, or change balancer.pools.${pool}.from`,
+      say`pool ${pool} has been unable to use ${list} for ${age(forMs)}: ${problem}. ${kept === 0 ? 'This does not take any server out of rotation' : say`The last good list stays active, with ${count(kept, 'server')}`}`,
+    next: ({ pool }) => say`Fix the list, or change balancer.pools.${pool}.from`,
   },
   'list-shrunk': {
     ...SERVER_LIST,
     summary: ({ pool }) => say`Pool ${pool} has too few servers in its list`,
     description: ({ pool, list, listed, kept, why }) =>
-      say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}`}`,
+      say`${list} has ${listed === 0 ? 'no servers' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. The list may have lost its data, so the pool keeps ${count(kept, 'former server')} while health checks pass${listed === 0 ? '' : ', for up to a minute'}`}`,
     next: ({ kept }) =>
-      kept === 0 ? 'Check the list' : 'If they are meant to go, stop them, or use muster drain',
+      kept === 0
+        ? 'Check the list'
+        : 'If you meant to remove those servers, stop them or use muster drain',
   },
   'list-refused': {
     ...SERVER_LIST,
     summary: ({ pool }) => say`Pool ${pool} has unusable entries`,
     description: ({ pool, list, entries }) =>
-      say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
+      say`pool ${pool} skips some entries of ${list}: ${entries}`,
     next: 'Correct the list',
   },
   'list-ignored': {
     ...SERVER_LIST,
     severity: 'info',
-    summary: ({ pool }) => say`Pool ${pool} ignores a part of its list`,
+    summary: ({ pool }) => say`Pool ${pool} ignores part of its list`,
     description: ({ pool, list, entries }) =>
-      say`in ${list} of pool ${pool}, this has no effect: ${entries}`,
+      say`pool ${pool} ignores the following in ${list}: ${entries}`,
     next: 'Remove it, unless another program needs it',
   },
 }

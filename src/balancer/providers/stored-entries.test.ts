@@ -67,7 +67,9 @@ test.each([
   'http://admin:hunter2@10.0.0.1:80',
   'postgres://admin:hunter2@db:5432',
 ])('%s is refused, and not quoted', value => {
-  expect(read(value)).toEqual({ refused: expect.stringMatching(/^"a" has (?!.*hunter2)/) })
+  expect(read(value)).toEqual({
+    refused: expect.stringMatching(/^"a" (has|contains|does not contain|is larger) (?!.*hunter2)/),
+  })
 })
 
 test('input without an effect is named', () => {

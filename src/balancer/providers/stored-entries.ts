@@ -17,7 +17,7 @@ export type ParsedEntry =
 
 const VALUE_BYTES_MAX = 64 * 2 ** 10
 const IGNORED_MAX = 5
-const NO_ADDRESS = 'has no address such as 10.0.0.1:3000'
+const NO_ADDRESS = 'does not contain an address such as 10.0.0.1:3000'
 
 const address = z.string().max(2_000).nullish()
 const number = z.union([z.number(), z.string().regex(/^\d+$/).transform(Number)]).nullish()
@@ -95,7 +95,7 @@ export function toStoredName(id: string): string {
 
 /** @returns the fields of the value, or what is wrong with it */
 function documentIn(value: Buffer): object | string {
-  if (value.length > VALUE_BYTES_MAX) return `has more than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
+  if (value.length > VALUE_BYTES_MAX) return `is larger than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
   const text = value.toString().trim()
   // Curator writes its own IP address into each node that gets no data.
   if (text === '' || isIP(text) !== 0) return {}
@@ -106,7 +106,7 @@ function documentIn(value: Buffer): object | string {
   try {
     return JSON.parse(text) as object
   } catch {
-    return 'has invalid JSON'
+    return 'contains invalid JSON'
   }
 }
 
@@ -141,7 +141,7 @@ function readAddress(text: string, usesTls: boolean) {
   const scheme = written.toLowerCase()
   const poolScheme = usesTls ? 'https' : 'http'
   if (scheme !== 'tcp' && scheme !== poolScheme)
-    return `has the scheme ${scheme}, but the pool speaks ${poolScheme}; see its setting server_tls`
+    return `has the scheme ${scheme}, but the pool uses ${poolScheme}; see its server_tls setting`
   const defaultPort = scheme === 'tcp' ? -1 : usesTls ? 443 : 80
   const found = authority.includes('@') ? undefined : parseHostPort(authority, defaultPort)
   if (found === undefined) return NO_ADDRESS
@@ -149,8 +149,8 @@ function readAddress(text: string, usesTls: boolean) {
 }
 
 function whyDraining({ enabled, status, Op, payload }: Fields): string | undefined {
-  if (enabled === false) return 'has it disabled'
-  if (Op === 1) return 'has it marked as deleted'
+  if (enabled === false) return 'marks it as disabled'
+  if (Op === 1) return 'marks it as deleted'
   const given = status ?? SpringPayload.safeParse(payload).data?.metadata.instance_status
   if (given === undefined || /^(alive|up|)$/i.test(given)) return undefined
   return `gives it the status ${quoteLine(given)}`

@@ -22,8 +22,8 @@ import type { AdmissionRefusal } from './sentences.ts'
  * balancer, or use up its memory.
  */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
-const NOT_OF_LABELS = 'its agent has sent names or settings that labels cannot have'
-const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are kept for hosts with few`
+const NOT_OF_LABELS = 'its agent sent names or settings that labels are not allowed to set'
+const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the remaining ones are reserved for hosts that have few routes`
 /**
  * Above this total, the balancer saves the remaining room for members with few routes. A member then
  * gets more routes only if its own number stays at or below the number of free routes.
@@ -95,7 +95,7 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
       const problem =
         facts.refusedByHaproxy.get(claimKey(claim)) ??
         (settings === undefined ? NOT_OF_LABELS : undefined) ??
-        (isNameUsed ? `another pool has the name ${pool}` : undefined) ??
+        (isNameUsed ? `another pool is already named ${pool}` : undefined) ??
         (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY : undefined)
       if (routes === undefined)
         refusals.push({

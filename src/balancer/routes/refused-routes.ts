@@ -36,7 +36,7 @@ export async function findRefusedRoutes(
         groups.push(group.slice(0, half), group.slice(half))
       else
         for (const claim of group)
-          refused.set(claimKey(claim), `HAProxy refuses it: ${firstAlert(refusal)}`)
+          refused.set(claimKey(claim), `HAProxy refused it: ${firstAlert(refusal)}`)
     }
   }
   return refused

@@ -133,7 +133,7 @@ test('the first claim keeps a name, also after a restart and while only a replic
   })
   await lb.restart()
   expect([lb.targetOf('a.org'), lb.targetOf('a.org', '/login')]).toEqual(['first', 'first'])
-  expect(lb.refusals()[0]).toMatch(/^container second on web-1 .* container first on web-2 has claimed/)
+  expect(lb.refusals()[0]).toMatch(/^container second on web-1 .* container first on web-2 claimed/)
   lb.run('web-3', { replica: shop })
   lb.run('web-2', {})
   expect(lb.targetOf('a.org')).toBe('replica')

@@ -47,7 +47,7 @@ export class RouteClaims implements RouteSource {
     } catch (failure) {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot read the routes of containers; looking for them again',
+        "cannot read the containers' routes; discovering them again",
       )
     }
   }
@@ -84,7 +84,7 @@ export class RouteClaims implements RouteSource {
   set(member: string, given: unknown = []): void {
     const groups = RouteGroups.safeParse(given).data
     if (groups === undefined)
-      return this.#log.warn({ member }, 'a member has sent invalid routes; its earlier ones stay')
+      return this.#log.warn({ member }, 'a member sent invalid routes; keeping its previous ones')
     if (textOf(groups) === textOf(this.of(member))) return
     // A group keeps its place as long as one of its replicas exists.
     const places = [...new Set(this.#claims.map(groupKey))]
@@ -128,7 +128,7 @@ export class RouteClaims implements RouteSource {
     this.#file.write(saved).catch((failure: unknown) => {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot save the routes of containers, but they are active',
+        "cannot save the containers' routes, but they are active",
       )
     })
   }

@@ -90,28 +90,28 @@ export type RouteAlert =
 
 /** The text for each `ContainerReason`. In a message, it follows the container's name. */
 export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
-  'container-off': 'its label traefik.enable switches it off',
+  'container-off': 'its traefik.enable label disables it',
   'container-created': 'it has not been started',
-  'container-paused': 'it is paused until docker unpause',
-  'container-stopped': ({ exitStatus }) => say`it has ended${ifKnown` with status ${exitStatus}`}`,
+  'container-paused': 'it is paused; docker unpause resumes it',
+  'container-stopped': ({ exitStatus }) => say`it exited${ifKnown` with status ${exitStatus}`}`,
   'container-no-address': 'it has no address. Connect it to a network',
   'container-starting': ({ port }) => say`it is starting, and port ${port} does not answer yet`,
   'container-unchecked': ({ output }) =>
     say`it is starting, and its health check has not passed yet${quoted(output)}`,
-  'container-unhealthy': ({ output }) => say`its health check fails${quoted(output)}`,
+  'container-unhealthy': ({ output }) => say`its health check is failing${quoted(output)}`,
   'container-check-broken': ({ output, isAnswering }) =>
-    say`${isAnswering === true ? 'the application has answered, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
+    say`${isAnswering === true ? 'the application answers, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
   'container-port-silent': ({ port, problem }) =>
     say`port ${port} does not answer: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>
-    say`${port} is the published port, but labels name the port in the container. Write ${innerPort}`,
+    say`${port} is the published port, but labels must give the port inside the container. Use ${innerPort}`,
   'container-unpublished': ({ port, ip }) =>
-    say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so balancers of other hosts cannot reach it. Publish it with ${shell`-p ${port}`}`,
+    say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so load balancers on other hosts cannot reach it. Publish it with ${shell`-p ${port}`}`,
   'container-refused': ({ problems }) => say`${problems}`,
   'container-of-swarm':
-    'the labels are on the service of Swarm. Use container labels, or take its tasks into a pool with `from: { swarm: … }`',
-  'container-host-silent': 'the agent of its host does not answer',
-  'container-not-taken': 'it is ready, but this balancer has not taken it in yet',
+    'the labels are on the Swarm service, not on its containers. Use container labels, or add its tasks to a pool with `from: { swarm: … }`',
+  'container-host-silent': 'the agent on its host does not answer',
+  'container-not-taken': 'it is ready, but this load balancer has not added it yet',
 }
 
 const refusedName = (refusal: AdmissionRefusal) => ('route' in refusal ? refusal.route : refusal.server)
@@ -121,7 +121,7 @@ const REFUSAL = {
   topic: 'container',
   severity: 'warning',
   subject: refusedName,
-  summary: (refusal: AdmissionRefusal) => say`The balancer refuses ${refusedName(refusal)}`,
+  summary: (refusal: AdmissionRefusal) => say`The load balancer refuses ${refusedName(refusal)}`,
 } as const
 
 const LABELS = { code: 'container-labels', severity: 'info' } as const
@@ -131,29 +131,29 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     ...LABELS,
     topic: 'container',
     subject: ({ container }) => container,
-    summary: ({ container }) => say`Container ${container} has labels without an effect`,
+    summary: ({ container }) => say`Container ${container} has labels that have no effect`,
     description: ({ container, problems }) => say`container ${container}: ${problems}`,
     next: 'See docs/reference/labels.md',
   },
   'host-not-listed': {
     ...REFUSAL,
     description: ({ container, member, route }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name`,
+      say`container ${container} on ${member} gets no requests for ${route}, because labels are not allowed to claim this domain`,
     next: ({ host }) =>
-      say`To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
+      say`To allow it, add ${quoteLine(host)} to balancer.labels.hosts in the agent's configuration on the load balancer`,
   },
   'host-closed': {
     ...REFUSAL,
     description: ({ container, member, route }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because the balancer's muster.yaml uses this name itself`,
+      say`container ${container} on ${member} gets no requests for ${route}, because the load balancer's own configuration already uses this domain`,
     next: ({ host }) =>
-      say`To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
+      say`To let labels claim it, add ${quoteLine(host)} to balancer.labels.hosts there`,
   },
   'route-taken': {
     ...REFUSAL,
     description: ({ container, member, route, first, firstMember }) =>
-      say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} has claimed the name first`,
-    next: 'Remove one of the two. Replicas need the same rules, and another path of the name needs the same host',
+      say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} claimed the domain first`,
+    next: 'Remove one of the two containers. Replicas must have identical rules, and containers that serve different paths of one domain must run on the same host',
   },
   'route-refused': {
     ...REFUSAL,
@@ -164,27 +164,27 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   'pool-closed': {
     ...REFUSAL,
     description: ({ container, address, member, pool }) =>
-      say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} is closed to labels`,
+      say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} does not accept containers through labels`,
     next: ({ pool }) =>
-      say`To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
+      say`To allow it, add ${quoteLine(pool)} to balancer.labels.pools in the agent's configuration on the load balancer`,
   },
   'pool-without-cluster': {
     ...REFUSAL,
     description: ({ server, pool }) =>
-      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over`,
+      say`${server} was not added to pool ${pool}, because the pool does not accept cluster members. If it was already in rotation, it stays there until a listed server takes over`,
     next: ({ pool }) =>
-      say`To open the pool, add cluster: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+      say`To accept members, add cluster: true to balancer.pools.${pool}.from in the agent's configuration on the load balancer`,
   },
   'member-is-listed': {
     ...REFUSAL,
     description: ({ server, pool, address }) =>
-      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut`,
+      say`pool ${pool} gets ${address} from a server list and does not accept cluster members, so ${server} cannot drain before a restart, and its open requests may be interrupted`,
     next: ({ pool }) => say`Add cluster: true to balancer.pools.${pool}.from`,
   },
   'server-is-frontend': {
     ...REFUSAL,
     description: ({ server, pool, address }) =>
-      say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address`,
+      say`${server} gets no requests for pool ${pool}, because ${address} is the load balancer's own address`,
     next: 'Give the application another port',
   },
   'server-not-allowed': {
@@ -193,21 +193,21 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
       say`${server} gets no requests, because pool ${pool} does not allow its address`,
     next: ({ pool, ip }) =>
       applicationOf(say`${pool}`)
-        ? say`Deploy ${applicationOf(say`${pool}`)} again, with that host in its file. For a pool of your own, add ${quoteLine(ip)} to its allow_servers`
-        : say`If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
+        ? say`Deploy ${applicationOf(say`${pool}`)} again, with that host in its muster.yaml. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
+        : say`If it should serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in the agent's configuration on the load balancer`,
   },
   'member-unconfirmed': {
     ...REFUSAL,
     description: ({ member }) =>
-      say`${member} gets no requests yet, because it has not answered a ping of this balancer`,
+      say`${member} gets no requests yet, because it has not answered a ping from this load balancer`,
     next: ({ address }) =>
-      say`Open ${address} for TCP from the balancers. If no agent runs there, somebody has replayed its packets`,
+      say`Allow TCP connections from the load balancers to ${address}. If no agent is running there, someone replayed its gossip packets`,
   },
   'routes-without-key': {
     ...NO_KEY,
     severity: 'info',
     description:
-      'host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a cluster key',
+      'domains in container labels only reach the load balancer on the same host, because agents need a cluster key to query each other',
   },
   'containers-untold': {
     ...CANNOT_ASK,
@@ -215,33 +215,33 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     severity: 'info',
     subject: ({ host }) => host,
     description: ({ host }) =>
-      say`${host} has sent an invalid list of its containers with labels, so this balancer uses those that it knows`,
-    next: 'Give both hosts the same version of Muster',
+      say`${host} sent an invalid list of its labeled containers, so this load balancer keeps using the ones it already knows`,
+    next: 'Install the same version of Muster on both hosts',
   },
   'labels-unused': {
     ...LABELS,
     topic: 'container',
     subject: ({ host }) => host,
-    summary: ({ host }) => say`The labels of containers on ${host} are not used`,
+    summary: ({ host }) => say`The container labels on ${host} are not used`,
     description: ({ host }) =>
-      say`${host} has containers with labels, and this balancer sends them no requests`,
-    next: 'To allow that, list their host names in balancer.labels.hosts, or their pools in balancer.labels.pools',
+      say`${host} has containers with labels, but this load balancer sends them no requests`,
+    next: 'To route requests to them, list their domains in balancer.labels.hosts, or their pools in balancer.labels.pools',
   },
   'containers-unseen': {
     topic: 'container',
     severity: 'warning',
     summary: ({ node }) => say`${node} cannot see its containers`,
     description: ({ problem }) =>
-      say`this agent cannot see which containers run now, and uses those that it knows: ${problem}`,
-    next: ['Check the engine', 'docker info'],
+      say`this agent cannot see which containers are running, so it keeps using the last known list: ${problem}`,
+    next: ['Check Docker', 'docker info'],
   },
   'weights-need-load': {
     ...OF_POOL,
     ...LABELS,
-    summary: ({ pool }) => say`The weights in pool ${pool} seldom count`,
+    summary: ({ pool }) => say`The weights in pool ${pool} have little effect`,
     description: ({ pool }) =>
-      say`containers in pool ${pool} have different weights, but these count only while requests overlap`,
-    next: ({ pool }) => say`Write balancer.pools.${pool}.balance: roundrobin`,
+      say`containers in pool ${pool} have different weights, but weights only take effect while requests overlap`,
+    next: ({ pool }) => say`Set balancer.pools.${pool}.balance: roundrobin`,
   },
 }
 

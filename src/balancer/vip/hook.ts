@@ -217,7 +217,7 @@ export class FailoverHook {
     if (isCheck && failed === 'check') task.onlineAtMs = nowMs
     const added = names.filter(name => !task.done.includes(name))
     if (action === 'activate' && added.includes(input.ip)) this.routedSinceMs = nowMs
-    if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook has run')
+    if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook succeeded')
     const pauseMs = isCheck && !isActive ? BACKUP_CHECK_MS : Math.max(REPEAT_MS, namesMsOf(input))
     Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
     if (isCheck && isActive && failed !== undefined) return // `activate` may still fail
@@ -228,7 +228,7 @@ export class FailoverHook {
   #noteFailure(action: HookAction, task: Task, detail: string): void {
     const { clock, log } = this.#deps
     const { input, isActive } = task
-    if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook has failed')
+    if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook failed')
     // If this host was offline, another balancer may have taken the visitors, and died since.
     if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action

@@ -55,7 +55,7 @@ export class OtherBalancers {
     if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
       const [oldest] = [...this.#known].sort(([, a], [, b]) => a.heardAtMs - b.heardAtMs)
       if (oldest === undefined || nowMs - oldest[1].heardAtMs < SILENT_AFTER_MS)
-        throw new Error(`at most ${OTHERS_MAX + 1} balancers can share addresses`)
+        throw new Error(`at most ${OTHERS_MAX + 1} load balancers can share virtual IPs`)
       this.#known.delete(oldest[0])
     }
     const before = this.#known.get(report.node)

@@ -8,7 +8,7 @@ export const ROUTER_ID_MAX = 255
 /** Stands for the shared address if the hook moves the visitors by DNS. */
 export const DNS = 'DNS'
 
-const RULE = 'takes an IP address such as 10.0.0.50, without a port or a prefix length'
+const RULE = 'must be an IP address such as 10.0.0.50, without a port or a prefix length'
 /** Unspecified, loopback, link-local, multicast and broadcast addresses. */
 const UNUSABLE = /^(0\.|127\.|169\.254\.|2(2[4-9]|[3-5]\d)\.|::1?$|fe[89ab].:|ff..:)/
 
@@ -16,55 +16,61 @@ const ip = z
   .string(RULE)
   .refine(given => canonicalIp(given) !== undefined, { message: RULE, abort: true })
   .overwrite(given => canonicalIp(given) ?? given)
-  .refine(given => !UNUSABLE.test(given), 'is not an address that visitors can reach')
+  .refine(given => !UNUSABLE.test(given), 'is not an address that clients can reach')
 
 export const sharedAddresses = listOf(RULE, ip)
-  .refine(list => list.length <= ADDRESSES_MAX, `takes at most ${ADDRESSES_MAX} addresses`)
-  .refine(list => new Set(list).size === list.length, 'has an address twice')
+  .refine(list => list.length <= ADDRESSES_MAX, `must have at most ${ADDRESSES_MAX} addresses`)
+  .refine(list => new Set(list).size === list.length, 'contains the same address twice')
   .prefault([])
   .describe(
-    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](../guides/high-availability.md)). ' +
-      'Needs `cluster.encrypt` and `cluster.balancer_key`, and keepalived or `failover.hook`.',
+    'One or more virtual IPs. For each address, one load balancer is active and the others are standbys (see [High availability](../guides/high-availability.md)). Requires `cluster.encrypt`, `cluster.balancer_key`, and either keepalived or `failover.hook`.',
   )
 
 export const failover = section({
   interface: orNull(
     line
-      .regex(/^[\w.@+-]{1,15}$/, 'takes the name of an interface, such as eth0')
+      .regex(/^[\w.@+-]{1,15}$/, 'must be the name of an interface, such as eth0')
       .refine(
         name => name !== 'lo',
-        'cannot be lo; name the interface on which the balancers reach each other',
+        'cannot be lo; name the interface on which the load balancers reach each other',
       ),
   ).describe(
-    'The interface for the addresses. Default: the one whose subnet has the address; with `hook`, that of `public_ips`.',
+    'The network interface for the virtual IPs. Default: the interface whose subnet contains the address or, with `hook`, the interface that has `public_ips`.',
   ),
-  router_id: orNull(z.int('takes a whole number').min(1).max(ROUTER_ID_MAX)).describe(
-    "VRRP's `virtual_router_id` of the lowest address. The other addresses get the next numbers. Default: the last byte of each address.",
+  router_id: orNull(z.int('must be a whole number').min(1).max(ROUTER_ID_MAX)).describe(
+    'The VRRP `virtual_router_id` of the lowest virtual IP. Further virtual IPs get the following numbers. Default: the last byte of each address.',
   ),
   interval: duration
-    .refine(ms => ms >= 50 && ms <= 10_000 && ms % 10 === 0, 'takes 50ms to 10s, in steps of 10ms')
+    .refine(
+      ms => ms >= 50 && ms <= 10_000 && ms % 10 === 0,
+      'must be between 50ms and 10s, in steps of 10ms',
+    )
     .prefault('100ms')
     .describe(
-      "The pause between VRRP's advertisements. Another balancer takes over after about three.",
+      'The time between two VRRP advertisements. A standby takes over after about three missed advertisements.',
     ),
   drain: duration
     .prefault('60s')
     .describe(
-      'How long a balancer that stops waits for its connections, after it has handed over its addresses. If the hook changes DNS, this must be at least the TTL.',
+      'How long a load balancer that is stopping waits for its open connections after it has handed over its virtual IPs. If the hook changes DNS records, this must be at least their TTL.',
     ),
   hook: orNull(command).describe(
-    "A command that sends the visitors to the active balancer: it moves a provider's floating `address`, or else changes DNS. Then no keepalived runs ([failover.md](../guides/high-availability.md)).",
+    "A command that directs clients to the active load balancer, either by moving your hosting provider's floating IP (set in `address`) or by changing DNS records. With a hook, Muster doesn't run keepalived (see [High availability](../guides/high-availability.md)).",
   ),
   env: z
-    .record(text.regex(/^[A-Za-z_]\w*$/, 'is not a variable name'), line, 'takes a map of variables')
+    .record(
+      text.regex(/^[A-Za-z_]\w*$/, 'is not a valid environment variable name'),
+      line,
+      'must be a map of environment variables',
+    )
     .default({})
-    .describe('More variables for the hook, such as a token.'),
+    .describe('Additional environment variables for the hook, such as an API token.'),
   public_ips: listOf(RULE, ip)
     .prefault([])
     .describe(
-      'For the hook: the addresses at which visitors reach this balancer. `muster deploy` sets them. Default: its address in the cluster.',
+      "The IP addresses at which clients reach this load balancer, which are passed to the hook. `muster deploy` sets them for you. Default: the host's address in the cluster.",
     ),
-}).describe('How the visitors move between the balancers.')
+}).describe('How traffic moves from one load balancer to another.')
 
 /** Returns the addresses for which the balancers choose an active one. */
 export function electedAddressesOf(settings: AddressSettings): readonly string[] {

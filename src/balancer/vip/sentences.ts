@@ -47,7 +47,7 @@ interface Address {
   readonly balancers: readonly Balancer[]
 }
 
-const FIREWALL = 'TCP port 7947, and for keepalived IP protocol 112 (VRRP)'
+const FIREWALL = 'TCP port 7947 and, for keepalived, IP protocol 112 (VRRP)'
 
 /**
  * The common fields of the alerts that say that a balancer cannot hold a shared address. The balancer
@@ -57,7 +57,7 @@ const CANNOT_HOLD = {
   code: 'vip-cannot-hold',
   topic: 'host',
   severity: 'warning',
-  summary: ({ node }: { readonly node: string }) => say`${node} cannot hold a shared address`,
+  summary: ({ node }: { readonly node: string }) => say`${node} cannot hold a virtual IP`,
 } as const
 
 const BLOCKED = {
@@ -73,111 +73,115 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     // Afterwards, `status` still names both for some minutes.
     severity: ({ agoMs }) => (agoMs > 0 ? 'info' : 'critical'),
     subject: ({ ip }) => ip,
-    summary: ({ ip }) => say`${ip} has more than one active balancer`,
+    summary: ({ ip }) => say`${ip} has more than one active load balancer`,
     description: ({ ip, active, agoMs }) =>
       agoMs === 0
         ? say`${active} hold ${ip} at the same time, so connections can break`
-        : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. Usual causes are a frozen balancer, and a cut between them`,
-    next: ({ ip }) => arping(`Check the network between the balancers: it must pass ${FIREWALL}`, ip),
+        : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. The usual cause is a frozen load balancer or a network partition`,
+    next: ({ ip }) =>
+      arping(`Check the network between the load balancers, which must allow ${FIREWALL}`, ip),
   },
   'vip-none-active': {
     topic: 'host',
     severity: 'critical',
     subject: ({ ip }) => ip,
-    summary: ({ ip }) => say`${ip} has no active balancer`,
-    description: ({ ip }) => say`no balancer holds ${ip}`,
+    summary: ({ ip }) => say`${ip} has no active load balancer`,
+    description: ({ ip }) => say`no load balancer holds ${ip}`,
     next: ({ ip }) =>
       ip === 'DNS'
-        ? 'Run `muster doctor` on each balancer'
-        : arping('Run `muster doctor` on each balancer', ip),
+        ? 'Run `muster doctor` on every load balancer'
+        : arping('Run `muster doctor` on every load balancer', ip),
   },
   'vip-vrrp-blocked': {
     ...BLOCKED,
-    summary: ({ balancer }) => say`${balancer} gets no VRRP packets`,
+    summary: ({ balancer }) => say`${balancer} is not receiving VRRP packets`,
     description: ({ ip, balancer, active }) =>
-      say`${balancer} gets no VRRP packets for ${ip} from ${active}. If ${active} fails, ${balancer} takes over only after some seconds`,
-    next: `Allow ${FIREWALL} between the balancers`,
+      say`${balancer} is not receiving VRRP packets for ${ip} from ${active}. If ${active} fails, ${balancer} will need several seconds to take over`,
+    next: `Allow ${FIREWALL} between the load balancers`,
   },
   'vip-balancer-silent': {
     ...BLOCKED,
     summary: ({ balancer }) => say`${balancer} does not answer`,
     description: ({ balancer, detail }) =>
-      say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address`,
-    next: `Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
+      say`load balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot coordinate a switchover, and both may hold the same virtual IP`,
+    next: `Allow ${FIREWALL} between the load balancers, and give all of them the same cluster.balancer_key`,
   },
   'vip-move-breaks': {
     topic: 'host',
     severity: 'info',
     subject: ({ balancer }) => balancer,
-    summary: 'A planned move of the shared address would break connections',
+    summary: 'A switchover of the virtual IP would break connections',
     description: ({ balancer, obstacle }) =>
-      say`the address can move, but a planned move would break open connections, because ${obstacleText(balancer, obstacle)}`,
-    next: 'Until then, move it when few connections are open',
+      say`the virtual IP can still move, but a switchover would break open connections, because ${obstacleText(balancer, obstacle)}`,
+    next: 'Until this is fixed, move it only when few connections are open',
   },
   'vip-removed': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ ip, node }) => say`Somebody else adds ${ip} to ${node}`,
+    summary: ({ ip, node }) => say`Something other than Muster added ${ip} to ${node}`,
     description: ({ ip }) =>
-      say`somebody else has added ${ip} to an interface of this balancer, which was a backup. Muster has removed it`,
-    next: ["Take it out of this host's network settings. To move it", 'muster move-address'],
+      say`something other than Muster added ${ip} to an interface of this load balancer while it was a standby, so Muster removed the address`,
+    next: [
+      "Remove the address from this host's network settings. To move the virtual IP",
+      'muster move-address',
+    ],
   },
   'vip-taken': {
     ...CANNOT_HOLD,
     description: ({ ip, mac }) =>
-      say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work`,
-    next: 'Remove the address there, or write a free one at balancer.address',
+      say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} is already using ${ip}, so this load balancer will not claim it. The load balancer still works at its own addresses`,
+    next: 'Remove the address there, or set an unused one in balancer.address',
   },
   'vip-no-interface': {
     ...CANNOT_HOLD,
     description: ({ ip, interface: name }) =>
-      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work`,
+      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this load balancer cannot hold the virtual IP. It still works at its own addresses`,
     next: ({ interface: name }) =>
       ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` ||
-      'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface',
+      'Bring the interface up with an address of its own, correct balancer.address, or name the interface in balancer.failover.interface',
   },
   'vip-program-missing': {
     ...CANNOT_HOLD,
     description: ({ program }) =>
-      say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work`,
+      say`the program ${program} is missing, so this load balancer cannot hold a virtual IP. It still works at its own addresses`,
     next: ({ program }) => say`Install the package ${program === 'ip' ? 'iproute2' : program}`,
   },
   'vip-no-rights': {
     ...CANNOT_HOLD,
     description:
-      'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work',
+      'this agent is not permitted to change IP addresses, so this load balancer cannot hold a virtual IP. It still works at its own addresses',
     next: 'Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
   },
   'vip-router-id-taken': {
     ...CANNOT_HOLD,
     description: ({ ip, routerId, file }) =>
       say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running`,
-    next: 'Stop that keepalived, or write another balancer.failover.router_id on all balancers',
+    next: 'Stop that keepalived, or set a different balancer.failover.router_id on all load balancers',
   },
   'vip-keepalived-fails': {
     ...CANNOT_HOLD,
     description: ({ detail }) =>
-      say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again`,
+      say`keepalived failed on this load balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster will try again`,
     next: ({ hasLog }) =>
-      hasLog === false ? 'Remove that cause' : ['To see more', 'muster logs keepalived'],
+      hasLog === false ? 'Fix the cause of that error' : ['For details', 'muster logs keepalived'],
   },
   'vip-port-closed': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`Visitors cannot reach ${node}`,
+    summary: ({ node }) => say`Users cannot reach ${node}`,
     description: ({ node, source, ports }) =>
-      say`the other balancers cannot connect to ${node} at ${source}, port ${ports}. Users who are sent there probably get no page`,
-    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts". If all load balancers now let only a CDN in, run muster handover on each',
+      say`the other load balancers cannot connect to ${node} at ${source}, port ${ports}. Users who are sent there probably cannot load the site`,
+    next: "Open those ports in the host's firewall and in your hosting provider's. If that is not the host's public address, set public_ip in \"hosts\". If all load balancers now accept connections only from a CDN, run muster handover on each of them",
   },
   'failover-withheld': {
     topic: 'host',
     severity: 'warning',
     forMs: 5_000, // this side may be starting a replica
-    summary: ({ node, names }) => say`${node} does not take over ${names}`,
+    summary: ({ node, names }) => say`${node} is not taking over ${names}`,
     description: ({ node, names, isUnreachable }) =>
-      say`the visitors of ${names} still go to a balancer that does not answer. ${node} does not take them, because ${isUnreachable ? HEALTH.unreachable : 'it lacks their servers or their data'}`,
+      say`requests for ${names} still go to a load balancer that does not answer. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,
     next: ({ node, isUnreachable }) => [
-      `If that balancer is lost, ${isUnreachable ? 'open the port' : 'restore its data'}. To take the visitors now`,
+      `If that load balancer is gone for good, ${isUnreachable ? 'open the port' : 'restore its data'}. To take over the traffic now`,
       shell`muster move-address ${node} --yes`,
     ],
   },
@@ -185,31 +189,31 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     topic: 'host',
     severity: ({ isMoving }) => (isMoving ? 'critical' : 'warning'),
     forMs: 5_000, // a provider's API fails now and then
-    summary: ({ node }) => say`The failover hook of ${node} fails`,
+    summary: ({ node }) => say`The failover hook on ${node} is failing`,
     description: ({ ip, isActive, detail }) =>
-      say`balancer.failover.hook fails for ${ip} (${detail}). ${isActive ? 'This balancer is active, but visitors may not reach it' : 'This balancer is a backup, and may be unable to take over'}`,
-    next: 'Repair the command. The agent keeps trying',
+      say`balancer.failover.hook is failing for ${ip} (${detail}). ${isActive ? 'This load balancer is active, but users may not reach it' : 'This load balancer is a standby and may be unable to take over'}`,
+    next: 'Fix the command. The agent keeps trying',
   },
 }
 
 export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'vip-moved': ({ ip, from, to, cause }) =>
-    say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, cause })}`}`,
+    say`${ifKnown`${ip} moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, cause })}`}`,
   'move-not-active': ({ ip, active }) =>
-    say`this balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
+    say`this load balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
   'move-no-target': ({ ip, to }) =>
-    say`${ifKnown`${to} cannot take` || 'no other balancer can take'} ${ip}; muster status shows the balancers that share it`,
+    say`${ifKnown`${to} cannot take` || 'no other load balancer can take'} ${ip}; muster status shows the load balancers that share it`,
   'move-to-worse': ({ ip, to, health }) =>
-    say`${ip} would go to ${to}, which is worse for visitors: ${healthText(health)}`,
+    say`${ip} would move to ${to}, which is in a worse state to serve users: ${healthText(health)}`,
   'move-breaks': ({ ip, balancer, obstacle }) =>
     say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
   'move-running': ({ ip, from, to }) =>
-    say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
+    say`the move of ${ip} from ${from} to ${to} has not finished, and another move would break the connections that ${from} still has. muster status shows how many are left`,
   'move-not-taken': ({ ip, to }) =>
-    say`${to} has not taken ${ip} in time, so the address stays where it was. On ${to}, run \`muster doctor\``,
+    say`${to} did not take over ${ip} in time, so the address stays where it was. On ${to}, run \`muster doctor\``,
   'move-hook-fails': ({ detail }) =>
-    ifKnown`balancer.failover.hook has failed (${detail}). The agent keeps trying` ||
-    'balancer.failover.hook has not ended yet. It goes on, and muster status shows the result',
+    ifKnown`balancer.failover.hook failed (${detail}). The agent keeps trying` ||
+    'balancer.failover.hook is still running. muster status will show the result',
 }
 
 export const addressSentence = sentenceMaker<AddressMessage>({
@@ -224,16 +228,16 @@ const HEALTH: Readonly<Record<Health, string>> = {
   unresponsive: 'its HAProxy does not answer',
   unreachable: 'its public port is closed',
   drained: 'an operator has drained it',
-  leaving: 'it stops',
-  down: 'its HAProxy does not run',
+  leaving: 'it is stopping',
+  down: 'its HAProxy is not running',
 }
 
 const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unknown', string>> = {
-  'former active': 'gives it up',
+  'former active': 'is releasing it',
   unknown: 'may be gone',
-  taking: 'takes it over',
+  taking: 'is taking it over',
   standby: 'is a standby',
-  listening: 'waits for VRRP packets of the active balancer',
+  listening: 'is waiting for VRRP packets from the active load balancer',
   fault: 'cannot hold it',
 }
 
@@ -242,20 +246,21 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'no-nft': 'the program nft is missing. Install the package nftables there',
   'no-ss': 'the program ss is missing. Install the package iproute2 there',
   'nft-refused':
-    "the kernel refuses Muster's nft table. It needs the modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
+    "the kernel refused Muster's nft table. It needs the modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
   'no-socket-destroy':
-    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that balancer has been without the address for a minute',
+    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that load balancer has been without the virtual IP for a minute',
   'arp-settings':
     'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
-  bound:
-    'HAProxy is bound to the shared address itself. In the template, write only the port: bind :80',
-  hook: 'balancer.failover.hook moves the address, and such a network does not let Muster forward packets to the former active balancer',
+  bound: 'HAProxy is bound to the virtual IP itself. In the template, specify only the port: bind :80',
+  hook: 'the address is moved by balancer.failover.hook, and on such a network Muster cannot forward packets to the previously active load balancer',
 }
 
 /** Returns the message of `notify` about a move. */
 export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arrival): string {
-  const back = mayReturn ? ' If the other balancer still runs, it takes the address back.' : ''
-  return say`The visitors of ${names} go to ${to} now${ifKnown`, because ${moveCause({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
+  const back = mayReturn
+    ? ' If the other load balancer is still running, it will take the address back.'
+    : ''
+  return say`Requests for ${names} now go to ${to}${ifKnown`, because ${moveCause({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
 }
 
 /** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
@@ -268,8 +273,8 @@ export function addressSummary(address: Address): string {
       return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
     },
   )
-  const start = active.length === 0 ? say`no balancer holds ${ip}; ` : ''
-  return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
+  const start = active.length === 0 ? say`no load balancer holds ${ip}; ` : ''
+  return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other load balancer shares it' : ''}`
 }
 
 /**
@@ -285,7 +290,7 @@ export function addressRole({ active }: Address, { name, role, isSilent }: Balan
 /** Describes a balancer's health, and the progress of its move or drain. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent does not answer'
-  const move = balancer.role === 'active' ? ifKnown`; moves the address to ${movingTo}` : ''
+  const move = balancer.role === 'active' ? ifKnown`; moving the address to ${movingTo}` : ''
   const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
   return say`${healthText(balancer.health)}${move}${rest}`
 }
@@ -294,20 +299,20 @@ export function addressBalancerText({ movingTo }: Address, balancer: Balancer): 
 export function addressUseText(
   use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
 ): string {
-  if (use.held > 0) return 'it still holds a shared address'
-  return use.connections === 0 ? 'it holds no shared address' : `it ${connectionsText(use)}`
+  if (use.held > 0) return 'it still holds a virtual IP'
+  return use.connections === 0 ? 'it holds no virtual IP' : `it ${connectionsText(use)}`
 }
 
 /** Returns for example `still has 14 connections, oldest 3 m`. */
 export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
-  if (left.connections === undefined) return 'may still have visitors'
+  if (left.connections === undefined) return 'may still have open connections'
   return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
 }
 
 function arping(advice: string, ip: string): NextStep {
   const isIpv6 = typeof ip === 'string' && ip.includes(':')
   const command = isIpv6 ? shell`ndisc6 -m ${ip} INTERFACE` : shell`arping -c 2 ${ip}`
-  return [`${advice}. To see which machines answer, on another host`, command]
+  return [`${advice}. To see which machines answer for the address, run this on another host`, command]
 }
 
 function healthText(health: string): string | undefined {
@@ -325,15 +330,15 @@ function textIn(table: Readonly<Record<string, string>>, code: unknown): string 
 function moveCause({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
   switch (cause) {
     case 'failover':
-      return ifKnown`${from} fell silent, or gave it up`
+      return ifKnown`${from} stopped responding or released it`
     case 'operator':
-      return 'an operator has asked for it'
+      return 'an operator requested it'
     case 'drained':
-      return ifKnown`an operator has drained ${from}`
+      return ifKnown`an operator drained ${from}`
     case 'leaving':
-      return ifKnown`${from} stops`
+      return ifKnown`${from} is stopping`
     case 'unhealthy':
-      return ifKnown`${from} lacks servers, or does not answer visitors`
+      return ifKnown`${from} is missing servers or is not answering requests`
     default:
       return undefined
   }

@@ -217,7 +217,7 @@ export class MoveRefusedError extends MusterError {
   readonly refusal: MoveRefusal
 
   constructor(refusal: MoveRefusal) {
-    super(`${refusal.ip} has not moved: ${refusal.code}`)
+    super(`${refusal.ip} was not moved: ${refusal.code}`)
     this.refusal = refusal
   }
 }

@@ -25,7 +25,7 @@ export class LogDecoder {
     const frames: LogFrame[] = []
     while (rest.length >= HEADER_BYTES) {
       const length = rest.readUInt32BE(4)
-      if (length > FRAME_BYTES_MAX) throw new RangeError('the engine sent a log in an unknown format')
+      if (length > FRAME_BYTES_MAX) throw new RangeError('Docker sent a log in an unknown format')
       const end = HEADER_BYTES + length
       if (rest.length < end) break
       const frame = rest.subarray(HEADER_BYTES, end)

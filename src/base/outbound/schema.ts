@@ -5,27 +5,34 @@ import { conflict, line, path, secret } from '../tools/schema.ts'
 export const tlsFiles = {
   ca_file: path
     .optional()
-    .describe("The authority that has signed its certificate. Default: Node's list."),
-  cert_file: secret(path).optional().describe('A client certificate.'),
-  key_file: secret(path).optional().describe('The key of the client certificate.'),
+    .describe(
+      "A file with the certificate of the CA that signed the server's certificate. Default: the CAs that Node trusts.",
+    ),
+  cert_file: secret(path).optional().describe('A file with a TLS client certificate.'),
+  key_file: secret(path).optional().describe('A file with the private key of the client certificate.'),
   server_name: line
     .min(1, 'must not be empty')
     .optional()
-    .describe('The name in its certificate. Default: the host of the address.'),
+    .describe("The name to expect in the server's certificate. Default: the host name in the address."),
 }
 
 export type TlsFiles = Readonly<z.output<z.ZodObject<typeof tlsFiles>>>
 
 export const login = {
-  user: line.min(1, 'must not be empty').optional().describe('The user as whom Muster logs in.'),
+  user: line
+    .min(1, 'must not be empty')
+    .optional()
+    .describe('The user name with which Muster logs in.'),
   password_file: secret(path)
     .optional()
-    .describe("A file with the user's password. It is read each time that the password is sent."),
+    .describe(
+      "A file that contains the user's password. Muster rereads it every time it sends the password.",
+    ),
 }
 
 export const tokenFile = secret(path)
   .optional()
-  .describe('A file with the token. It is read for each request.')
+  .describe('A file that contains the access token. Muster rereads it for every request.')
 
 /** Maps a setting to the other setting that it requires. */
 const NEEDS = {

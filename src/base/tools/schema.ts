@@ -12,22 +12,22 @@ import { REPLICAS_MAX } from './replica-limits.ts'
 // twice.
 z.config({ jitless: true })
 
-export const text = z.string('takes text')
+export const text = z.string('must be a string')
 export const line = text.regex(/^[^\0\r\n]*$/, 'must be one line')
-export const flag = z.boolean('takes true or false')
-export const count = (max: number) => z.int('takes a whole number').min(0).max(max)
+export const flag = z.boolean('must be true or false')
+export const count = (max: number) => z.int('must be a whole number').min(0).max(max)
 export const port = z
-  .int('takes a port number, 1 to 65535')
-  .min(1, 'a port is 1 to 65535')
-  .max(65535, 'a port is 1 to 65535')
+  .int('must be a port number from 1 to 65535')
+  .min(1, 'must be a port number from 1 to 65535')
+  .max(65535, 'must be a port number from 1 to 65535')
 
 /** A duration such as `30s`. The parsed value is in milliseconds. */
 export const duration = z
-  .string('takes a duration such as 30s, 300ms or 1h10m')
+  .string('must be a duration such as 30s, 300ms or 1h10m')
   .transform((written, context) => {
     const ms = parseDuration(written)
     if (ms !== undefined) return ms
-    const message = `"${written}" is not a duration; write 30s, 300ms or 1h10m`
+    const message = `"${written}" is not a duration; use a value such as 30s, 300ms or 1h10m`
     context.issues.push({ code: 'custom', message, input: written })
     return z.NEVER
   })
@@ -35,7 +35,7 @@ export const duration = z
 const UNITS = { b: 1, k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 } as const
 /** A size as Compose writes it, such as `512m` or `10MB`. The parsed value is in bytes. */
 export const size = z
-  .union([z.int(), text.regex(/^\d+(?:\.\d+)?\s*[bkmg]?b?$/i, 'takes a size such as 512m')])
+  .union([z.int(), text.regex(/^\d+(?:\.\d+)?\s*[bkmg]?b?$/i, 'must be a size such as 512m')])
   .transform(written => {
     const [, number = '', unit = 'b'] = /^([\d.]+)\s*([bkmg])?/i.exec(String(written)) ?? []
     return Math.round(Number(number) * UNITS[unit.toLowerCase() as keyof typeof UNITS])
@@ -46,11 +46,11 @@ export const size = z
  * @param defaultPort the port for an address without one. Pass 0 if the port comes from another setting
  */
 export const address = (defaultPort: number) =>
-  z.string('takes an address such as 10.0.0.1:7946').transform((written, context) => {
+  z.string('must be an address such as 10.0.0.1:7946').transform((written, context) => {
     const parsed = parseAddress(written, defaultPort)
     if (parsed !== undefined) return parsed
     const examplePort = defaultPort || 7946
-    const message = `"${written}" is not an address; write 10.0.0.1, 10.0.0.1:${examplePort} or [::1]:${examplePort}`
+    const message = `"${written}" is not an address; use a value such as 10.0.0.1, 10.0.0.1:${examplePort} or [::1]:${examplePort}`
     context.issues.push({ code: 'custom', message, input: written })
     return z.NEVER
   })
@@ -84,18 +84,21 @@ export const secret = (schema: typeof path) =>
   schema.clone().register(pathSchemas, { isPath: true, isSecret: true })
 /** A path that is written into HAProxy's configuration without quotes. */
 export const unquotedPath = line
-  .regex(/^[A-Za-z0-9_.:@/,=+-]{1,255}$/, 'takes a path of letters, digits and _ . : @ / , = + -')
+  .regex(
+    /^[A-Za-z0-9_.:@/,=+-]{1,255}$/,
+    'must be a path that contains only letters, digits and _ . : @ / , = + -',
+  )
   .register(pathSchemas, { isPath: true })
 
 /** Names have no characters that are special in tags, file names or HAProxy's files. */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9_-]{0,47}$/
-const NAME_RULE = 'letters, digits, - and _, starting with a letter or digit, at most 48'
-export const poolName = text.regex(NAME, `a pool's name is ${NAME_RULE}`)
+const NAME_RULE = 'up to 48 letters, digits, - and _, starting with a letter or digit'
+export const poolName = text.regex(NAME, `a pool name must consist of ${NAME_RULE}`)
 export const mapOf = <T extends z.ZodType>(value: T) =>
   z.record(
-    text.regex(NAME, `a name is ${NAME_RULE}`),
+    text.regex(NAME, `a name must consist of ${NAME_RULE}`),
     value,
-    'takes a map from names to their settings',
+    'must be a map from names to their settings',
   )
 
 /** A setting without a default. Templates get null if it is missing. */
@@ -111,16 +114,16 @@ export const listOf = <T extends z.ZodType>(rule: string, item: T) =>
 
 /** One IP address or network, or a list of them. */
 export const networks = listOf(
-  'takes an address or a network',
+  'must be an address or a network',
   z.union(
     [z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()],
-    'takes an address or a network, such as 10.0.0.0/8',
+    'must be an address or a network, such as 10.0.0.0/8',
   ),
 )
 
 /** A map of settings. Unknown settings are errors. */
 export const settings = <T extends z.ZodRawShape>(shape: T) =>
-  z.strictObject(shape, 'takes a map of settings')
+  z.strictObject(shape, 'must be a map of settings')
 /** A map of settings. If the map is missing, all its settings have their defaults. */
 export const section = <T extends z.ZodRawShape>(shape: T) => settings(shape).prefault({} as never)
 
@@ -136,17 +139,17 @@ export const conflict = (path: readonly PropertyKey[], message: string) => {
 /** The settings that the `scale` of a service and the `scale` of a pool have in common. */
 export const replicaLimits = {
   min: count(REPLICAS_MAX).describe(
-    'The lowest number of replicas. With 0, the last one stops when nobody comes, and the next request waits for a start.',
+    'The minimum number of replicas. With 0, the last replica stops when there is no traffic, and the next request waits while a replica starts.',
   ),
-  max: count(REPLICAS_MAX).describe('The highest number of replicas.'),
+  max: count(REPLICAS_MAX).describe('The maximum number of replicas.'),
   down_after: duration
-    .refine(ms => ms >= 1_000 && ms <= 86_400_000, 'takes 1s to 24h')
+    .refine(ms => ms >= 1_000 && ms <= 86_400_000, 'must be between 1s and 24h')
     .optional()
-    .describe('A replica stops when it has not been needed for this long. Default `10m`.'),
+    .describe('How long a replica must have been unnecessary before it is stopped. Default: `10m`.'),
 }
 
 export const replicaConcurrency = z
-  .number('takes a number')
+  .number('must be a number')
   .positive('must be above 0')
   .max(1e6)
   .optional()

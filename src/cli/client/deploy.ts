@@ -60,10 +60,10 @@ export const ACCEPT = listOption(
 export const DEPLOY_OPTIONS = [
   fileOption(),
   option('--dry-run', 'print the plan, and change nothing'),
-  listOption('--skip <HOST>', 'go on without a host that is down'),
+  listOption('--skip <HOST>', 'continue without a host that is down'),
   option(
     '--canary-time <TIME>',
-    'watch the first host for this long (default: 3s to 10s, by the traffic)',
+    'duration of the canary check on the first host (default: 3s to 10s, depending on traffic)',
   ),
   option('--parallelism <COUNT>', 'switch this many hosts at a time, after the first'),
   ACCEPT,
@@ -223,7 +223,7 @@ function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
   const skipped = skippedOf(application, options)
   if (options.clean && (skipped.length > 0 || options.remove))
     throw new UsageError(
-      '--clean takes neither --remove nor --skip. A host that is down would keep the intruder: take it out of "hosts"',
+      '--clean cannot be combined with --remove or --skip. A skipped host would stay compromised, so if a host is down, remove it from "hosts"',
     )
   const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
   return { application, user, skipped, isForced, accepted }
@@ -232,7 +232,7 @@ function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
 function paceOf({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
   const ms = canaryTime === undefined ? undefined : canaryTime === '0' ? 0 : parseDuration(canaryTime)
   if (canaryTime !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
-    throw new UsageError(`--canary-time: "${canaryTime}" is not a time of at most 1h, such as 30s`)
+    throw new UsageError(`--canary-time: "${canaryTime}" is not a duration of at most 1h, such as 30s`)
   return {
     watchFor: ms === undefined ? undefined : Math.round(ms),
     atOnce: toInteger('parallelism', parallelism, 1, 100),
@@ -244,10 +244,10 @@ function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): 
   const all = application.hosts.map(({ destination }) => destination)
   const skipped = skip.map(name => {
     const found = findHost(all, name)
-    if (found === undefined) throw new UsageError(`--skip: ${name} is none of ${all.join(', ')}`)
+    if (found === undefined) throw new UsageError(`--skip: ${name} is not one of ${all.join(', ')}`)
     return labelOf(found)
   })
-  if (new Set(skipped).size === all.length) throw new UsageError('--skip leaves no host')
+  if (new Set(skipped).size === all.length) throw new UsageError('--skip leaves no hosts to deploy to')
   return skipped
 }
 
@@ -290,12 +290,12 @@ function printFailure(
   terminal.say(isInterrupted ? 'interrupted' : `muster: ${errorText(failure)}`)
   terminal.say(
     (failure instanceof WentBackError
-      ? 'The former release was started again.'
+      ? 'The previous release was started again.'
       : stateText(steps, terminal)) +
-      (isLostConnection(failure) ? ' A repeat of this command goes on from here.' : ''),
+      (isLostConnection(failure) ? ' Run this command again to continue where it stopped.' : ''),
   )
   if (terminal.logPath !== undefined && steps.length > 0)
-    terminal.say(`The whole output: ${terminal.logPath}`)
+    terminal.say(`Full output: ${terminal.logPath}`)
   process.exitCode = exitCodeOf((failure as Error).cause ?? failure)
 }
 
@@ -306,7 +306,9 @@ function stateText(steps: readonly Step[], { wording: { application } }: Termina
     return `${application} may be stopped${stop.isClean ? ', and is not clean yet' : ''}. Run this command again.`
   if (steps.some(step => step.kind === 'stage' && step.fences.length > 0))
     return `No data was replaced, but ${application} may be stopped. Run this command again.`
-  return steps.length === 0 ? 'Nothing was changed.' : 'No release was switched, so all runs as before.'
+  return steps.length === 0
+    ? 'Nothing was changed.'
+    : 'No release was switched, so everything runs as before.'
 }
 
 function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
@@ -315,13 +317,13 @@ function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
     const { fileOption } = terminal.wording
     const id = replacedId && shortIdOf({ id: replacedId })
     const contents =
-      source.kind === 'snapshot' ? `its data of ${timeText(source.atMs)}` : 'its new contents'
+      source.kind === 'snapshot' ? `its data from ${timeText(source.atMs)}` : 'its new contents'
     const back =
-      id && `. To go back to its old contents: ${shell`muster restore --snapshot ${id}`}${fileOption}`
+      id && `. To restore its previous contents: ${shell`muster restore --snapshot ${id}`}${fileOption}`
     terminal.say(`the volume ${volume} has ${contents} here${back ?? ''}`, to)
     if (id && source.kind === 'snapshot')
       terminal.say(
-        `To get at the later writes: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+        `To export the data that was written after that: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
         to,
       )
   }
@@ -344,22 +346,22 @@ async function finish(
   const { application, fileOption } = terminal.wording
   const runs = `${application} runs ${releaseText({ release: id, commit })}`
   const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
-  const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'does not run'}`
+  const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'is not running'}`
   const keepsDatabases =
     deployment.swapped.length > 0 &&
     deployment.begun.some(step => step.kind === 'swap' && step.input.offer.databases)
   const sentences: Record<Outcome, string> = {
     unchanged: options.remove
-      ? `${application} is removed already`
+      ? `${application} was already removed`
       : `${deployment.begun.some(({ kind }) => kind === 'backups') ? 'only the backups have changed' : deployment.begun.some(({ kind }) => kind === 'public-ips') ? 'the release has not changed' : 'nothing to do'}: ${before}`,
     complete: options.remove
-      ? `${application} is removed. Its data stays on the hosts. To find or delete its volumes: muster volumes${fileOption}`
+      ? `${application} was removed. Its data remains on the hosts. To find or delete its volumes: muster volumes${fileOption}`
       : runs,
-    incomplete: `${runs}, but not on all hosts. To see them: muster status${fileOption}`,
+    incomplete: `${runs}, but not on all hosts. To see which: muster status${fileOption}`,
     failed: hasRun
-      ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because those may have taken writes' : ''}`
+      ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because they may already have accepted writes' : ''}`
       : before,
-    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOption}`,
+    unknown: `the result of this deploy is unknown. The hosts will agree on one release automatically within a minute. To see which: muster status${fileOption}`,
   }
   printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])

@@ -52,7 +52,7 @@ async function waitFor(...responses: (DrainList | Error)[]) {
   return { outcome, said, tookMs: nowMs }
 }
 
-const STAYS = 'the drain of web-2 stays active on every balancer (lb-1)'
+const STAYS = 'the drain of web-2 stays active on every load balancer (lb-1)'
 
 test('the drain command continues while its agent restarts, and says that the server stays drained', async () => {
   const unjoined: DrainList = { drains: [], answered: [], silent: [] }
@@ -70,7 +70,7 @@ test('the drain command continues while its agent restarts, and says that the se
     '1 session left on lb-1',
     `the local agent does not answer; ${STAYS}; asking again`,
     `the local agent is starting; ${STAYS}; asking again`,
-    `no balancer has reported its progress yet; ${STAYS}; asking again`,
+    `no load balancer has reported its progress yet; ${STAYS}; asking again`,
     '1 session left on lb-1',
   ])
 })

@@ -60,7 +60,7 @@ export function drainExitCode({ done, takenBack }: DrainReport): number {
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`
-  return `the drain of ${printable(server)} stays active on every balancer${list}`
+  return `the drain of ${printable(server)} stays active on every load balancer${list}`
 }
 
 function isPending({ done, takenBack }: DrainReport): boolean {
@@ -77,7 +77,7 @@ async function askAgain(previous: DrainReport, options: DrainWaitOptions): Promi
     // balancers yet.
     const isUndone = previous.balancers.some(({ name }) => answered.includes(name))
     if (isUndone) return { drain: { ...previous, takenBack: true } }
-    return { drain: previous, problem: 'no balancer has reported its progress yet' }
+    return { drain: previous, problem: 'no load balancer has reported its progress yet' }
   } catch (failure) {
     if (options.signal.aborted) return { drain: previous }
     if (failure instanceof AgentUnreachableError)

@@ -26,7 +26,7 @@ export async function findReplica(socket: string, name = ''): Promise<Replica | 
   if (service === undefined)
     throw new NotFoundError(
       printable(
-        `no service of ${node} has port ${port} now; ${shell`muster why ${name}`} tells what happened`,
+        `no service on ${node} currently uses port ${port}; ${shell`muster why ${name}`} shows what happened`,
       ),
     )
   const hasOthers = services.some(other => (replicaNumber(service, other.name) ?? 0) > 1)

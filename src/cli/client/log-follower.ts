@@ -82,7 +82,7 @@ export class LogFollower {
     if (failure instanceof NotFoundError || this.#silentNodes.has(silent)) return
     this.#silentNodes.add(silent)
     const problem = isLocal ? 'the agent of this host does not answer' : failure.message
-    printMessage(printableLines(`${problem}; its lines follow when it answers`))
+    printMessage(printableLines(`${problem}; its log lines will appear once it answers again`))
   }
 }
 

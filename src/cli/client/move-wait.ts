@@ -74,14 +74,14 @@ async function progressOf(
     const address = addresses.find(shared => shared.ip === ip)
     const old = address?.balancers.find(({ name }) => name === from)
     if (address === undefined || old === undefined)
-      return progress('waiting', `${from} does not tell its connections to ${ip}`)
+      return progress('waiting', `${from} does not report its connections to ${ip}`)
     if (address.active.includes(from))
       return address.active.length === 1 && address.movingTo === undefined
         ? progress('returned', `${from} holds ${ip} again; to see why: ${shell`muster history ${ip}`}`)
         : progress('waiting', `${from} still holds ${ip}, too`)
     return old.isDraining && old.connections !== 0
       ? progress('waiting', `${from} ${connectionsText(old)} (${ip})`, old.connections)
-      : progress('done', `${from} has no connection to ${ip} left`, 0)
+      : progress('done', `${from} has no more connections to ${ip}`, 0)
   } catch (failure) {
     return progress(
       'waiting',

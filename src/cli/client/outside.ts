@@ -45,5 +45,5 @@ function visitsText(visits: readonly Visit[]): string {
     host === ip ? ip : `${ip} (${host})`,
     result,
   ])
-  return rows.length === 0 ? '' : formatTable([['DOMAIN', 'LEADS TO', 'THIS COMPUTER GOT'], ...rows])
+  return rows.length === 0 ? '' : formatTable([['DOMAIN', 'RESOLVES TO', 'YOUR MACHINE GOT'], ...rows])
 }

@@ -119,7 +119,7 @@ function refuseForeignService(name: string, application: ApplicationSpec): void 
     application.services.map(service => service.name),
   )
   throw new UsageError(
-    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's folder"}`,
+    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's directory"}`,
   )
 }
 
@@ -144,7 +144,7 @@ async function hostsFor(
   const { host } = command.opts<{ host?: string }>()
   if (host !== undefined) {
     const chosen = findHost(all, host)
-    if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
+    if (chosen === undefined) throw new UsageError(`--host: ${host} is not one of ${all.join(', ')}`)
     return [chosen]
   }
   const name = nameOnHosts(command.args[0] ?? '', application)
@@ -157,7 +157,7 @@ async function hostsFor(
     .call(application.name, 'survey', {})
     .catch((cause: unknown) => {
       throw new Error(
-        `the hosts do not say where ${service.name} runs. Add --host, or upgrade them by a deploy. ${messageOf(cause)}`,
+        `could not find out from the hosts where ${service.name} runs. Add --host, or deploy to upgrade them. ${messageOf(cause)}`,
         { cause },
       )
     })
@@ -177,7 +177,9 @@ async function openDashboard(connection: Connection, command: readonly string[])
     formatAddress(/^(0\.0\.0\.0|::)$/.test(address.ip) ? { ...address, ip: '127.0.0.1' } : address),
   )
   print(printable(`http://localhost:${port}/#code=${secret}`))
-  printMessage('The link works once, within 10 minutes. The page works until you press Ctrl-C here.')
+  printMessage(
+    'The link works once, within 10 minutes. The dashboard is available until you press Ctrl-C here.',
+  )
   await once(interruptSignal(), 'abort')
 }
 

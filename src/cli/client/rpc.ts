@@ -33,7 +33,7 @@ async function connectSocket(options: RpcOptions): Promise<RpcClient> {
 function connectTcp(text: string, { rpcAuth }: RpcOptions): Promise<RpcClient> {
   const address = parseHostPort(text, 7373)
   if (address === undefined)
-    throw new UsageError(`--rpc-addr: "${text}" is not an address; write 127.0.0.1:7373`)
+    throw new UsageError(`--rpc-addr: "${text}" is not an address such as 127.0.0.1:7373`)
   const authKey = rpcAuth ?? process.env['SERF_RPC_AUTH'] ?? ''
   const target = { ip: address.host, port: address.port } // `ip` can also be a host name
   return connectRpc(target, { timeoutMs: CONNECT_MS_MAX, authKey })

@@ -15,7 +15,7 @@ export async function runNow(socket: string, service: string): Promise<number> {
   const ask = askThrough(socket, node)
   let { next: after } = await ask('GET /v1/logs', { service, last: 0 })
   const { startMs } = await ask('POST /internal/run', { service, user: userName() })
-  printMessage(printable(`${service} runs on ${node}. Ctrl-C does not stop it`))
+  printMessage(printable(`${service} is running on ${node}. Ctrl-C does not stop it`))
   for (let heardMs = systemClock.nowMs(); ; ) {
     try {
       const { state, exitStatus, result } = await ask('GET /internal/run', { service, startMs })
@@ -25,7 +25,7 @@ export async function runNow(socket: string, service: string): Promise<number> {
       if (page.more) continue
       if (state === 'done') return 0
       if (state === 'failed') {
-        printMessage(printable(`${service} has failed: ${result}`))
+        printMessage(printable(`${service} failed: ${result}`))
         return exitStatus || EXIT.failed
       }
     } catch (failure) {

@@ -44,7 +44,7 @@ export async function findHosts(socket: string, service: string): Promise<Servic
     else if (hasService)
       leftOut.push({
         node,
-        problem: `balancer.pools.${refusing}.allow_servers lacks its address`,
+        problem: `balancer.pools.${refusing}.allow_servers does not include its address`,
         // Another member has named that pool, and may have lied.
         isMissed: own.length > 0 && !own.some(pool => refuses(pool, node)),
       })

@@ -57,7 +57,7 @@ export async function runVolumeAction(
       )
     await confirmDeletion(`${name} of ${found.volume}, size ${formatBytes(found.bytes)}`, options)
     await data.deleteSnapshot(found)
-    return report(options, `${name} is deleted from the hosts`, { deleted: found.id })
+    return report(options, `${name} was deleted from the hosts`, { deleted: found.id })
   }
   if (host === undefined && volume === REPOSITORY_NAME)
     throw new UsageError('each host has its own backups. Choose one with --host')
@@ -100,7 +100,7 @@ async function runImport(
     throw new UsageError('name a volume and a path, as in: muster volumes import uploads ./files')
   if ((options.snapshot ?? options.host) !== undefined)
     throw new UsageError(
-      'an import takes neither --snapshot nor --host. To restore a snapshot: muster restore --snapshot ID',
+      'an import does not accept --snapshot or --host. To restore a snapshot: muster restore --snapshot ID',
     )
   const uses = usesOf(application.services)
   const archives = new Map<string, string>()
@@ -134,13 +134,13 @@ async function deleteAfterQuestion(
   const contents = name === REPOSITORY_NAME ? ', with all of its backups, even the pinned ones' : ''
   await confirmDeletion(`${description}${contents}, size ${sizeText(bytes)}`, options)
   await ask({ name, isDryRun: false })
-  report(options, `${printable(name)} is deleted`, { deleted: name })
+  report(options, `${printable(name)} was deleted`, { deleted: name })
 }
 
 async function confirmDeletion(description: string, { yes }: VolumesOptions): Promise<void> {
   printMessage(printable(description))
-  if (!yes && !(await agrees('Delete it for good?')))
-    throw new UsageError('nothing was deleted. To delete it without a question, add --yes')
+  if (!yes && !(await agrees('Delete it permanently?')))
+    throw new UsageError('nothing was deleted. To delete it without being asked, add --yes')
 }
 
 /** Splits `shop/data`. A bind mount begins with a slash, and the repository's name has one of its own. */
@@ -154,6 +154,6 @@ function destinationsOf({ hosts }: ApplicationSpec, { host }: VolumesOptions): s
   const all = hosts.map(({ destination }) => destination)
   if (host === undefined) return all
   const chosen = findHost(all, host)
-  if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
+  if (chosen === undefined) throw new UsageError(`--host: ${host} is not one of ${all.join(', ')}`)
   return [chosen]
 }

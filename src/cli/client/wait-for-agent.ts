@@ -64,7 +64,7 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   if (isForbidden || isBusy || state === 'active') return
   if (/^hosts:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
     return printMessage(
-      "This is an application's folder, and this command is for one host. Type it on that host",
+      "You are in an application's directory, but this command acts on a single host. Run it on that host",
     )
   if (state === undefined) return printMessage('To start an agent: muster up')
   const { loadConfig } = await import('../../config/index.ts')
@@ -73,11 +73,11 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
     const { files } = loadConfig({ env: process.env })
     if (files.length === 0)
       return printMessage(
-        'This host has no muster.yaml yet. To set it up: muster deploy from your computer, or muster init here',
+        'This host has no muster.yaml yet. To set it up, run muster deploy on your machine, or muster init here',
       )
   } catch (error) {
     problem = `\nIts configuration has an error:\n${messageOf(error)}`
   }
   const advice = 'To see why: systemctl status muster, and journalctl -u muster'
-  printMessage(printableLines(hideSecrets(`The service of Muster is ${state}. ${advice}${problem}`)))
+  printMessage(printableLines(hideSecrets(`Muster's systemd service is ${state}. ${advice}${problem}`)))
 }

@@ -56,18 +56,22 @@ export function agentCommand(example: string, localFile?: string): CommandSpec {
   )
   return {
     options: [
-      pathOption('-f, --config-file <FILE>', 'muster.yaml, or a JSON file of Serf; repeatable', 'file'),
-      pathOption('--config-dir <DIR>', 'all .json and .yaml files of a directory', 'dir'),
+      pathOption(
+        '-f, --config-file <FILE>',
+        'a configuration file, in YAML or in Serf-style JSON; repeatable',
+        'file',
+      ),
+      pathOption('--config-dir <DIR>', 'read all .json and .yaml files in this directory', 'dir'),
       option(
         '--notification-fd <N>',
         'write a line to this file descriptor when the agent is up, for s6',
       ),
       ...settingOptions,
     ],
-    notes: `A command after -- runs as the service web.
+    notes: `If you give a command after --, the agent runs it as a service named web.
 Defaults are in parentheses. Every option also works with one dash, as in Serf.
-Without -f, the agent reads the file in MUSTER_CONFIG_FILE, else ${localFile === undefined ? '' : `./${localFile}, else `}/etc/muster/muster.yaml.
-All settings, with their environment variables: docs/reference/configuration.md`,
+Without -f, the agent reads the file named by MUSTER_CONFIG_FILE. If that is not set, it reads ${localFile === undefined ? '' : `./${localFile} if it exists, and otherwise `}/etc/muster/muster.yaml.
+For all settings and their environment variables, see docs/reference/configuration.md`,
     examples: [example],
     connection: 'none',
     printsJson: false,
@@ -108,7 +112,7 @@ async function runAgent(
   if (syslog !== undefined)
     syslog.onFailure = reason => {
       const advice =
-        'The command `logger` (package util-linux) must be installed, and a syslog daemon must run'
+        'The command `logger` (package util-linux) must be installed, and a syslog daemon must be running'
       log.warn({ reason }, `cannot log to syslog; trying again later. ${advice}`)
     }
   if (fileError !== undefined)
@@ -150,7 +154,7 @@ async function runAgent(
   } catch (failure) {
     const isEndedBySignal = startupAbort.signal.aborted
     if (!isEndedBySignal) throw failure
-    log.info({ reason: messageOf(failure) }, 'the agent ended before it was up')
+    log.info({ reason: messageOf(failure) }, 'the agent was stopped before it was up')
   } finally {
     await syslog?.close()
   }
@@ -202,7 +206,7 @@ async function reload(agent: Agent, log: ProcessLog): Promise<void> {
     if (plan.restart.length > 0)
       log.warn(
         { keys: plan.restart },
-        'some changed settings need a restart of the agent: systemctl restart muster, or muster handover and a new start',
+        'some changed settings need a restart of the agent: run systemctl restart muster, or run muster handover and start the agent again',
       )
   } catch (failure) {
     log.error({ reason: messageOf(failure) }, 'failed to reload the configuration')
@@ -218,12 +222,14 @@ async function reload(agent: Agent, log: ProcessLog): Promise<void> {
 function handleUncaughtErrors(agent: () => Agent, log: ProcessLog, syslog: Syslog | undefined): void {
   const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))
   process.on('unhandledRejection', reason => {
-    const message = 'a bug: an error was not handled. The agent continues. Please report this'
+    const message =
+      'an error was not handled, but the agent keeps running. This is a bug; please report it'
     log.error({ stack: stackOf(reason) }, message)
   })
   process.on('uncaughtException', thrown => {
-    const consequence = 'The agent ends; services and HAProxy keep running. Please report this'
-    log.error({ stack: stackOf(thrown) }, `a bug: an exception was not caught. ${consequence}`)
+    const consequence =
+      'The agent is exiting, but services and HAProxy keep running. This is a bug; please report it'
+    log.error({ stack: stackOf(thrown) }, `an exception was not caught. ${consequence}`)
     void agent()
       .handover()
       .catch(() => undefined)

@@ -10,8 +10,8 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--plan <ID>', 'apply only if the plan still has this id'),
-    option('--reload', 'reload HAProxy even if nothing differs, for example after its upgrade'),
+    option('--plan <ID>', 'apply only if the plan still has this ID, as printed by muster plan'),
+    option('--reload', 'reload HAProxy even if nothing changed, for example after upgrading HAProxy'),
     option('--no-wait', 'do not wait until changed services are ready'),
   ],
   examples: ['muster plan', 'muster apply --plan 3f9c2a7d01be'],
@@ -33,7 +33,7 @@ interface ApplyOptions extends ApiOptions {
 export async function runApply(options: ApplyOptions): Promise<void> {
   if (options.plan === '')
     throw new UsageError(
-      '--plan: the id is empty; muster plan prints it. Without --plan, the current plan is applied',
+      '--plan: the ID is empty. Pass the ID that muster plan printed, or omit --plan to apply the current plan',
     )
   const query = { user: userName(), reload: options.reload, plan: options.plan }
   const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)

@@ -11,9 +11,9 @@ type Host = { readonly label: string; readonly node?: string | undefined }
 
 export const command: CommandSpec = {
   options: [option('--list', 'only list the snapshots, on the hosts and in backup.repository')],
-  notes: `The agents do the work, so Ctrl-C ends only the wait. A volume that has not changed keeps its snapshot.
-NUMBER is a snapshot's generation and sequence number, which give the order of snapshots.
-Exit status 0: the latest snapshot of each volume is on its host, on the other host and in backup.repository,
+  notes: `The backup runs on the hosts, so it continues if you press Ctrl-C. A volume that has not changed gets no new snapshot.
+The NUMBER column shows a snapshot's generation and sequence number, which determine the order of snapshots.
+The exit status is 0 if the latest snapshot of every volume is on its own host, on the backup host and in backup.repository,
 and the application has written no data outside its volumes.`,
   examples: ['muster backup', 'muster backup --list'],
   connection: 'api',
@@ -28,7 +28,7 @@ and the application has written no data outside its volumes.`,
       application,
     })
     const problems = new Set(
-      options.list || hasVolumes ? [] : [`${application} does not run, or has no volume`],
+      options.list || hasVolumes ? [] : [`${application} is not running, or has no volumes`],
     )
     const report = await collectReports(socket, application, hosts, options.list === true)
     for (const problem of report.problems) problems.add(problem)
@@ -72,7 +72,7 @@ async function collectReports(
   }
   for (const isPull of onlyLists ? [] : [false, true]) {
     if (!isPull || hosts.length > 1)
-      printMessage(isPull ? 'copying them to the other hosts' : 'making the snapshots')
+      printMessage(isPull ? 'copying the snapshots to the backup hosts' : 'taking snapshots')
     await onEach(async request => {
       await apiRequest(socket, 'POST /internal/backups', { ...request, isPull })
       await poll(async () => !(await apiRequest(socket, 'GET /internal/backups', request)).isBusy, {
@@ -90,7 +90,7 @@ async function collectReports(
     problems.push(...own.map(({ task, text }) => `${host}: the ${task} failed: ${text}`))
   for (const { host } of reports.filter(({ isIncomplete }) => isIncomplete))
     problems.push(
-      `${host}: the backup is INCOMPLETE, because no snapshot has the data outside the volumes`,
+      `${host}: the backup is INCOMPLETE, because the application wrote data outside its volumes, and snapshots don't include that data`,
     )
   const places = [
     ...reports.map(({ host, snapshots }) => ({ host, isOffsite: false, snapshots })),

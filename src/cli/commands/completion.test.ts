@@ -42,7 +42,7 @@ test('the shell also completes the options and scenarios of demo and prove', () 
   expect(offeredBy(script, 'muster', 'prove', '--ws')).toBe('--ws-path --ws-life')
   expect(offeredBy(script, 'muster', 'prove', 'c')).toBe('churn crash')
   expect(completionScript('fish', whole)).toContain(
-    "__fish_seen_subcommand_from demo' -l seconds -r -d 'length of the check, 35 to 3600 (default: 60)'",
+    "__fish_seen_subcommand_from demo' -l seconds -r -d 'length of the check in seconds, 35 to 3600 (default: 60)'",
   )
 })
 

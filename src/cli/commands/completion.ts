@@ -60,7 +60,7 @@ function bashScript(name: string, commands: readonly CommandInfo[]): string {
     const flags = [...command.options.flatMap(option => option.flags), '--help'].join(' ')
     return `    ${command.name}) flags=${quote(flags)} values=${quote(command.choices.join(' '))} ;;`
   })
-  return `# ${name} completion bash: source it, or put it into /etc/bash_completion.d/${name}
+  return `# ${name} completion bash: source it, or save it as /etc/bash_completion.d/${name}
 _${name}() {
   local word=\${COMP_WORDS[COMP_CWORD]} flags= values=
   if [ "$COMP_CWORD" -eq 1 ]; then
@@ -86,7 +86,7 @@ function zshScript(name: string, commands: readonly CommandInfo[]): string {
     return `    ${command.name}) flags=(${options.join(' ')}) values=(${command.choices.join(' ')}) ;;`
   })
   return `#compdef ${name}
-# ${name} completion zsh: put it as _${name} into a directory of $fpath
+# ${name} completion zsh: save it as _${name} in a directory on your $fpath
 _${name}() {
   local -a flags values
   if (( CURRENT == 2 )); then
@@ -121,7 +121,7 @@ function fishScript(name: string, commands: readonly CommandInfo[]): string {
       }),
     ]
   })
-  return `# ${name} completion fish: put it into ~/.config/fish/completions/${name}.fish\n${lines.join('\n')}\n`
+  return `# ${name} completion fish: save it as ~/.config/fish/completions/${name}.fish\n${lines.join('\n')}\n`
 }
 
 function fishQuoted(text: string): string {

@@ -9,11 +9,17 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--view', 'a link for a screen that may only read, for 30 days'),
-    option('--metrics', 'a lasting key for Prometheus, with the lines for prometheus.yml'),
-    option('--traefik', 'the same for Traefik, with the lines for traefik.yml'),
-    option('--list', 'list the keys of this host'),
-    option('--revoke <WHICH>', 'end the key with this id, the keys of this user, or all'),
+    option(
+      '--view',
+      'print a link that gives read-only access for 30 days, for example for a wall display',
+    ),
+    option(
+      '--metrics',
+      'create a permanent key for Prometheus, and print the lines for prometheus.yml',
+    ),
+    option('--traefik', 'create a permanent key for Traefik, and print the lines for traefik.yml'),
+    option('--list', 'list the access keys on this host'),
+    option('--revoke <WHICH>', 'revoke keys; WHICH is a key ID, a user name, or all'),
   ],
   examples: ['muster dashboard', 'muster dashboard --revoke anna'],
   connection: 'api',
@@ -59,8 +65,11 @@ export function linkOf({ origin, address, secret }: NewKey): string {
 }
 
 function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey): string[] {
-  const right = role === 'viewer' ? 'read for 30 days' : 'read and act for 8 hours'
-  const use = `The link works once, within 10 minutes. Then that tab may ${right}.`
+  const right =
+    role === 'viewer'
+      ? 'view the dashboard for 30 days'
+      : 'view the dashboard and make changes for 8 hours'
+  const use = `The link works once, and expires in 10 minutes. The browser tab that opens it can ${right}.`
   if (address === undefined) return [use]
   const { port } = address
   const localPort = port < 1024 ? TUNNEL_PORT : port
@@ -71,7 +80,9 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
       ? [`If the link does not open, publish the port: -p 127.0.0.1:${port}:${port}`]
       : []),
     '',
-    origin === undefined ? 'From another computer:' : 'Without HAProxy, from another computer:',
+    origin === undefined
+      ? 'To open it from another computer:'
+      : 'To open it from another computer, bypassing HAProxy:',
     shell`  ssh -N -L ${`${localPort}:${target}`} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,
     `  http://localhost:${localPort}/#code=${secret}`,
   ]
@@ -87,8 +98,8 @@ function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
     `    static_configs: [{ targets: ["${target ?? new URL(origin).host}"], labels: { job: muster } }]`,
   ]
   print(lines.join('\n'))
-  printMessage(`\nThese lines are for prometheus.yml. The key allows only GET /metrics on this host.`)
-  printMessage(`It lasts until: ${shell`muster dashboard --revoke ${id}`}`)
+  printMessage(`\nAdd these lines to prometheus.yml. The key allows only GET /metrics on this host.`)
+  printMessage(`It is valid until you revoke it: ${shell`muster dashboard --revoke ${id}`}`)
   if (target !== undefined && /^(127\.|\[::1\])/.test(target))
     printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
 }
@@ -105,9 +116,11 @@ function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
   ]
   print(lines.join('\n'))
   for (const problem of problems) printMessage(printable(problem))
-  printMessage('\nThese lines are for traefik.yml. They need api.traefik in muster.yaml.')
   printMessage(
-    `The key allows only GET /v1/traefik. It lasts until: ${shell`muster dashboard --revoke ${id}`}`,
+    '\nAdd these lines to traefik.yml. They only work if api.traefik is set in /etc/muster/muster.yaml.',
+  )
+  printMessage(
+    `The key allows only GET /v1/traefik. It is valid until you revoke it: ${shell`muster dashboard --revoke ${id}`}`,
   )
 }
 
@@ -119,8 +132,8 @@ async function listKeys(options: DashboardOptions): Promise<void> {
 }
 
 function rowOf({ id, user, role, untilMs, kind }: KeyReport): string[] {
-  const until = untilMs === undefined ? 'no end' : localIso(untilMs).slice(0, 16)
-  return [id, user, role, until, kind === 'code' ? 'a link that is not used yet' : '']
+  const until = untilMs === undefined ? 'no expiry' : localIso(untilMs).slice(0, 16)
+  return [id, user, role, until, kind === 'code' ? 'link not opened yet' : '']
 }
 
 async function revokeKeys(options: DashboardOptions, which: string): Promise<void> {

@@ -10,21 +10,28 @@ export const command: CommandSpec = {
   options: [
     ...DEPLOY_OPTIONS,
     IGNORE_ERRORS,
-    option('--remove', 'stop the application on all hosts; its data stays'),
-    option('--dirty', 'also send changes that are not committed'),
-    option('--force', 'also deploy older code or secrets'),
+    option('--remove', 'stop the application on all hosts, but keep its data'),
+    option('--dirty', 'include uncommitted changes'),
+    option('--force', 'deploy even if the code or secrets are older than those on the hosts'),
     option(
       '--clean',
-      'after a break-in: build anew, stop all processes, then start. The application is down meanwhile',
+      'after a break-in: rebuild from scratch, and stop all processes before starting the release (causes downtime)',
     ),
-    listOption('--hosts <HOST>', 'for the first muster.yaml: a host, as ssh takes it'),
-    option('--domain <NAME>', 'for the first muster.yaml: the domain, or none'),
-    option('--from <KIND>', 'for the first muster.yaml: compose, dockerfile or code'),
+    listOption(
+      '--hosts <HOST>',
+      'when generating muster.yaml: a host to deploy to, as you would pass it to ssh',
+    ),
+    option('--domain <NAME>', 'when generating muster.yaml: the domain of your site, or none'),
+    option(
+      '--from <KIND>',
+      'when generating muster.yaml: what to base it on (compose, dockerfile or code)',
+    ),
   ],
-  notes: `It reads ./muster.yaml, and offers one if there is none: it reads what the repository declares, and asks for the rest. It needs ssh and git here, and on the hosts root or sudo.
-The agents do the switch, so a lost connection stops nothing. Ctrl-C goes back.
+  notes: `Muster deploys the application that ./muster.yaml describes. If that file doesn't exist, Muster offers to generate it from your repository, and asks for anything it can't detect.
+You need ssh and git on your machine, and root or sudo on the hosts.
+The agents on the hosts switch to the new release, so the switch continues if you lose your connection. Press Ctrl-C to roll back.
 
-Exit status 0: each host that was not skipped runs this release. See ${manualFolder()}/guides/deploying.md`,
+The exit status is 0 if every host that you didn't skip is running this release. See ${manualFolder()}/guides/deploying.md`,
   examples: [
     'muster deploy',
     'muster deploy --hosts root@203.0.113.10 --domain shop.example.org',
@@ -38,7 +45,7 @@ Exit status 0: each host that was not skipped runs this release. See ${manualFol
       (await succeeds(['git', 'ls-files', '--error-unmatch', `:(icase)${VARIABLES_FILE}`]))
     )
       throw new UsageError(
-        shell`${VARIABLES_FILE} is in git, so each reader of this repository knows its secrets. Nothing was changed.\nRun: git rm --cached ${VARIABLES_FILE}\nThen add it to .gitignore, and choose new values. If it is not your file, delete it`,
+        shell`${VARIABLES_FILE} is tracked by git, so anyone who can read this repository can read its secrets. Nothing was changed.\nRun: git rm --cached ${VARIABLES_FILE}\nThen add it to .gitignore, and replace the secrets with new values. If you didn't create this file, delete it`,
       )
     if (!existsSync(APPLICATION_FILE) && !options.remove) {
       const { writeFirstFile } = await import('../client/first-file.ts')
@@ -47,7 +54,7 @@ Exit status 0: each host that was not skipped runs this release. See ${manualFol
       isFirst = written.isFirst
     } else if (options.hosts?.length || (options.domain ?? options.from) !== undefined)
       throw new UsageError(
-        `--hosts, --domain and --from are only for the first ${APPLICATION_FILE}. Change that file, and run: muster deploy`,
+        `--hosts, --domain and --from are only used to generate ${APPLICATION_FILE}, which already exists. Edit that file instead, and run: muster deploy`,
       )
     if (!options.remove) refuseOpenPoints()
     await deploy({ ...options, isFirst })
@@ -58,6 +65,6 @@ function refuseOpenPoints(): void {
   const points = openPointsIn(readFileSync(APPLICATION_FILE, 'utf8'))
   if (points.length > 0)
     throw new UsageError(
-      `nothing was deployed, because ${APPLICATION_FILE} has open points:\n- ${points.join('\n- ')}\nCorrect the file if needed, delete its lines with OPEN, and run: muster deploy\nTo be asked instead, delete the file, and run that in a terminal`,
+      `nothing was deployed, because ${APPLICATION_FILE} has unresolved items:\n- ${points.join('\n- ')}\nCorrect the file if needed, delete the lines marked OPEN, and run: muster deploy\nTo answer these questions interactively instead, delete the file and run the same command in a terminal`,
     )
 }

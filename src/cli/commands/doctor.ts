@@ -6,7 +6,7 @@ import { printChecks } from '../output/checks-text.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    "In an application's folder, it asks each balancer, tries their public ports, and requests each domain from this computer.",
+    "In an application's directory, this command queries every load balancer. It also tests their public ports and requests every domain from your machine.",
   examples: ['muster doctor'],
   connection: 'api',
   remote: {

@@ -38,10 +38,10 @@ test('progress says why a drain is not done although no session is left', () => 
     lb('lb-3', { confirmed: false }),
   ]
   expect(progressText({ ...DRAIN, balancers, silent: ['lb-4', 'lb\u001b5'] })).toBe(
-    'clients with a session cookie still come through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no response from lb-4 and lb\uFFFD5',
+    'clients with a session cookie are still arriving through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no response from lb-4 and lb\uFFFD5',
   )
   expect(progressText({ ...DRAIN, heldBack: 'web', balancers: [lb('lb-1', { open: true })] })).toBe(
-    'stays in traffic until pool web has another live server',
+    'stays in rotation until pool web has another live server',
   )
 })
 

@@ -25,19 +25,22 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--pool <NAME>', 'only in this pool'),
+    option('--pool <NAME>', 'drain the server only in this pool'),
     option('--list', 'list all drains; the same as muster drain without a server'),
-    option('--undo', 'send traffic to the server again, on every balancer'),
-    option('--timeout <DURATION>', 'how long to wait (default: 30s); the server stays drained'),
-    option('--no-wait', 'do not wait'),
-    option('--reason <TEXT>', 'the reason, for the event log and for --list'),
-    option('--force', 'drain at once, even if too few servers are left; needs --reason'),
-    option('--yes', 'drain a balancer even if the move of its address breaks connections'),
+    option('--undo', 'put the server back in rotation on every load balancer'),
+    option(
+      '--timeout <DURATION>',
+      'how long to wait for open requests (default: 30s); the server stays drained after a timeout',
+    ),
+    option('--no-wait', 'do not wait for open requests to finish'),
+    option('--reason <TEXT>', 'a reason to show in the event log and in --list'),
+    option('--force', 'drain immediately, even if too few servers would remain; needs --reason'),
+    option('--yes', 'drain a load balancer even if moving its virtual IP breaks connections'),
   ],
   notes:
-    'On a host with `scale`, the replicas serve until other hosts have replaced them. A balancer hands over its shared addresses. ' +
-    'Exit status 0: no request is open. 1: somebody has undone the drain. ' +
-    '4: refused, because too few servers would remain, or an address cannot move. 5: timed out.',
+    'Replicas of a service with `scale` keep serving until other hosts have replaced them. Draining a load balancer moves its virtual IPs to another one.\n\n' +
+    'Exit status 0: all open requests finished. 1: someone undid the drain. ' +
+    '4: refused, because too few servers would remain, or a virtual IP cannot be moved. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
   connection: 'api',
   remote: { changes: ({ list }, [server]) => (list || server === undefined ? undefined : 'cluster') },
@@ -76,8 +79,7 @@ function checkOptions({ list, undo, pool }: DrainOptions, server: string | undef
     throw new UsageError('the name of the server is empty; muster status lists the servers')
   if (pool === '')
     throw new UsageError('--pool is empty; leave it out to drain the server in all its pools')
-  if (list === true && undo === true)
-    throw new UsageError('--list shows drains and --undo ends one; give only one of them')
+  if (list === true && undo === true) throw new UsageError('--list and --undo cannot be used together')
 }
 
 async function listDrains(options: DrainOptions, server: string | undefined): Promise<void> {
@@ -86,7 +88,9 @@ async function listDrains(options: DrainOptions, server: string | undefined): Pr
   if (formatOf(options) === 'json') return printJson(list)
   print(drainsText(list))
   if (list.more === true)
-    printMessage(`only ${list.drains.length} drains shown; for one server: muster drain --list SERVER`)
+    printMessage(
+      `only ${list.drains.length} drains shown; to check a specific server: muster drain --list SERVER`,
+    )
 }
 
 async function undoDrain(options: DrainOptions, server: string | undefined): Promise<void> {
@@ -98,9 +102,9 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no response)`
   const name = printable(server)
   const hint = result.drains.some(({ addresses }) => addresses !== undefined)
-    ? `; to give it the shared address: ${shell`muster move-address ${name}`}`
+    ? `; to move the virtual IP to it: ${shell`muster move-address ${name}`}`
     : ''
-  report(options, `${name} is not drained any more${notYet}${hint}`, result)
+  report(options, `${name} is no longer drained${notYet}${hint}`, result)
   await warnIfUnwell(options, server)
 }
 
@@ -152,7 +156,7 @@ async function assertNotStatic(options: DrainOptions, server: string): Promise<v
   )
   if (names?.includes(server))
     throw new NotFoundError(
-      `${server} is only in the template, so Muster cannot drain it; nothing is changed. To take it out of traffic, remove its line from the template, then run muster apply`,
+      `${server} is hard-coded in the HAProxy template, so Muster cannot drain it; nothing was changed. To take it out of rotation, remove its line from the template, then run muster apply`,
     )
 }
 
@@ -173,17 +177,17 @@ async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, 
 function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): string {
   const server = printable(drain.server)
   const hint = `to undo: ${shell`muster drain --undo ${drain.server}`}`
-  if (drain.takenBack) return `somebody has undone the drain of ${server}`
+  if (drain.takenBack) return `someone undid the drain of ${server}`
   const handsOver = (drain.replicas !== undefined && !drain.forced) || drain.addresses !== undefined
   if (!hasWaited && handsOver) return `${server} is being drained (${progressText(drain)}); ${hint}`
-  if (!hasWaited) return `${server} takes no new clients (${progressText(drain)}); ${hint}`
+  if (!hasWaited) return `${server} gets no new clients (${progressText(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))
   if (drain.done && drain.addresses !== undefined)
-    return `${server} is drained: it holds no shared address, and has no connection left; ${hint}`
-  if (drain.done) return `${server} is drained: no request is open on ${balancers}; ${hint}`
-  return `${server} stays drained, but is not empty: ${progressText(drain)}; ${hint}`
+    return `${server} is drained: it holds no virtual IP and has no connections left; ${hint}`
+  if (drain.done) return `${server} is drained: it has no open requests on ${balancers}; ${hint}`
+  return `${server} stays drained, but is not idle yet: ${progressText(drain)}; ${hint}`
 }
 
 function targetOf({ pool }: Pick<DrainReport, 'pool'>, server: string) {

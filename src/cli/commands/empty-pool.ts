@@ -22,7 +22,7 @@ export async function warnIfPoolIsEmpty(
     ({ name, hasAutoPort }) => name === service && !hasAutoPort,
   )
   const advice = hasFixedPort
-    ? '. To keep the old version until a new one is ready, set `port: auto`'
+    ? '. To keep the old version running until the new one is ready, set `port: auto`'
     : ''
-  printMessage(`pool ${printable(empty)} has no server in traffic${advice}`)
+  printMessage(`pool ${printable(empty)} has no server in rotation${advice}`)
 }

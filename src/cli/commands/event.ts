@@ -10,6 +10,6 @@ export const command: CommandSpec = {
   async run(options: RpcOptions, [name = '', payload = '']) {
     const coalesce = false // otherwise a later event of the same name can replace this one
     await withRpc(options, client => client.event(name, Buffer.from(payload), coalesce))
-    report(options, `The agent has sent the event ${name}`, { event: name })
+    report(options, `The agent sent the event ${name}`, { event: name })
   },
 }

@@ -5,7 +5,7 @@ import { EXIT } from '../output/exit.ts'
 import { report } from '../output/output.ts'
 
 export const command: CommandSpec = {
-  options: [option('--prune', 'remove it from the list of members')],
+  options: [option('--prune', 'also remove the member from the member list')],
   examples: ['muster force-leave --prune web-7'],
   connection: 'rpc',
   remote: { changes: () => 'cluster' },
@@ -34,10 +34,11 @@ async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise
 }
 
 function outcomeOf(node: string, was: string, pruned: boolean): string {
-  const result = pruned ? 'it is removed' : 'it now counts as left'
-  if (was === 'unknown') return `This agent knows no member "${node}"; muster members lists the names`
+  const result = pruned ? 'it was removed from the member list' : 'it is now marked as left'
+  if (was === 'unknown')
+    return `This agent doesn't know a member named "${node}"; muster members lists the names`
   if (was === 'failed') return `${node} had failed; ${result}`
   if (was === 'leaving') return `${node} is already leaving${pruned ? `; ${result}` : ''}`
   if (was === 'left') return `${node} had already left${pruned ? `; ${result}` : ''}`
-  return `${node} has not failed, so it stays while its agent answers. To end that agent, run muster leave there`
+  return `${node} has not failed, so it remains a member for as long as its agent responds. To stop that agent, run muster leave on its host`
 }

@@ -5,7 +5,7 @@ import { report } from '../output/output.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
-  options: [option('--force', 'also if this agent cannot read the configuration files')],
+  options: [option('--force', 'hand over even if this agent cannot read the configuration files')],
   examples: ['muster handover && muster agent'],
   connection: 'api',
   run: runHandover,
@@ -19,10 +19,12 @@ async function runHandover(options: ApiOptions & { readonly force?: boolean }): 
   if (options.force !== true)
     await apiRequest(socketOf(options), 'GET /v1/plan').catch((failure: unknown) => {
       if (failure instanceof ApiResponseError && failure.status === INVALID)
-        throw new UsageError(`${failure.message}\nThe agent runs on. Correct the file, or add --force`)
+        throw new UsageError(
+          `${failure.message}\nThe agent is still running. Correct the file, or add --force`,
+        )
     })
   await apiRequest(socketOf(options), 'POST /v1/handover')
   const sentence =
-    'The agent stops, but stays in the cluster. Services and HAProxy keep running. Start the new agent now.'
+    'The agent is stopping without leaving the cluster. Services and HAProxy keep running. Start the new agent now.'
   report(options, sentence, { handover: true })
 }

@@ -37,7 +37,7 @@ test('the error for an invalid time or a time in the future lists the valid form
     '3 months ago',
   ])
     expect(() => parseTime('--since', text, now), text).toThrow(
-      /^--since: .* is not a time; write 12:03:07 \(today\)/,
+      /^--since: .* is not a time; use a form such as 12:03:07 \(today\)/,
     )
   expect(() => parseTime('--at', '12:00:01', now)).toThrow('--at: 12:00:01 is in the future')
   expect(() => parseTime('--at', '2026-11-22', now)).toThrow('in the future')
@@ -126,7 +126,7 @@ test('history prints one line for each record: when, who, how, how long, what, w
     '11:59:57.000  muster  runtime  2.3 ms  web/web-1 10.0.0.2:3000 new → ready  member-update web-1 seen by lb; announced ready',
     '11:59:58.000  event log  -  -  7 records are missing here  ENOSPC',
     '11:59:58.500  root  refused  -  apply  HAProxy refused it [ALERT]  parsing [haproxy.cfg:4]: what: it is',
-    '11:59:59.000  -  -  -  no server has changed  ',
+    '11:59:59.000  -  -  -  no server changed  ',
   ])
 })
 

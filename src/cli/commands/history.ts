@@ -25,11 +25,12 @@ export const command: CommandSpec = {
     option('--until <TIME>', 'only records until this time'),
     option(
       '--kind <KINDS>',
-      'only some of member,service,receipt,command,guard,outlier,check,agent,alert',
+      'only these kinds of records, separated by commas: member, service, receipt, command, guard, outlier, check, agent, alert, scale, address',
     ),
     option('-n, --number <COUNT>', 'only the newest records (default: 50, or 10000 with --since)'),
   ],
-  notes: 'With a name, only records about this member, server, pool, service or address.',
+  notes:
+    'If you give a name, the command shows only the records about that member, server, pool, service or address.',
   examples: ['muster history --at 12:03:07', 'muster history web-2 --since 10m'],
   connection: 'api',
   remote: { takesService: true },
@@ -75,7 +76,7 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   if (page.problem !== undefined) printMessage(`warning: ${printable(page.problem)}`)
   if (page.damaged > 0) printMessage(`skipped ${page.damaged} damaged records`)
   if (page.records.length === 0)
-    return printMessage(`the event log has no such records${eventLogStartText(page, nowMs)}`)
+    return printMessage(`the event log has no matching records${eventLogStartText(page, nowMs)}`)
   print(historyTable(page.records, nowMs))
   if (!page.more) return
   const oldest = formatTime(Date.parse(page.records[0]?.at ?? ''), nowMs)
@@ -86,7 +87,9 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
 async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {
   const response = await apiRequest(socketOf(options), 'GET /v1/history', query)
   if (!('servers' in response))
-    throw new Error('the agent has another version and cannot show past pools')
+    throw new Error(
+      'the agent runs a different version of Muster, and cannot show the pools at an earlier time',
+    )
   if (!response.known) process.exitCode = EXIT.failed // the event log begins after that time
   if (formatOf(options) === 'json') return printJson(response)
   const nowMs = Date.now()
@@ -101,7 +104,7 @@ export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
   if (!hasRecords)
     return [`the event log has no records for ${time}${eventLogStartText(response, nowMs)}`]
-  const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
+  const heading = [servers.length === 0 ? `no matching server was in a pool at ${time}` : `at ${time}:`]
   if (response.summary !== undefined) {
     const { status, headline, alert } = response.summary
     const others = (response.alerts ?? []).filter(({ id }) => id !== alert?.id)
@@ -111,7 +114,7 @@ export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')
-    heading.push(`the agent had stopped at ${agentTime} by handover; HAProxy kept running`)
+    heading.push(`the agent had stopped at ${agentTime} for a handover; HAProxy kept running`)
   if (!isComplete) heading.push('part of the event log is damaged; servers may be missing')
   return heading
 }
@@ -156,7 +159,9 @@ async function readPages(socket: string, query: HistoryRequest, count: number) {
     const before = records[0]?.index
     const page = await apiRequest(socket, 'GET /v1/history', { ...query, before, limit })
     if (!('records' in page))
-      throw new Error('the agent sent pools instead of records; it may have another version')
+      throw new Error(
+        'the agent sent pools instead of records; it may be running a different version of Muster',
+      )
     records = [...page.records, ...records]
     // Two pages can count the same damaged records, so the numbers are not added.
     damaged = Math.max(damaged, page.damaged)
@@ -169,7 +174,7 @@ async function readPages(socket: string, query: HistoryRequest, count: number) {
 function parseKind(name: string): HistoryRecord['kind'] {
   const kind = HISTORY_KINDS.find(valid => valid === name)
   if (kind !== undefined) return kind
-  throw new UsageError(`--kind: "${name}" is none of ${HISTORY_KINDS.join(', ')}`)
+  throw new UsageError(`--kind: "${name}" is not one of ${HISTORY_KINDS.join(', ')}`)
 }
 
 function timeParam(options: HistoryOptions, name: 'at' | 'since' | 'until', nowMs: number): number {

@@ -31,18 +31,21 @@ import { type CommandSpec, listOption, option } from '../options/command-spec.ts
 
 export const command: CommandSpec = {
   options: [
-    option('-d, --dir <DIR>', 'where to write (default: /etc/muster as root, else here)'),
-    listOption('--join <ADDRESS>', 'a host that runs Muster already'),
+    option(
+      '-d, --dir <DIR>',
+      'where to write the files (default: /etc/muster as root, otherwise the current directory)',
+    ),
+    listOption('--join <ADDRESS>', 'join the cluster of this host, which already runs Muster'),
     KEY_FILE_OPTION,
-    option('--pool <NAME>', 'the pool of the balancers that gets the services with a port'),
-    option('--accept-differences', 'go on, although lines that are left out change what happens'),
+    option('--pool <NAME>', 'add the services that have a port to this load balancer pool'),
+    option('--accept-differences', 'continue even if omitting unsupported lines changes the behavior'),
     option('--dry-run', 'print the new files without their secrets, and write nothing'),
-    option('--force', 'replace what is already there; the old files are kept as FILE.old'),
+    option('--force', 'overwrite existing settings and files; the old files are kept as FILE.old'),
   ],
   notes:
-    'Writes muster.yaml, and for a haproxy.cfg the template haproxy.cfg.hbs. ' +
-    'Settings that muster.yaml already has stay. Each line is carried over with the same meaning, or it is named. ' +
-    'If that changes what happens, the status is 1 and nothing is written.',
+    'This command writes muster.yaml. For a haproxy.cfg, it also writes the template haproxy.cfg.hbs. ' +
+    'Existing settings in muster.yaml are kept. Every imported line either keeps its meaning, or is reported as a difference. ' +
+    'If a difference would change the behavior, nothing is written and the exit status is 1.',
   examples: [
     'muster import /etc/haproxy/haproxy.cfg',
     'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file cluster.key --pool web',
@@ -69,7 +72,7 @@ const TEMPLATE = 'haproxy.cfg.hbs'
 const FOREIGN_CFG = {
   effect: 'behaviour',
   advice:
-    'HAProxy would load this file as root, but another user can change it. Read it, and import a copy that only root can change',
+    'HAProxy would load this file as root, but another user can change it. Review the file, and import a copy that only root can change',
 } as const
 
 /** Makes `muster.yaml` and a template from files of other programs. @throws ImportError */
@@ -83,7 +86,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const [original, second] = paths.filter((_, index) => imported[index]?.template !== undefined)
   if (second !== undefined)
     throw new ImportError(
-      `Muster has one template. Join HAProxy's files first: ${shell`cat ${original} ${second} >all.cfg`}`,
+      `Muster uses a single template, so combine the HAProxy files first: ${shell`cat ${original} ${second} >all.cfg`}`,
     )
   // A refused line of a service leaves no settings that could be checked.
   const isRefused = ({ template, differences: own = [] }: Imported) =>
@@ -148,7 +151,7 @@ function withoutPool(
   imported: readonly Imported[],
   pool: string | undefined,
 ): ImportDifference[] {
-  const advice = `Muster finds no port here, so the pool ${pool} gets nothing. Write \`port\` and \`pool\` into muster.yaml`
+  const advice = `Muster found no port in this file, so no service is added to the pool ${pool}. Set \`port\` and \`pool\` for the service in muster.yaml`
   return paths.flatMap((path, index) => {
     const services = [...(imported[index]?.services?.values() ?? [])]
     const isMissed =
@@ -187,7 +190,7 @@ export async function takeOverHaproxy(
   return [
     // Muster's present HAProxy, if it runs, has other ports.
     ...(existsSync(master) ? [shell`systemctl stop muster; rm -f ${master}`] : []),
-    'sysctl -q net.ipv4.tcp_migrate_req=1 # a HAProxy that ends hands over connections that wait',
+    'sysctl -q net.ipv4.tcp_migrate_req=1 # lets the old HAProxy pass its queued connections to the new one',
     shell`mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,
     shell`setsid -f sh -c 'echo; exec "$@"' sh haproxy -W -db -S ${master},mode,600,level,admin -f ${path} >>services/access.log 2>>services/haproxy.log`,
     shell`sleep 1; test -S ${master} && systemctl mask haproxy && kill -USR1 $(systemctl show -P MainPID haproxy)`,
@@ -220,7 +223,9 @@ function newFiles(
   const template = imported.find(file => file.template !== undefined)?.template
   if (template === undefined) return { [path]: yaml }
   if (existsSync(templatePath) && !force)
-    throw new ImportError(`${templatePath} exists. Nothing was written; --force replaces it`)
+    throw new ImportError(
+      `${templatePath} already exists, so nothing was written. To replace it, add --force`,
+    )
   return { [path]: yaml, [templatePath]: template }
 }
 
@@ -271,21 +276,22 @@ async function checkWithHaproxy(
     return output === undefined ? [] : (explain?.(output, TEMPLATE) ?? [])
   } catch (failure) {
     if (!(failure instanceof haproxy.HaproxyMissingError)) throw failure
-    const advice = 'HAProxy is not installed, so it has not checked the new file: apt install haproxy'
+    const advice =
+      'HAProxy is not installed, so the new file was not checked. To install it: apt install haproxy'
     return [{ path, line: undefined, text: '', advice, effect: 'none' }]
   } finally {
     rmSync(directory, { recursive: true })
   }
 }
 
-const TEMPLATE_HINT = `If a balancer already lists this host in its template, remove that line there first, then run muster apply.
-So no request is lost while the old service stops.
+const TEMPLATE_HINT = `If a load balancer already lists this host in its template, remove that line there first, then run muster apply.
+That way, no requests are lost while the old service stops.
 `
 
 /** Returns advice for a host that has services, but joins no cluster, so that no balancer finds them. */
 function joinHint(paths: readonly string[]): string {
-  return `No balancer finds these services, because this host joins no other one. To join one, name a host that runs
-Muster, a file with the key that muster keys --list shows there, and the pool on the balancers:
+  return `No load balancer can find these services, because this host isn't set to join a cluster. To join one, import again with
+a host that runs Muster, a file containing its cluster key (shown by muster keys --list), and the name of the pool:
   ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file cluster.key --pool web`}
 `
 }
@@ -295,7 +301,7 @@ async function nextSteps(
   { cluster, balancer }: AgentConfig,
   commands: readonly string[],
 ): Promise<string> {
-  const steps = `Next, let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
+  const steps = `Next, run these commands to let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
   const pools = imported.flatMap(file => [...(file.pools?.keys() ?? [])])
   if (balancer === undefined || pools.length === 0) return steps
   const [bind = 'ADDRESS'] = await ownIps()
@@ -309,6 +315,6 @@ async function nextSteps(
   })
   return `${steps}
 
-Each new server joins with this command. Then give its service ${pools.map(pool => `"pool: ${pool}"`).join(' or ')} in its muster.yaml.
+To add a host, run the following command on it, and then set ${pools.map(pool => `"pool: ${pool}"`).join(' or ')} for its service in /etc/muster/muster.yaml.
   ${next}`
 }

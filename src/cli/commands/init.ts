@@ -16,14 +16,17 @@ import { type CommandSpec, listOption, option } from '../options/command-spec.ts
 
 export const command: CommandSpec = {
   options: [
-    option('--balancer', 'this host takes the requests, and sends them to the applications'),
-    listOption('--join <ADDRESS>', 'a host that runs Muster already (default: found a new cluster)'),
+    option('--balancer', 'make this host a load balancer'),
+    listOption(
+      '--join <ADDRESS>',
+      'join the cluster of this host, which already runs Muster (default: create a new cluster)',
+    ),
     KEY_FILE_OPTION,
-    option('--name <NAME>', "this host's name in the cluster (default: the host's name)"),
-    option('--bind <ADDRESS>', "this host's address for the other hosts"),
-    option('--force', 'start again, although this host has a configuration'),
+    option('--name <NAME>', "this host's name in the cluster (default: its hostname)"),
+    option('--bind <ADDRESS>', 'the address at which other hosts reach this host'),
+    option('--force', 'start over, even if this host is already configured'),
   ],
-  notes: `It prints the commands for the next hosts. Afterwards, write services and pools into ${CONFIG_FILE}, and run muster apply.`,
+  notes: `This command also prints the commands for adding more hosts. Afterwards, add your services and pools to ${CONFIG_FILE}, and run muster apply.`,
   examples: ['muster init --balancer', 'muster init --join 10.0.0.1 --key-file cluster.key'],
   connection: 'none',
   run: runInit,
@@ -32,7 +35,9 @@ export const command: CommandSpec = {
 /** Writes the configuration, starts the agent, and prints the commands for the next hosts. */
 async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>): Promise<void> {
   if (process.getuid?.() !== 0)
-    throw new UsageError('muster init writes /etc/muster and starts a service: run it with sudo')
+    throw new UsageError(
+      'muster init writes /etc/muster and starts a service, so it needs root. Run it with sudo',
+    )
   await assertIsNewHost(typed.force === true)
   const { setup, notes } = await configureHost({ ...DEFAULTS, ...typed, ...(await givenKeys(typed)) })
   printMessage([`wrote ${CONFIG_FILE}`, ...notes].join('\n'))
@@ -44,14 +49,14 @@ async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>)
   if (formatOf(typed) === 'json')
     return printJson({ config: CONFIG_FILE, notes, isStarted, next, nextBalancer })
   const missing = setup.balancer ? 'pools' : 'services'
-  printMessage(`next, write this host's ${missing} into ${CONFIG_FILE}, and run: muster apply`)
-  printMessage('on each further server:')
+  printMessage(`next, add this host's ${missing} to ${CONFIG_FILE}, and run: muster apply`)
+  printMessage('to add a host to the cluster, run this on it:')
   print(next)
   if (nextBalancer === undefined) return
   printMessage(
     setup.balancer
-      ? 'on a second balancer, and on no other host, because this line gives all TLS keys:'
-      : 'the cluster has no balancer yet. On the balancer:',
+      ? 'to add a second load balancer, run this on it. Never run it on other hosts, because it gives access to all TLS keys:'
+      : 'the cluster has no load balancer yet. To add one, run this on it:',
   )
   print(nextBalancer)
 }
@@ -59,12 +64,12 @@ async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>)
 /** @returns false if systemd has no unit for the agent */
 async function startAgent(hasBalancer: boolean): Promise<boolean> {
   if (!(await startUnit())) {
-    printMessage('systemd has no unit muster here. To start the agent: muster agent')
+    printMessage('this host has no systemd unit named muster. To start the agent: muster agent')
     return false
   }
   if (await stopIdleHaproxy())
     printMessage(
-      'stopped and disabled haproxy.service: it had no frontend, and balancers of Muster have their own HAProxy',
+      'stopped and disabled haproxy.service, because it had no frontend and Muster runs its own HAProxy on load balancers',
     )
   await waitForStart(socketOf({}), hasBalancer)
   printMessage('the agent is up')

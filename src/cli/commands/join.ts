@@ -9,7 +9,7 @@ export const command: CommandSpec = {
   connection: 'rpc',
   async run(options: JoinOptions, addresses) {
     const contacted = await withRpc(options, client => client.join(addresses, options.replay === true))
-    report(options, `The agent has joined the cluster through ${formatCount(contacted, 'member')}`, {
+    report(options, `The agent joined the cluster through ${formatCount(contacted, 'member')}`, {
       contacted,
     })
   },

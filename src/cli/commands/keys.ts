@@ -10,14 +10,14 @@ import { formatTable } from '../output/table.ts'
 export const command: CommandSpec = {
   options: [
     option('--list', 'list the keys, and how many nodes have each of them'),
-    option('--rotate', 'give all nodes a new key, which they save, and remove the old ones'),
+    option('--rotate', 'install and save a new key on all nodes, and remove the old keys'),
     option('--install <KEY>', 'add a key on every node'),
     option('--use <KEY>', 'encrypt with this key, which all nodes must already have'),
-    option('--remove <KEY>', 'remove a key that is no longer used to encrypt'),
+    option('--remove <KEY>', 'remove a key that is no longer used for encryption'),
   ],
   notes:
-    'With - for KEY, the key comes from the standard input, where other users cannot see it. ' +
-    '--rotate does not lock out a thief, who would get the new key, too: see docs/guides/keys.md.',
+    'Use - as KEY to read the key from standard input, where other users cannot see it. ' +
+    '--rotate does not lock out an attacker who has stolen the key, because they would receive the new key too. See docs/guides/keys.md.',
   examples: ['muster keys --rotate', 'muster keys --install - <new.key'],
   connection: 'rpc',
   remote: { changes: ({ list }) => (list ? undefined : 'cluster') },
@@ -34,11 +34,11 @@ interface KeysOptions extends RpcOptions {
 
 const RESULT_TEXTS = {
   list: 'Keys, and how many nodes have each of them',
-  install: 'All members have the key now',
-  use: 'All members encrypt with the key now',
-  remove: 'No member has the key any more',
+  install: 'All members now have the key',
+  use: 'All members now encrypt with the key',
+  remove: 'The key was removed from all members',
   rotate:
-    'All members have saved a new cluster key. New hosts and containers need it: muster keys --list',
+    'All members saved a new cluster key. New hosts and containers need this key to join. To see it: muster keys --list',
 } as const
 
 /**
@@ -85,7 +85,7 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
   const [failed, left] = [namesOf('failed'), namesOf('left')]
   if (failed.length > 0)
     throw new RefusedError(
-      `the key was not changed: ${formatCount(failed.length, 'failed member')} would be locked out (${failed.join(', ')}). Wait for them, or give them up: muster force-leave NAME`,
+      `the key was not changed: ${formatCount(failed.length, 'failed member')} would be locked out (${failed.join(', ')}). Wait for them to return, or remove them from the cluster: muster force-leave NAME`,
     )
   const step = async (...request: Parameters<RpcClient['keys']>) => {
     for (let tries = 1; ; tries++) {
@@ -94,7 +94,7 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
         // Serf does not ask a member that has failed meanwhile.
         if (summary.nodes >= namesOf('alive').length) return summary
         throw new RefusedError(
-          'a member has failed or left, so the change of the key has stopped. Nobody is locked out. Repeat the command when muster members shows no failed one',
+          'a member failed or left, so the key rotation was stopped. No member is locked out. Repeat the command when muster members shows no failed members',
         )
       } catch (failure) {
         if (tries === STEP_TRIES || !(failure instanceof RpcKeyError)) throw failure
@@ -107,7 +107,7 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
   const summary = await step('use', key)
   for (const old of oldKeys) await step('remove', old)
   if (left.length > 0)
-    printMessage(`To come back, ${left.join(', ')} will need the new key at cluster.encrypt`)
+    printMessage(`To rejoin, ${left.join(', ')} will need the new key in cluster.encrypt`)
   return summary
 }
 

@@ -9,13 +9,13 @@ import { printMessage, report } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--force', 'leave even if too few servers remain; needs --reason'),
-    option('--yes', 'leave even if the move of a shared address breaks connections'),
-    option('--reason <TEXT>', 'the reason, for the event log'),
+    option('--force', 'leave even if too few servers would remain; needs --reason'),
+    option('--yes', 'leave even if moving a virtual IP breaks connections'),
+    option('--reason <TEXT>', 'a reason to record in the event log'),
   ],
   notes:
-    'Exit status 4: the agent stays, because a pool would have too few servers or no balancer, or a shared address cannot move.',
-  examples: ['muster leave --force --reason "the rack is moved"'],
+    'Exit status 4: the agent refused to leave, because a pool would have too few servers or no load balancer, or because a virtual IP cannot be moved.',
+  examples: ['muster leave --force --reason "moving the rack"'],
   connection: 'rpc',
   async run(options: LeaveOptions) {
     const params = reasonParams(options)
@@ -26,7 +26,7 @@ export const command: CommandSpec = {
       if (node !== undefined && waitMs !== undefined) void printConnections(socket, node, left.signal)
       await client.leave(waitMs).finally(() => left.abort())
     })
-    report(options, 'The agent has left the cluster', { left: true })
+    report(options, 'The agent left the cluster', { left: true })
   },
 }
 
@@ -57,12 +57,12 @@ async function checkLeave(
   } = await apiRequest(socket, 'POST /internal/leave-check', params)
   if (replacing.length > 0)
     printMessage(
-      `waiting until other hosts replace the replicas of ${printable(replacing.join(', '))}; the agent leaves also after Ctrl-C`,
+      `waiting until other hosts replace the replicas of ${printable(replacing.join(', '))}; the agent will still leave if you press Ctrl-C`,
     )
   if (held.length > 0)
     printMessage(
       printable(
-        `${status.node} hands over ${held.join(', ')}, and waits up to ${formatAge(waitMs ?? 0)} for its connections (balancer.failover.drain); the agent leaves also after Ctrl-C`,
+        `${status.node} is handing over ${held.join(', ')}, and will wait up to ${formatAge(waitMs ?? 0)} for its connections to close (balancer.failover.drain); the agent will still leave if you press Ctrl-C`,
       ),
     )
   return { node: status.node, waitMs }

@@ -19,18 +19,24 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('-f, --follow', 'continue with new lines until Ctrl-C'),
+    option('-f, --follow', 'keep printing new lines until you press Ctrl-C'),
     option('--since <TIME>', `only lines since this time: ${TIME_EXAMPLES}`),
     option(
       '-n, --number <COUNT>',
-      'only the newest lines (default: all; without --since, 100 on a terminal and with -f)',
+      'only the last COUNT lines (default: 100 in a terminal or with -f, unless you use --since; otherwise all)',
     ),
-    option('--all-hosts', 'the lines of all hosts, by time, with the name of the host'),
-    option('--grep <TEXT>', 'only lines with this plain text; also searches the access log'),
+    option(
+      '--all-hosts',
+      'merge the logs of all hosts in time order, and label each line with its host',
+    ),
+    option(
+      '--grep <TEXT>',
+      'only lines that contain this text (not a regular expression); also searches the access log',
+    ),
   ],
   notes:
-    'Without a service, shows all services of this host. ' +
-    'On a balancer, the service `access` is its access log: one line for each HTTP request.',
+    'Without a service, the command shows the logs of all services on this host. ' +
+    'On a load balancer, the name `access` selects the access log, which has one line per HTTP request.',
   examples: [
     'muster logs web -f',
     'muster logs web --all-hosts --since 10m',
@@ -66,7 +72,7 @@ const LINES_PER_WRITE = 1_000
  */
 const HOLD_MS = 200
 const NO_ACCESS_LOG =
-  'HAProxy writes no access log. Either `balancer.access_log` is false, or your own template lacks the lines: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
+  'HAProxy is not writing an access log. Either `balancer.access_log` is false, or your custom template does not enable logging. In that case, add `log stdout len 4096 format raw local0` to `global`, and `log global` to every frontend. See docs/reference/logs.md'
 
 /**
  * Prints what services have written, the newest line last. With `--follow`, continues until
@@ -86,7 +92,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const socket = socketOf(options)
   const replica = await findReplica(socket, name)
   if (replica !== undefined && allHosts)
-    throw new UsageError('HOST:PORT is one replica; leave out --all-hosts')
+    throw new UsageError('HOST:PORT names a single replica, so it cannot be combined with --all-hosts')
   const service = replica?.service ?? name
   const sourceOf = (node?: string) => new HostLogSource(socket, node, { service, grep })
   const sources = allHosts ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
@@ -113,7 +119,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
  */
 function checkSearchText(text: string | undefined): string | undefined {
   if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
-  throw new UsageError(`--grep takes a text of 1 to ${SEARCH_LENGTH_MAX} characters`)
+  throw new UsageError(`the text for --grep must have 1 to ${SEARCH_LENGTH_MAX} characters`)
 }
 
 async function noLinesText(
@@ -121,8 +127,8 @@ async function noLinesText(
   service: string | undefined,
   { grep, since }: LogsOptions,
 ): Promise<string> {
-  if (grep !== undefined) return 'no line has this text'
-  const when = since === undefined ? 'yet' : 'in that time'
+  if (grep !== undefined) return 'no lines contain this text'
+  const when = since === undefined ? 'yet' : 'in that period'
   if (service !== 'access') return `no lines ${when}`
   const { balancer } = await apiRequest(socket, 'GET /v1/status')
   return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : `no requests ${when}`
@@ -179,7 +185,9 @@ async function throwIfAllFailed(
   await Promise.all(others.map(source => source.read({ count: 0 }, signal)))
   const names = others.filter(source => source.failure === undefined).map(({ node = '' }) => node)
   if (names.length === 0) throw failure
-  throw new NotFoundError(`${failure.message}. It is on ${joinNames(names)}; add --all-hosts`)
+  throw new NotFoundError(
+    `${failure.message}. It runs on ${joinNames(names)}; to see those logs, add --all-hosts`,
+  )
 }
 
 /** Prints the names of the members whose logs are missing, because they have failed or left. */

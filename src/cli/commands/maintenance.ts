@@ -7,12 +7,14 @@ import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 
 export const command: CommandSpec = {
-  options: [option('--message <TEXT>', "one line for the visitors (default: the pool's error_page)")],
+  options: [
+    option('--message <TEXT>', "a one-line message to show to users (default: the pool's error_page)"),
+  ],
   choices: ['on', 'off'],
   notes:
-    "Without a service, it means all services of the folder's application. On a host, name a pool or an application.\n" +
-    'The services keep running. Maintenance lasts until off, also through deploys and reboots.\n\n' +
-    'Exit status 0: all balancers have the change. 1: the named ones do not have it yet.',
+    'Without a service, the command applies to all services of the application in the current directory. On a host, name a pool or an application.\n' +
+    'The services keep running. Maintenance mode stays on until you turn it off, even across deploys and reboots.\n\n' +
+    'Exit status 0: all load balancers applied the change. 1: some have not applied it yet, and the output names them.',
   examples: ['muster maintenance on --message "Back at 14:00"', 'muster maintenance off'],
   connection: 'api',
   remote: { takesPoolSecond: true },
@@ -30,9 +32,9 @@ async function runMaintenance(
 ): Promise<void> {
   const { message } = options
   if (state !== 'on' && state !== 'off')
-    throw new UsageError('write muster maintenance on, or muster maintenance off')
+    throw new UsageError('use either muster maintenance on or muster maintenance off')
   if (name === '') throw new UsageError('the name of the service is empty')
-  const problem = state === 'off' && message ? 'is only for "on"' : reasonProblem(message)
+  const problem = state === 'off' && message ? 'can only be used with "on"' : reasonProblem(message)
   if (problem !== undefined) throw new UsageError(`--message: ${problem}`)
   const request = { isOn: state === 'on', name, message, user: userName() }
   const result = await apiRequest(socketOf(options), 'POST /internal/maintenance', request)

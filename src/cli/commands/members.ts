@@ -27,8 +27,8 @@ export const command: CommandSpec = {
     option('--role <RE>', 'deprecated: use --tag role=RE'),
     listOption('--tag <KEY=RE>', 'only members whose tag KEY matches'),
     option('--detailed', 'also show protocol versions'),
-    option('--watch', 'continue until Ctrl-C, and show each change'),
-    option('--format <FORMAT>', "the same as -o; Serf's name for it").argParser(parseFormat),
+    option('--watch', 'keep showing changes until you press Ctrl-C'),
+    option('--format <FORMAT>', 'the same as -o, for compatibility with Serf').argParser(parseFormat),
   ],
   examples: ['muster members --status alive --tag role=backend -o json'],
   connection: 'rpc',
@@ -72,7 +72,7 @@ async function watchMembers(options: MembersOptions, filter: MembersFilter): Pro
   const printMembers = (members: readonly SerfMember[]) => {
     if (isJson) return printJson(membersJson(members), 'compact')
     const table = membersText(members, options.detailed === true)
-    print(redrawsTable ? `${CLEAR}${table}\n\nCtrl-C ends` : table)
+    print(redrawsTable ? `${CLEAR}${table}\n\nPress Ctrl-C to exit` : table)
   }
   await withRpc(options, async client => {
     const events = await client.events(MEMBER_EVENTS, signal)

@@ -26,21 +26,24 @@ import { formatOf, interruptSignal, printJson, printMessage } from '../output/ou
 
 export const command: CommandSpec = {
   options: [
-    option('--address <IP>', 'only this shared address'),
-    option('--yes', 'move even if connections break, or the other balancer is less healthy'),
+    option('--address <IP>', 'move only this virtual IP'),
+    option(
+      '--yes',
+      'move even if connections would break, or the target load balancer is less healthy',
+    ),
     option(
       '--timeout <DURATION>',
-      "how long to wait for the former active balancer's connections (default: 60s)",
+      'how long to wait for connections to the previous load balancer to close (default: 60s)',
     ),
-    option('--no-wait', 'do not wait for them'),
-    option('--reason <TEXT>', 'the reason, for the event log'),
+    option('--no-wait', 'do not wait for connections to close'),
+    option('--reason <TEXT>', 'a reason to record in the event log'),
   ],
   notes:
-    'Without TO, the healthiest other balancer gets the address. Of several addresses, all go to TO; ' +
-    'without TO, those move that this balancer holds. ' +
-    'With failover.hook, the hook also runs if TO is active already. ' +
-    'A move to a third balancer first waits for the connections of the last move. ' +
-    'Exit status 0: the former active balancer has no connection left. 4: refused. 5: timed out; the connections stay.',
+    'Without TO, the virtual IP moves to the healthiest other load balancer. If there are several virtual IPs, all of them move to TO; ' +
+    'without TO, only those that this load balancer holds are moved. ' +
+    'With failover.hook, the hook runs even if TO is already active. ' +
+    'A move to a third load balancer first waits until the connections left over from the previous move have closed.\n\n' +
+    'Exit status 0: the previous load balancer has no connections left. 4: refused. 5: timed out; the connections stay open.',
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
   connection: 'api',
   remote: { changes: () => 'cluster' },
@@ -65,7 +68,8 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
     throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
-  if (to === '') throw new UsageError('the name of the balancer is empty; muster status lists them')
+  if (to === '')
+    throw new UsageError('the name of the load balancer is empty; muster status lists them')
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
   const chosen = await chooseAddresses(addresses, options, to)
   const requests = chosen.map(address => {
@@ -89,7 +93,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
     if (waitsFor !== undefined) runningMoves.push({ ip, from: waitsFor, to: from })
   }
   for (const { ip, from } of options.wait ? runningMoves : [])
-    say(`the last move of ${ip} has not ended; waiting for the connections of ${from}`)
+    say(`the previous move of ${ip} has not finished; waiting for the connections to ${from} to close`)
   if (options.wait) await waitForMoves(socket, runningMoves, waitMs, signal, 'to')
   const moves: AddressMoved[] = []
   for (const request of requests) {
@@ -119,20 +123,24 @@ async function chooseAddresses(
 ): Promise<readonly AddressReport[]> {
   if (all.length === 0)
     throw new NotFoundError(
-      'no shared address is known here. Write balancer.address into muster.yaml of the balancers (docs/guides/high-availability.md)',
+      'this agent does not know of any virtual IP. To add one, set balancer.address in /etc/muster/muster.yaml on the load balancers (see docs/guides/high-availability.md)',
     )
   const known = joinNames(all.map(({ ip }) => ip))
   if (options.address !== undefined) {
     const bytes = ipToBytes(options.address)
     const named = all.filter(({ ip }) => bytes !== undefined && ip === ipFromBytes(bytes))
     if (named.length > 0) return named
-    throw new UsageError(`--address: "${options.address}" is not shared; the balancers share ${known}`)
+    throw new UsageError(
+      `--address: "${options.address}" is not a virtual IP; the load balancers share ${known}`,
+    )
   }
   if (to !== undefined || all.length === 1) return all
   const { node } = await apiRequest(socketOf(options), 'GET /v1/status')
   const held = all.filter(({ active }) => active.includes(node))
   if (held.length > 0) return held
-  throw new UsageError(`${node} holds none of ${known}; name one with --address, or name a balancer`)
+  throw new UsageError(
+    `${node} holds none of ${known}; choose a virtual IP with --address, or name the load balancer to move to`,
+  )
 }
 
 /** Returns the only balancer that answers, if a hook moves the address and the others are silent. */
@@ -151,7 +159,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
   const names = balancers.map(({ name }) => name)
   if (to !== undefined && !names.includes(to))
     throw new NotFoundError(
-      `nothing has moved: ${to} is not among the balancers that share ${ip}: ${names.join(', ')}`,
+      `nothing was moved: ${to} is not one of the load balancers that share ${ip}: ${names.join(', ')}`,
     )
   const [first] = active
   // A silent balancer hands nothing over. With a hook, the other one can take the visitors.
@@ -163,15 +171,15 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
       ? { code: 'vip-none-active', ip }
       : { code: 'vip-two-active', ip, active, agoMs: 0 },
   )
-  throw new RefusedError(`nothing has moved: ${problem}`)
+  throw new RefusedError(`nothing was moved: ${problem}`)
 }
 
 function movedText({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean): string {
   if (left !== undefined)
-    return `the hook has sent the visitors to ${to}${ifKnown`, except those of ${left}, which it cannot serve; to send them, too: --yes`}`
-  if (from === to) return `${to} holds ${ip} already`
+    return `the hook sent the clients to ${to}${ifKnown`, except the clients of ${left}, which it cannot serve; to send them too, add --yes`}`
+  if (from === to) return `${to} already holds ${ip}`
   const back = shell`muster move-address ${from}` + (isOneOfSeveral ? shell` --address ${ip}` : '')
-  return `${ip} has moved from ${from} to ${to}; to move it back: ${back}`
+  return `${ip} moved from ${from} to ${to}; to move it back: ${back}`
 }
 
 function exitStatusOf(ends: readonly MoveProgress[], signal: AbortSignal): number {

@@ -5,8 +5,8 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import { report } from '../output/output.ts'
 
 export const command: CommandSpec = {
-  options: [option('--test', "run a balancer's command notify with a test message")],
-  notes: 'Exit status 1: the command has failed.',
+  options: [option('--test', 'run the notify command on a load balancer with a test message')],
+  notes: 'Exit status 1: the notify command failed.',
   examples: ['muster notify --test'],
   connection: 'api',
   remote: {},
@@ -17,6 +17,6 @@ async function runNotify(options: ApiOptions & { readonly test?: boolean }): Pro
   if (options.test !== true) throw new UsageError('to send a test message, add --test')
   const { node, problem } = await apiRequest(socketOf(options), 'POST /internal/notify-test')
   if (problem !== undefined)
-    throw new Error(printable(`the command notify has failed on ${node}: ${problem}`))
-  report(options, printable(`${node} has run its command notify with a test message`), { node })
+    throw new Error(printable(`the notify command failed on ${node}: ${problem}`))
+  report(options, printable(`${node} ran its notify command with a test message`), { node })
 }

@@ -7,11 +7,11 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--diff', "also show how HAProxy's file changes, like diff -u"),
-    option('--detailed-exitcode', 'exit status 6 if there is something to change'),
+    option('--diff', "also show the changes to HAProxy's configuration file, like diff -u"),
+    option('--detailed-exitcode', 'exit with status 6 if anything would change'),
   ],
   notes:
-    'Exit status 0: the plan can be applied, or nothing would change. 2: the files are wrong. ' +
+    'Exit status 0: the plan can be applied, or nothing would change. 2: the configuration is invalid. ' +
     '6: something would change (only with --detailed-exitcode).',
   examples: ['muster plan --diff'],
   connection: 'api',

@@ -9,7 +9,10 @@ export const command: CommandSpec = {
   options: [
     listOption('--node <NAME>', 'ask only this member'),
     listOption('--tag <KEY=RE>', 'ask only members whose tag KEY contains a match'),
-    option('--timeout <DURATION>', 'how long to wait (default: some seconds, more in a large cluster)'),
+    option(
+      '--timeout <DURATION>',
+      'how long to wait for responses (default: several seconds, longer in a large cluster)',
+    ),
   ],
   notes: 'A handler gets the payload on its standard input. Its output is the response.',
   examples: ['muster query free-disk /var --tag role=backend'],

@@ -7,7 +7,8 @@ import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 
 export const command: CommandSpec = {
   options: [],
-  notes: 'It reads requests until its input ends. They can have secrets, so they are no arguments.',
+  notes:
+    'This command reads requests from standard input. They are not passed as arguments, because they can contain secrets.',
   examples: ['muster receive shop'],
   connection: 'none',
   printsJson: false,

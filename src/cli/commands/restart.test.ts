@@ -85,7 +85,7 @@ test('after Ctrl-C, no other host begins', async () => {
   const { stderr, restarted, exit } = await restart({
     'GET /v1/rollout': node => (node === 'web-2' && process.emit('SIGINT') ? STARTING : READY),
   })
-  expect(stderr).toMatch(/interrupted; the restart on web-2 goes on\nnot restarted: web-3\n$/)
+  expect(stderr).toMatch(/interrupted, but the restart on web-2 continues\nnot restarted: web-3\n$/)
   expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-2'], exit: 1 })
 })
 
@@ -104,7 +104,7 @@ test.each([
       'GET /v1/status': node =>
         node === 'web-1' ? WEB : Promise.reject(new PeerUnreachableError('no route')),
     })
-    expect(stderr).toContain('silent is left out: ')
+    expect(stderr).toContain('silent was skipped: ')
     expect({ restarted, exit }).toEqual({ restarted: ['web-1'], exit: expected })
   },
 )
@@ -115,7 +115,9 @@ test('a host that the pool does not allow is left out, also if it names no pool'
     'GET /v1/status': node =>
       node === 'web-2' ? { services: [{ name: 'web', state: 'ready' }] } : WEB,
   })
-  expect(stderr).toContain('web-2 is left out: balancer.pools.web.allow_servers lacks its address')
+  expect(stderr).toContain(
+    'web-2 was skipped: balancer.pools.web.allow_servers does not include its address',
+  )
   expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-3'], exit: 0 })
 })
 
@@ -149,7 +151,7 @@ test.each([true, false])(
         alerts: [{ code: 'pool-empty', labels: { subject: 'web' } }],
       }),
     })
-    expect(stderr).toContain('pool web has no server in traffic')
+    expect(stderr).toContain('pool web has no server in rotation')
     expect(stderr.includes('port: auto')).toBe(!hasAutoPort)
   },
 )

@@ -22,16 +22,16 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--on <HOST>', 'on another host of the cluster'),
-    option('--all-hosts', 'on all hosts that run the service, one after the other'),
-    option('--no-wait', 'do not wait'),
+    option('--on <HOST>', 'restart the service on this host of the cluster'),
+    option('--all-hosts', 'restart the service on all hosts that run it, one at a time'),
+    option('--no-wait', 'do not wait until the new instance is ready'),
   ],
   notes:
-    'Open requests finish first. The last server of a pool waits until another one is back; to restart it ' +
+    'Open requests finish first. If the instance is the last server in its pool, the restart waits until another server is back. To restart it ' +
     'anyway, run the command again.\n\n' +
-    'With --all-hosts, the first replica that does not get ready ends the restart, and the others keep ' +
-    'running. After Ctrl-C, the current host finishes, and no other begins.\n\n' +
-    'Exit status 0: all are ready. 1: one is not, or a host that is known to run the service was left out.',
+    'With --all-hosts, the restart stops at the first replica that fails to become ready, and the other replicas keep ' +
+    'running. If you press Ctrl-C, the current host finishes its restart, and the remaining hosts are not restarted.\n\n' +
+    'Exit status 0: all replicas are ready. 1: a replica is not ready, or a host that is known to run the service was skipped.',
   examples: [
     'muster restart web',
     'muster restart web --on web-2',
@@ -65,10 +65,14 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   const replica = await findReplica(socket, service)
   if (replica !== undefined) {
     if ((options.on ?? options.allHosts) !== undefined)
-      throw new UsageError('HOST:PORT is one replica; leave out --on and --all-hosts')
+      throw new UsageError(
+        'HOST:PORT names a single replica, so it cannot be combined with --on or --all-hosts',
+      )
     const command = shell`muster restart ${replica.service} --on ${replica.node}`
     if (replica.hasOthers)
-      throw new UsageError(`the first replica of a host restarts only with the others: ${command}`)
+      throw new UsageError(
+        `the first replica on a host can only be restarted together with the others there. To do that: ${command}`,
+      )
     return await runRestart({ ...options, on: replica.node }, replica.service)
   }
   if (options.allHosts === true) return await restartAllHosts(options, service)
@@ -102,7 +106,8 @@ export async function waitAndReport(
   for (const service of services)
     if (!signal.aborted) outcomes.push(await waitForOne(options, service, node, signal))
   if (formatOf(options) === 'json') printJson({ services: outcomes })
-  if (signal.aborted) printMessage('interrupted; the restart goes on: muster status shows it')
+  if (signal.aborted)
+    printMessage('interrupted, but the restart continues. To check its progress: muster status')
   if (!areReady(outcomes)) process.exitCode = EXIT.failed
   return outcomes
 }
@@ -111,12 +116,13 @@ export async function waitAndReport(
 async function restartAllHosts(options: RestartOptions, service: string): Promise<void> {
   if (!options.wait)
     throw new UsageError(
-      'a restart of all hosts waits for each; leave out --no-wait, or name one host with --on',
+      'restarting all hosts requires waiting for each one in turn; omit --no-wait, or name one host with --on',
     )
   const socket = socketOf(options)
   const { nodes, pools, leftOut } = await findHosts(socket, service)
-  for (const { node, problem } of leftOut) printMessage(printable(`${node} is left out: ${problem}`))
-  if (nodes.length === 0) throw new NotFoundError(printable(`found no host with a service ${service}`))
+  for (const { node, problem } of leftOut) printMessage(printable(`${node} was skipped: ${problem}`))
+  if (nodes.length === 0)
+    throw new NotFoundError(printable(`found no host with a service named ${service}`))
   printMessage(printable(`restarting ${service} on ${joinNames(nodes)}`))
   const signal = interruptSignal()
   const hosts: (RolloutOutcome & { readonly node: string })[] = []
@@ -128,11 +134,11 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   const unready = hosts.find(({ state }) => state !== 'done')
   if (formatOf(options) === 'json') printJson({ hosts, notRestarted })
   if (unready?.state === 'running')
-    printMessage(printable(`interrupted; the restart on ${unready.node} goes on`))
+    printMessage(printable(`interrupted, but the restart on ${unready.node} continues`))
   else if (unready !== undefined)
     await warnIfPoolIsEmpty(socket, pools, { node: unready.node, service })
   if (notRestarted.length > 0) printMessage(printable(`not restarted: ${notRestarted.join(', ')}`))
-  else if (hosts.every(hasNoReplica)) printMessage('no replica runs, so nothing was restarted')
+  else if (hosts.every(hasNoReplica)) printMessage('no replica is running, so nothing was restarted')
   if (unready !== undefined || notRestarted.length > 0) process.exitCode = EXIT.failed
 }
 

@@ -17,22 +17,25 @@ type RestoreOptions = Parameters<typeof deploy>[0] & {
 export const command: CommandSpec = {
   options: [
     fileOption(),
-    option('--from <HOST>', 'this host is lost: continue on the host that has its backups'),
-    option('--time <TIME>', 'take the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
+    option(
+      '--from <HOST>',
+      'recover from the loss of this host, by restoring its volumes on its backup host',
+    ),
+    option('--time <TIME>', 'use the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
-    listOption('--snapshot <ID>', 'restore this snapshot, as muster backup --list shows it'),
-    listOption('--skip <HOST>', 'go on without another host that is down'),
+    listOption('--snapshot <ID>', 'restore the snapshot with this ID (see muster backup --list)'),
+    listOption('--skip <HOST>', 'continue without another host that is down'),
     ACCEPT,
     option(
       '--yes',
-      'ask no question; with --from, that says that the host is off if SSH does not reach it',
+      'do not ask for confirmation; with --from, this also confirms that the host is powered off if SSH cannot reach it',
     ),
-    option('--verbose', 'print each step'),
+    option('--verbose', 'print every step'),
   ],
-  notes: `By default it restores the latest snapshot of each volume. It shows which one, and asks.
-It changes only data, and runs the release that is on the hosts, so it needs SSH but no secrets, build or git.
+  notes: `By default, Muster restores the latest snapshot of every volume. It shows you the snapshots and asks for confirmation first.
+A restore changes only data and keeps the release that is already on the hosts, so it needs SSH but no secrets, build or git.
 The data that it replaces becomes a snapshot, so you can undo a restore with --snapshot.
-APPLICATION only guards against the wrong directory or file. See ${manualFolder()}/guides/backups.md`,
+APPLICATION is only a safety check: the restore is refused if the current directory or file describes another application. See ${manualFolder()}/guides/backups.md`,
   examples: [
     'muster restore --time 2h',
     'muster restore shop --from 203.0.113.10',
@@ -46,7 +49,7 @@ APPLICATION only guards against the wrong directory or file. See ${manualFolder(
     const from = options.from === undefined ? undefined : labelOf(options.from)
     const problem = [
       (name ?? application.name) !== application.name &&
-        `this is ${application.name}, and not ${name}. Add its --file, or go to its directory`,
+        `the application here is ${application.name}, not ${name}. Select the right one with --file, or change to its directory`,
       from &&
         hosts.every(host => labelOf(host) === from) &&
         `${from} is the only host. Replace it in "hosts", and run muster deploy, which offers the snapshots in backup.repository`,
@@ -57,6 +60,9 @@ APPLICATION only guards against the wrong directory or file. See ${manualFolder(
     const restore = { volumes, snapshots: snapshots.map(toSnapshotId), from, timeMs }
     const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
     // The code has run before, so errors from clients are no reason to go back to a stopped application.
-    await deploy({ ...options, skip: skipped, restore, canaryTime: '0', ignoreErrors: true }, application)
+    await deploy(
+      { ...options, skip: skipped, restore, canaryTime: '0', ignoreErrors: true },
+      application,
+    )
   },
 }

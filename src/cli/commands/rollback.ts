@@ -7,12 +7,12 @@ export const command: CommandSpec = {
   options: [
     ...DEPLOY_OPTIONS,
     IGNORE_ERRORS,
-    option('--force', 'also if that removes basic_auth or ip_allow_list'),
+    option('--force', 'roll back even if that removes basic_auth or ip_allow_list'),
   ],
-  notes: `RELEASE is the beginning of a release's id, or of its commit. Default: the release before the active one; the next rollback goes further back.
-The code, the settings and the secrets go back together. It builds nothing, runs no pre_deploy, and leaves volumes and databases as they are.
+  notes: `RELEASE is a prefix of a release ID or commit hash. The default is the release before the active one, so each further rollback goes back one more release.
+Code, settings and secrets are rolled back together. A rollback doesn't build anything or run pre_deploy, and it leaves volumes and databases as they are.
 
-Exit status 0: each host that was not skipped runs that release. See ${manualFolder()}/guides/deploying.md#go-back`,
+The exit status is 0 if every host that you didn't skip is running that release. See ${manualFolder()}/guides/rollback.md`,
   examples: ['muster rollback', 'muster rollback 4f2a9c1 --dry-run'],
   connection: 'none',
   async run(options, [release]) {

@@ -13,9 +13,9 @@ import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    "The command gets the service's user, folder and variables, or a new container of its image. It gets your input, and its exit status is passed on.\n" +
-    "In an application's folder, it runs on a host of the service. Elsewhere, it runs on this host.\n" +
-    'Without a command, it starts a run of a service that has a `schedule`. That run goes on after Ctrl-C.',
+    "The command runs with the service's user, working directory and environment variables, or in a new container from the service's image. It reads your input, and Muster exits with its exit status.\n" +
+    "In an application's directory, the command runs on one of the service's hosts. Anywhere else, it runs on this host.\n" +
+    'Without a command, Muster starts a scheduled job (a service with a `schedule`) now. The job keeps running if you press Ctrl-C.',
   examples: [
     'muster run web -- python manage.py shell',
     'muster run db -- pg_dump -h 10.0.0.2 shop > shop.sql',
@@ -28,7 +28,9 @@ export const command: CommandSpec = {
     const { args, program } = splitAtDashes(parsed)
     const [service] = args
     if (service === undefined || args.length > 1 || program?.length === 0)
-      throw new UsageError('write the service, then --, then the command: muster run web -- ls -l')
+      throw new UsageError(
+        'name the service, followed by -- and the command, as in: muster run web -- ls -l',
+      )
     process.exitCode = await (program
       ? runHere(service, program, options)
       : runNow(socketOf(options), service))

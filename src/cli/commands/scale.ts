@@ -10,15 +10,18 @@ import { scaleTextWithAlerts } from '../output/scale-text.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--auto', 'let the settings and the traffic decide again'),
-    option('--timeout <DURATION>', 'how long to wait (default: 2m); the change goes on'),
-    option('--no-wait', 'do not wait'),
-    option('--reason <TEXT>', 'the reason, for the event log'),
-    option('--force', 'allow 0 for a service that gets requests'),
+    option(
+      '--auto',
+      'remove the manual override, so that the settings and the traffic determine the number again',
+    ),
+    option('--timeout <DURATION>', 'how long to wait (default: 2m); scaling continues after a timeout'),
+    option('--no-wait', 'do not wait for the replicas to start or stop'),
+    option('--reason <TEXT>', 'a reason to record in the event log'),
+    option('--force', 'allow 0 replicas for a service that gets requests'),
   ],
   notes:
-    'A number holds for the whole cluster until --auto, also through reboots. It may be outside min and max of a service.\n\n' +
-    'Exit status 0: the number serves. 1: the hosts cannot start that many, or somebody has set another number. ' +
+    'The number applies to the whole cluster until you use --auto, even across reboots. It may be outside the range set by min and max.\n\n' +
+    'Exit status 0: that many replicas are serving. 1: the hosts cannot start that many, or someone set a different number. ' +
     '4: refused. 5: timed out.',
   examples: [
     'muster scale web',
@@ -64,7 +67,7 @@ async function runScale(
     throw new UsageError('the name of the service is empty; muster scale lists the names')
   if (typed !== undefined && !/^\d{1,9}$/.test(typed))
     throw new UsageError(
-      `"${printable(typed)}" is not a number of replicas; write for example: muster scale web 8`,
+      `"${printable(typed)}" is not a number of replicas; use a whole number, as in: muster scale web 8`,
     )
   if (typed !== undefined && options.auto === true)
     throw new UsageError('give a number or --auto, not both')
@@ -76,7 +79,8 @@ async function runScale(
 async function show(options: ScaleOptions, service: string | undefined): Promise<void> {
   const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
   if (formatOf(options) === 'json') return printJson(list)
-  if (list.scale.length === 0) return printMessage('no service or pool in the cluster has `scale`')
+  if (list.scale.length === 0)
+    return printMessage('no service or pool in the cluster has a `scale` setting')
   print(list.scale.map(scaleTextWithAlerts).join('\n\n'))
 }
 
@@ -105,8 +109,8 @@ async function change(
 }
 
 function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {
-  if (end === 'overruled') return `somebody has set another number for ${name}`
+  if (end === 'overruled') return `someone set a different number of replicas for ${name}`
   if (end === 'blocked')
-    return 'the number stays active; the missing replicas start when a host can take them'
-  return `${end === 'interrupted' ? 'interrupted' : 'timed out'}; the change goes on: ${shell`muster scale ${name}`} shows it`
+    return 'the requested number stays in effect, and the missing replicas will start when a host has capacity for them'
+  return `${end === 'interrupted' ? 'interrupted' : 'timed out'}, but scaling continues. To check its progress: ${shell`muster scale ${name}`}`
 }

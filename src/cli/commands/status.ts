@@ -31,7 +31,7 @@ import type { CommandSpec } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    "In an application's folder, it asks each balancer, and requests each domain from this computer.",
+    "In an application's directory, this command queries every load balancer, and requests every domain from your machine.",
   examples: ['muster status shop', 'muster status -o json'],
   connection: 'api',
   remote: {
@@ -86,7 +86,7 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
   const asked = apiRequest(socket, 'GET /internal/volumes', { application: name, isQuick: true }).catch(
     () => undefined,
   )
-  let problem = 'no balancer is alive'
+  let problem = 'no load balancer is alive'
   for (const node of [
     undefined,
     ...balancers.slice(0, BALANCERS_ASKED_MAX).map(member => member.name),
@@ -102,7 +102,7 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
       ? printJson({ ...found, ...volumes })
       : print(applicationText(found, Date.now(), volumes))
   }
-  printMessage(printable(`cannot show ${name}, so this is the status of one host: ${problem}`))
+  printMessage(printable(`cannot get the status of ${name}, so only this host is shown: ${problem}`))
   process.exitCode = EXIT.failed
   await runStatus(options)
 }
@@ -183,7 +183,7 @@ function addressTable(addresses: readonly AddressReport[]): string {
       addressBalancerText(address, balancer),
     ]),
   ])
-  return formatTable([['SHARED ADDRESS', 'BALANCER', 'ROLE', 'STATE'], ...rows])
+  return formatTable([['VIRTUAL IP', 'BALANCER', 'ROLE', 'STATE'], ...rows])
 }
 
 function sinkTable(sinks: readonly SinkReport[]): string {
@@ -223,7 +223,7 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
           `this pool has ${isUnused ? 'never had a server, and answers 404' : 'no server'}`,
         ],
       ]
-    const reason = 'in the template; no member has this address'
+    const reason = 'hard-coded in the template; no member has this address'
     const all = [
       ...servers.map(({ container, ...server }) => ({
         ...server,

@@ -5,10 +5,14 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--data', 'print the values that templates can use, in this configuration'),
-    option('-f, --config-file <FILE>', 'with --data: the configuration (default: as muster agent)'),
+    option('--data', 'print the values that a template can use with this configuration'),
+    option(
+      '-f, --config-file <FILE>',
+      'with --data: the configuration file to read (default: the same as for muster agent)',
+    ),
   ],
-  notes: 'The name is slots (default) or named. Needs no running agent.',
+  notes:
+    'There are two built-in templates: slots (the default) and named. This command does not need a running agent.',
   examples: ['muster template > haproxy.hbs', 'muster template --data -f muster.yaml'],
   connection: 'none',
   run: (options, [name]) => runTemplate(options, name),
@@ -19,15 +23,15 @@ export interface TemplateOptions extends OutputOptions {
   readonly configFile?: string
 }
 
-const HEAD = `# Everything that a template can use. Write {{node.name}} for a value, and for a list:
+const HEAD = `# These are all the values that a template can use. Write {{node.name}} to insert a value, or loop over a list like this:
 #   {{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}
-# The member "example" stands for those of your cluster.`
+# The member "example" is a placeholder for the members of your cluster.`
 
 /** Prints a built-in template, or the data that templates get. Needs no agent. */
 export async function runTemplate(options: TemplateOptions, name = 'slots'): Promise<void> {
   if (options.data === true) return printData(options)
   if (name !== 'slots' && name !== 'named')
-    throw new UsageError(`there is no built-in template "${name}"; there are slots and named`)
+    throw new UsageError(`there is no built-in template "${name}"; use slots or named`)
   const { builtInTemplate } = await import('../../agent/index.ts')
   const template = await builtInTemplate(name)
   if (formatOf(options) === 'json') printJson({ name, template })

@@ -10,19 +10,25 @@ const ACTIONS = ['export', 'import', 'delete']
 
 export const command: CommandSpec = {
   options: [
-    option('--snapshot <ID>', 'export or delete this snapshot, as muster backup --list shows it'),
-    option('--yes', 'import or delete without a question'),
-    listOption('--accept <TOKEN>', 'for an import: as in muster deploy'),
-    option('--force', 'for an import: as in muster deploy'),
-    listOption('--skip <HOST>', 'for an import: as in muster deploy'),
+    option('--snapshot <ID>', 'export or delete the snapshot with this ID (see muster backup --list)'),
+    option('--yes', 'import or delete without asking for confirmation'),
+    listOption(
+      '--accept <TOKEN>',
+      'for an import: accept a change that Muster refused, as in muster deploy',
+    ),
+    option(
+      '--force',
+      'for an import: deploy even if the code or secrets are older than those on the hosts',
+    ),
+    listOption('--skip <HOST>', 'for an import: continue without a host that is down'),
   ],
   choices: ACTIONS,
-  notes: `Without an action, it lists the volumes.
+  notes: `Without an action, the command lists the volumes.
 export VOLUME DIRECTORY  writes the volume's files, or one SQL dump for each database, into a new directory on this machine.
-import VOLUME PATH       replaces the volume's contents with a directory, a tar archive or a SQL dump. It takes several such pairs.
-                         Like a restore, it also deploys the last commit, and keeps the old contents as a snapshot.
+import VOLUME PATH       replaces the volume's contents with a directory, a tar archive or a SQL dump. You can give several such pairs.
+                         An import also deploys the last commit, and keeps the old contents as a snapshot.
 delete VOLUME            deletes a volume that no service uses. With --snapshot, it deletes that snapshot instead.
-Write APPLICATION/VOLUME for a volume of another application, such as one with a former name.`,
+Write APPLICATION/VOLUME for a volume of another application, for example after you rename yours.`,
   examples: [
     'muster volumes',
     'muster volumes export db ../dump --snapshot 3f9a',
@@ -48,8 +54,8 @@ Write APPLICATION/VOLUME for a volume of another application, such as one with a
     if (args.length > 0 || options.snapshot !== undefined)
       throw new UsageError(
         ACTIONS.includes(application)
-          ? "run this in the application's directory"
-          : `the action must be ${ACTIONS.join(', ')} or none`,
+          ? "run this command in your application's directory"
+          : `the action must be one of ${ACTIONS.join(', ')}; omit it to list the volumes`,
       )
     const list = await apiRequest(socketOf(options), 'GET /internal/volumes', { application })
     if (formatOf(options) === 'json') printJson(list)

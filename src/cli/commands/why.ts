@@ -20,8 +20,8 @@ import type { CommandSpec } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    'The name is a member, server, service, pool, address, host name, container or Compose service. Without a name, says what is wrong.\n\n' +
-    'Exit status 0: it has no warning. ' +
+    'You can name a member, server, service, pool, address, host, container or Compose service. Without a name, the command reports everything that is wrong.\n\n' +
+    'Exit status 0: there are no warnings. ' +
     '1: something is wrong, or the name is unknown.',
   examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
   connection: 'api',

@@ -86,9 +86,12 @@ export function objections(
       `${stats.unknown} POSTs are unknown, but only ${stats.postsAtKills} were in flight at the kills`,
     )
   }
-  if (stats.posts === 0) found.push('no POST was sent: nothing is proved about doubled')
+  if (stats.posts === 0)
+    found.push('no POST was sent, so the check cannot tell whether requests run twice')
   const rate = (stats.sent * 1000) / options.ranForMs
   if (rate < options.rateMin)
-    found.push(`only ${rate.toFixed(0)} requests a second were sent; ${options.rateMin} are asked for`)
+    found.push(
+      `only ${rate.toFixed(0)} requests a second were sent, but the check requires ${options.rateMin}`,
+    )
   return found
 }

@@ -169,7 +169,7 @@ async function restartBalancer(
     const haproxy = status?.balancer?.haproxy
     if (status === undefined || haproxy?.pid === undefined) continue
     if (haproxy.pid !== before)
-      throw new Error(`HAProxy was not adopted: it was ${before} and is ${haproxy.pid}`)
+      throw new Error(`HAProxy was not adopted: its pid changed from ${before} to ${haproxy.pid}`)
     if (haproxy.reloads > 0)
       throw new Error(`HAProxy was adopted, but reloaded ${haproxy.reloads} times`)
     const knowsServers = status.members.alive > 1 // the agent has received the member list

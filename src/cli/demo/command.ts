@@ -9,11 +9,14 @@ import { demoOptions, type TypedOptions } from './options.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--keys', 'add (a), stop (s) and kill (k) three servers by hand, until q'),
+    option(
+      '--keys',
+      'start three servers, then press a to add one, s to stop one, k to kill one, or q to quit',
+    ),
     option('--check', 'add, stop and kill servers without a terminal, then print a table'),
     option('--template <NAME>', "HAProxy's template: slots, named or classic (default: slots)"),
-    option('--seconds <N>', 'length of the check, 35 to 3600 (default: 60)'),
-    option('--rate <N>', 'requests per second, 1 to 5000 (default: with --keys 50, with --check 600)'),
+    option('--seconds <N>', 'length of the check in seconds, 35 to 3600 (default: 60)'),
+    option('--rate <N>', 'requests per second, 1 to 5000 (default: 50 with --keys, 600 with --check)'),
     option(`${GUARD_FLAG} <RUN_AND_DIRECTORY...>`, 'clean up after another demo').hideHelp(),
   ],
   notes: `Without options, the demo takes about 80 seconds. The traffic rises and replicas are added, a host is killed and its
@@ -22,7 +25,7 @@ running with its dashboard until you press Ctrl-C. --template and --rate need --
 --check.
 
 Exit status: 0 if all of that happened and no request was lost or executed twice. With --check, the traffic must also follow
-each change of the servers. With --keys, 0 after q. Otherwise 1, or 2 for wrong usage, or 130 if the demo was interrupted
+each change of the servers. With --keys, it is 0 when you quit with q. Otherwise 1, or 2 for wrong usage, or 130 if the demo was interrupted
 before its verdict.`,
   examples: ['muster demo', 'muster demo --check --seconds 90 -o json'],
   connection: 'none',

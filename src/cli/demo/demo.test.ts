@@ -60,7 +60,7 @@ test('for programs the table is a document', () => {
     acts: [{}, { followedMs: null, problem: 'it still serves' }],
   })
   expect(demoOptions({ check: true, output: 'json' })).toMatchObject({ output: 'json' })
-  expect(() => demoOptions({ output: 'json' })).toThrow('-o json is for --check')
+  expect(() => demoOptions({ output: 'json' })).toThrow('-o json only works together with --check')
 })
 
 test('options have defaults and limits, and say what is wrong', () => {
@@ -72,7 +72,7 @@ test('options have defaults and limits, and say what is wrong', () => {
 })
 
 test.each([
-  [['--template', 'x'], '--template: "x" is none of slots, named, classic'],
+  [['--template', 'x'], '--template: "x" is not one of slots, named, classic'],
   [['--seconds', '1'], '--seconds: "1" is not a whole number from 35'],
   [['--rate', 'x'], '--rate: "x" is not a whole number'],
   [['--template', 'named'], '--template is for --check and --keys'],

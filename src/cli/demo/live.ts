@@ -67,14 +67,14 @@ async function act(
     say('adding a server …')
     const { name } = await sandbox.addServer()
     const followedMs = await withDeadline(clock, 20_000, quit, signal => load.untilServed(name, signal))
-    return `${name} serves ${followedMs.toFixed(0)} ms after its start`
+    return `${name} served its first request ${followedMs.toFixed(0)} ms after it started`
   }
   const server = sandbox.servers.at(key === 's' ? 0 : -1)
   if (server === undefined) return 'there is no server; press a to add one'
   if (key === 's') {
     say(`stopping ${server.name} …`)
     await sandbox.stopServer(server)
-    return `${server.name} has drained, left and stopped`
+    return `${server.name} drained, left the cluster and stopped`
   }
   load.killBegins()
   try {
@@ -82,7 +82,7 @@ async function act(
   } finally {
     load.killEnds()
   }
-  return `the process of ${server.name} was killed; its agent starts it again`
+  return `the process of ${server.name} was killed; its agent will restart it`
 }
 
 function frameOf(deps: { sandbox: Sandbox; load: Load; banner: string }, note: string): string {

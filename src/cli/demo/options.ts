@@ -34,8 +34,7 @@ export function demoOptions(typed: TypedOptions): DemoOptions {
   const keys = typed.keys === true
   const output = formatOf(typed)
   if (check && keys) throw new UsageError('give only one of --check and --keys')
-  if (output === 'json' && !check)
-    throw new UsageError('-o json is for --check; without it there is nothing but a screen')
+  if (output === 'json' && !check) throw new UsageError('-o json only works together with --check')
   const options = {
     check,
     keys,

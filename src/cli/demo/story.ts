@@ -152,7 +152,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
 
   async #begin(): Promise<Load> {
     const { site } = this.#sandbox
-    const link = await this.#poll('the balancer did not start', () =>
+    const link = await this.#poll('the load balancer did not start', () =>
       this.#cluster.dashboardLink().catch(() => undefined),
     )
     print(`Dashboard  ${link}`)

@@ -40,7 +40,7 @@ const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
 /** The limit for the agent's own lines of one level. Without it, a member's packets could fill the disk. */
 const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
-const LEFT_OUT = 'the agent has logged too much; lines are left out'
+const LEFT_OUT = 'the agent exceeded its log rate limit, so some lines were dropped'
 
 /**
  * Makes the logger of the process. Writes one line for each record to standard error, as JSON

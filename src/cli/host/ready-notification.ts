@@ -23,7 +23,7 @@ export function prepareReadyNotification(fd: number | undefined, log: Log): () =
       if (env['NOTIFY_SOCKET'])
         await promisify(execFile)('systemd-notify', ['--no-block', '--ready'], { env })
     } catch (failure) {
-      log.warn({ reason: messageOf(failure) }, 'cannot tell the service manager that the agent is up')
+      log.warn({ reason: messageOf(failure) }, 'cannot notify the service manager that the agent is up')
     }
   }
 }

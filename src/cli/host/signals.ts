@@ -44,7 +44,9 @@ export class Signals {
     })
     // Serf prints metrics on SIGUSR1, so users may send it. Without a handler, Node would open
     // its debugger to all local users.
-    process.on('SIGUSR1', () => log.info({}, 'SIGUSR1 prints no metrics; use muster status'))
+    process.on('SIGUSR1', () =>
+      log.info({}, 'Muster does not print metrics on SIGUSR1; use muster status instead'),
+    )
   }
 
   /** Must be called when the agent is up. Handles the signals that came during the start. */
@@ -72,7 +74,7 @@ export class Signals {
       return this.#end(name)
     this.#log.info(
       {},
-      'systemd restarts the agent; HAProxy and services run on, and the next agent restarts the services',
+      'systemd is restarting the agent; HAProxy and the services keep running, and the next agent will restart the services',
     )
     this.#handleFailure(agent.handover({ restartServices: true }))
   }
@@ -80,31 +82,34 @@ export class Signals {
   #end(name: NodeJS.Signals): void {
     const isFirst = this.#endSignalCount++ === 0
     const message = isFirst
-      ? 'caught a signal; the agent drains and stops. A second signal stops it at once'
+      ? 'caught a signal; the agent is draining and will then stop. Send a second signal to stop it immediately'
       : 'caught a second signal; stopping now'
     this.#log.info({ signal: name }, message)
     const skipsLeave = name === 'SIGINT' && this.#skipsLeaveOnInterrupt
     this.#mustLeave = isFirst && !skipsLeave
     if (this.#agent !== undefined)
       return this.#handleFailure(this.#agent.stop({ leave: this.#mustLeave }))
-    this.#startAborter.abort(new Error(`${name} came before the agent was up`))
+    this.#startAborter.abort(new Error(`received ${name} before the agent was up`))
     if (!isFirst) this.#forceAborter.abort()
   }
 
   #handOver(): void {
     if (isMainOfContainer())
-      return this.#log.warn({}, 'SIGUSR2 does nothing here: the container would end with the agent')
+      return this.#log.warn(
+        {},
+        'ignoring SIGUSR2, because a handover would stop the container along with the agent',
+      )
     this.#log.info({}, 'caught SIGUSR2; handing over')
     if (this.#agent !== undefined) return this.#handleFailure(this.#agent.handover())
     // After SIGTERM or SIGINT, the services are already being stopped.
     if (!this.#startAborter.signal.aborted) this.startupAbort.keepsServices = true
-    this.#startAborter.abort(new Error('SIGUSR2 came before the agent was up'))
+    this.#startAborter.abort(new Error('received SIGUSR2 before the agent was up'))
   }
 
   #handleFailure(ending: Promise<void>): void {
     ending.catch((error: unknown) => {
       this.exitCode = 1
-      this.#log.error({ error: String(error) }, 'the agent failed to end properly')
+      this.#log.error({ error: String(error) }, 'the agent did not shut down cleanly')
     })
   }
 }

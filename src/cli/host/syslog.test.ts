@@ -51,7 +51,7 @@ test('a logger that ends at once is reported once, and the next one gets its lin
   await vi.waitUntil(() => reasons.length > 0, 60_000)
   await syslog.close()
   expect(readFileSync(join(directory, 'logger.lines'), 'utf8')).toBe('<133>agent: x\n')
-  expect(reasons).toEqual(['logger ended with 3'])
+  expect(reasons).toEqual(['logger exited with 3'])
 })
 
 test('a long line of a service cannot choose its own priority, and keeps its characters', async () => {

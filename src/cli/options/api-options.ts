@@ -24,7 +24,9 @@ export interface ReasonOptions {
  */
 export function reasonParams({ force, reason }: ReasonOptions): ReasonOptions {
   if (force === true && reason === undefined)
-    throw new UsageError('--force needs a reason for the event log: --force --reason "why"')
+    throw new UsageError(
+      '--force needs a reason, which is recorded in the event log: --force --reason "why"',
+    )
   const problem = reasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
   return { force, reason }

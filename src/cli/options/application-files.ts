@@ -31,7 +31,7 @@ export function filesOf(options: FileOptions): string[] {
   // `filesWithOwnHosts` must find it.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
-      `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} takes a .yaml file beside ${APPLICATION_FILE}, not "${file}"`,
+      `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} must name a .yaml file in the same directory as ${APPLICATION_FILE}, not "${file}"`,
     )
   return [APPLICATION_FILE, file]
 }
@@ -46,7 +46,7 @@ export function hasApplicationFile(): boolean {
   const trusted = [0, Number(process.env['SUDO_UID'])]
   if (process.getuid?.() !== 0 || trusted.includes(lstatSync(APPLICATION_FILE).uid)) return true
   throw new UsageError(
-    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, leave this folder. To act on the hosts in that file, add ${shell`--file ${APPLICATION_FILE}`}`,
+    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, run the command in another directory. To act on the hosts in that file, add ${shell`--file ${APPLICATION_FILE}`}`,
   )
 }
 
@@ -61,13 +61,13 @@ export function filesWithOwnHosts(): string[] {
 export function loadApplication(options: FileOptions): ApplicationSpec {
   const files = filesOf(options).map(path => {
     if (!existsSync(path))
-      throw new UsageError(`there is no ${path} here. Run this in the application's folder`)
+      throw new UsageError(`there is no ${path} here. Run this command in your application's directory`)
     return { path, text: readFileSync(path, 'utf8') }
   })
   const application = readApplication(files, variables())
   const needsOption = options.file !== undefined && application.secondFile !== undefined
   printMessage(
-    `application ${application.name}${needsOption ? `; its commands need${fileOptionOf(application)}` : ''}`,
+    `application ${application.name}${needsOption ? `; commands for it need${fileOptionOf(application)}` : ''}`,
   )
   return application
 }
@@ -76,7 +76,8 @@ export function loadApplication(options: FileOptions): ApplicationSpec {
 export function variables(): Readonly<Record<string, string | undefined>> {
   const stats = lstatSync(VARIABLES_FILE, { throwIfNoEntry: false })
   // A link in a repository could lead to any secret of this computer.
-  if (stats?.isFile() === false) throw new UsageError(`${VARIABLES_FILE} must be a plain file`)
+  if (stats?.isFile() === false)
+    throw new UsageError(`${VARIABLES_FILE} must be a regular file, not a symlink or a directory`)
   return { ...(stats && parseEnvFile(readFileSync(VARIABLES_FILE, 'utf8'))), ...process.env }
 }
 

@@ -6,7 +6,7 @@ export const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21
 
 const DAY_MS = 24 * 3_600_000
 const FORMATS =
-  '12:03:07 (today), 2026-11-21T12:03:07 (or with a zone), yesterday or 10m (ten minutes ago)'
+  '12:03:07 (today), 2026-11-21T12:03:07 (optionally with a time zone), yesterday or 10m (ten minutes ago)'
 
 /**
  * Parses a time in one of these forms:
@@ -22,9 +22,11 @@ const FORMATS =
 export function parseTime(option: string, text: string, nowMs: number): number {
   const ms = parseAgo(text, nowMs) ?? parseToday(text, nowMs) ?? parseDate(text)
   if (ms === undefined || Number.isNaN(ms))
-    throw new UsageError(`${option}: "${text}" is not a time; write ${FORMATS}`)
+    throw new UsageError(`${option}: "${text}" is not a time; use a form such as ${FORMATS}`)
   if (ms > nowMs)
-    throw new UsageError(`${option}: ${text} is in the future; for an earlier day: 2026-11-21T12:03:07`)
+    throw new UsageError(
+      `${option}: ${text} is in the future; for an earlier day, include the date, as in 2026-11-21T12:03:07`,
+    )
   return Math.max(0, ms) // `99999d` would be before 1970
 }
 

@@ -5,7 +5,7 @@ import { option } from './command-spec.ts'
 
 export const KEY_FILE_OPTION = option(
   '--key-file <FILE>',
-  'has the cluster key and, for a balancer, the balancer key; -: standard input',
+  'read the cluster key (and on a load balancer, the balancer key) from this file; use - for standard input',
 )
 
 export interface KeyOptions {
@@ -27,7 +27,7 @@ export async function givenKeys({ keyFile }: KeyOptions) {
  * @throws UsageError
  */
 export async function readKeys(path: string): Promise<string[]> {
-  const name = path === '-' ? 'the standard input' : path
+  const name = path === '-' ? 'standard input' : path
   try {
     const content = path === '-' ? await text(process.stdin) : systemWorld.readText(path)
     const keys = content.match(/\S+/g)

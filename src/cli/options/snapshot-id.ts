@@ -4,6 +4,6 @@ import { printable, UsageError } from '../../base/tools/index.ts'
 export function toSnapshotId(text: string): string {
   if (/^[0-9a-f]{4,64}$/.test(text)) return text
   throw new UsageError(
-    `--snapshot: "${printable(text)}" is not the beginning of an ID, such as 3f9a. To list the snapshots: muster backup --list`,
+    `--snapshot: "${printable(text)}" is not a snapshot ID or a prefix of one, such as 3f9a. To list the snapshots: muster backup --list`,
   )
 }

@@ -7,6 +7,7 @@ import { UsageError } from '../../base/tools/index.ts'
  */
 export function toChoice<T extends string>(what: string, text: string, choices: readonly T[]): T {
   const found = choices.find(choice => choice === text)
-  if (found === undefined) throw new UsageError(`${what}: "${text}" is none of ${choices.join(', ')}`)
+  if (found === undefined)
+    throw new UsageError(`${what}: "${text}" is not one of ${choices.join(', ')}`)
   return found
 }

@@ -23,7 +23,8 @@ export function alertsText(alerts: readonly Alert[], nowMs: number): string {
   const lines = [...groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
     alike => {
       const more = alike.length - ALIKE_MAX
-      const rest = more > 0 ? [`  and ${more} more like that; to see them: muster doctor`] : []
+      const rest =
+        more > 0 ? [`  and ${more} more of the same kind; to see them all: muster doctor`] : []
       return [...alike.slice(0, ALIKE_MAX).flatMap(alert => linesOf(alert, nowMs)), ...rest]
     },
   )
@@ -36,7 +37,7 @@ function linesOf(alert: Alert, nowMs: number): string[] {
   if (!isFault(alert)) return [`${severity}: ${alertText(alert)}`]
   const since = sinceMs === undefined ? '' : `, for ${formatAge(Math.max(0, nowMs - sinceMs))}`
   return [
-    `${severity}${since}${ifKnown`, as ${sources} reports`}: ${alertHeadline(plain)}`,
+    `${severity}${since}${ifKnown`, reported by ${sources}`}: ${alertHeadline(plain)}`,
     `  ${description}`,
     `  Next: ${stepText(next)}`,
   ]

@@ -36,7 +36,7 @@ export function applicationText(
     ['domains', visits ? '' : domains.join(' ')],
     ['release', active ? `${deployTitle(active)} (${deployOrigin(active, nowMs)})` : 'none yet'],
     ['requests', recent ? countsText(recent) : ''],
-    ['variables', variables.join(' ')],
+    ['environment', variables.join(' ')],
   ]
   const parts = [
     headlineText(summary),

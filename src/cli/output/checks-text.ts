@@ -5,7 +5,7 @@ import { EXIT } from './exit.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from './output.ts'
 
 export const NEEDS_KEY =
-  'other hosts were not asked: agents ask each other only with a cluster key (muster keygen, cluster.encrypt) and with api.peer_port'
+  'other hosts were not asked, because agents can only query each other if they have a cluster key (see muster keygen and cluster.encrypt) and api.peer_port is enabled'
 
 /** Prints the result of `muster doctor`. A warning makes the exit status 1. @param more further fields for `-o json` */
 export function printChecks(
@@ -19,7 +19,7 @@ export function printChecks(
   const sentences = alerts.map(alert => `${alert.severity}: ${alertText(alert)}`)
   if (publicMembers.length > 0)
     sentences.push(`warning: this host reaches ${joinNames(publicMembers)} ${IN_CLEAR}`)
-  if (sentences.length === 0) sentences.push('The agent has found no problems')
+  if (sentences.length === 0) sentences.push('The agent found no problems')
   sentences.push(...singlePoints.map(line => `note: ${line}`))
   print(sentences.map(printableLines).join('\n'))
   if (needsKey) printMessage(NEEDS_KEY)

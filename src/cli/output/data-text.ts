@@ -31,13 +31,15 @@ export function volumesText(
     ...(backupOf(name, host) ?? [String(generation ?? '-'), folder ?? '?']),
   ])
   const table = [
-    ['VOLUME', 'HOST', 'SIZE', 'STATE', ...(status ? ['LAST BACKUP'] : ['GENERATION', 'FOLDER'])],
+    ['VOLUME', 'HOST', 'SIZE', 'STATE', ...(status ? ['LAST BACKUP'] : ['GENERATION', 'DIRECTORY'])],
     ...rows,
   ]
   const lines = rows.length > 0 ? [formatTable(table)] : []
   if (silentHosts.length > 0)
     lines.push(
-      printable(`No answer from ${joinNames(silentHosts)}. Only remembered volumes are listed there.`),
+      printable(
+        `No answer from ${joinNames(silentHosts)}, so the list shows only the volumes that were last known to be there.`,
+      ),
     )
   return lines.join('\n')
 }

@@ -11,7 +11,7 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
   if (state === 'done') return `${name}: ${printable(sentence)}`
   if (state === 'stuck') {
     const hint = why.code === 'budget-waits' ? '. To replace it anyway, run the command again' : ''
-    return `${name} has waited for a minute: ${printable(sentence)}${hint}`
+    return `${name} is still waiting after a minute: ${printable(sentence)}${hint}`
   }
   const lines = output.map(line => `  ${printableLine(line)}`)
   return [
@@ -26,5 +26,5 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
  * @param name the text's first word: the service's name, or the host's name if the command names hosts
  */
 export function stopsFirstText(name: string): string {
-  return `${printable(name)}: two replicas cannot run here side by side, so the old one stops first, and one is missing meanwhile. To avoid that, use no fixed port`
+  return `${printable(name)}: the old and new instances cannot run side by side on this host, so the old one stops first, and the service is one replica short until the new one is ready. To avoid this, don't use a fixed port`
 }

@@ -24,13 +24,14 @@ export function progressText(drain: DrainReport): string {
   parts.push(...addressProgress(drain))
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
-  if (withCookies !== '') parts.push(`clients with a session cookie still come through ${withCookies}`)
+  if (withCookies !== '')
+    parts.push(`clients with a session cookie are still arriving through ${withCookies}`)
   // New clients are expected while the drain is suspended, so one of these texts is enough.
   if (poolWithSuspendedDrain !== undefined)
-    parts.push(`stays in traffic until pool ${poolWithSuspendedDrain} has another live server`)
+    parts.push(`stays in rotation until pool ${poolWithSuspendedDrain} has another live server`)
   else if (withNewClients !== '') parts.push(`still gets new clients on ${withNewClients}`)
   if (drain.stopping !== undefined)
-    parts.push(`waiting for the end of ${formatCount(drain.stopping, 'replica')}`)
+    parts.push(`waiting for ${formatCount(drain.stopping, 'replica')} to stop`)
   if (unconfirmed !== '') parts.push(`not confirmed by ${unconfirmed}`)
   if (silent.length > 0) parts.push(`no response from ${joinNames(silent)}`)
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
@@ -41,7 +42,7 @@ function addressProgress({ server, addresses }: DrainReport): string[] {
   const { held, connections } = addresses
   return [
     held > 0 &&
-      `${printable(server)} still holds ${held === 1 ? 'a shared address' : `${held} shared addresses`}`,
+      `${printable(server)} still holds ${held === 1 ? 'a virtual IP' : `${held} virtual IPs`}`,
     connections !== 0 && `${printable(server)} ${connectionsText(addresses)}`,
   ].filter(part => part !== false)
 }
@@ -50,7 +51,7 @@ function addressProgress({ server, addresses }: DrainReport): string[] {
 export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silent'>): string {
   const rows = drains.map(drain => {
     const isSuspended = drain.heldBack !== undefined
-    const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
+    const suspension = isSuspended ? 'still in rotation: its pool has no other live server' : ''
     const progress = drain.replicas !== undefined || drain.addresses?.held ? progressText(drain) : ''
     const reason = [drain.reason, suspension, progress].filter(Boolean).join('; ')
     const since = drain.since.slice(0, 19).replace('T', ' ')

@@ -52,9 +52,9 @@ function isInvalidRequest(thrown: unknown): boolean {
 
 /** Advice for errors whose own messages contain no advice. */
 const HINTS: Readonly<Record<string, string>> = {
-  RPC_AUTH: "give the agent's key with -rpc-auth or in SERF_RPC_AUTH",
+  RPC_AUTH: "pass the agent's RPC key with -rpc-auth or in SERF_RPC_AUTH",
   RPC_CLOSED:
-    "the agent has ended, or the request was invalid, for example its filter. See the agent's log",
+    "either the agent exited, or the request was invalid (for example, it had a bad filter). See the agent's log",
 }
 
 /** Returns the message of an error, with advice if the message has none. */

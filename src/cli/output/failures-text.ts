@@ -25,7 +25,7 @@ export function failureLines(
   return [
     ...(rows.length === 0 ? [] : formatTable(rows).split('\n')),
     ...(others > 0 && rows.length > 0 ? [`and ${others} more`] : []),
-    ...missing.map(({ name, why }) => printable(`Without ${name}, which ${why}.`)),
+    ...missing.map(({ name, why }) => printable(`This list doesn't include ${name}, which ${why}.`)),
     ...notes.map(printable),
   ]
 }

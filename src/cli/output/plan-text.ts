@@ -22,12 +22,12 @@ export function printResult(result: ApplyReport, options: OutputOptions): void {
   if (plan.warning !== undefined) printMessage(`warning: ${printable(plan.warning)}`)
   if (plan.restart.length > 0) printMessage(restartText(plan.restart))
   if (plan.services.length > 0)
-    printMessage(printable(`services of this host: ${plan.services.join('; ')}`))
+    printMessage(printable(`services on this host: ${plan.services.join('; ')}`))
   if (receipt === undefined) {
     if (hasBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
     else if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
     else if (plan.services.length === 0)
-      print(plan.settings.length > 0 ? 'applied; no service is restarted' : 'No service has changed')
+      print(plan.settings.length > 0 ? 'applied; no service needs a restart' : 'No service has changed')
     return
   }
   const { id, method, reasons, commands, tookMs } = receipt
@@ -38,8 +38,8 @@ export function printResult(result: ApplyReport, options: OutputOptions): void {
 
 const APPLIED_TEXTS = {
   runtime: "over HAProxy's socket, without a reload",
-  reload: 'by a hitless reload',
-  file: "to HAProxy's file only",
+  reload: 'with a hitless reload',
+  file: "to HAProxy's configuration file only",
 } as const
 
 function planText(plan: PlanReport): string {
@@ -61,7 +61,7 @@ function planText(plan: PlanReport): string {
   if (commands.length > 0)
     parts.push(`commands for HAProxy's socket, in order\n${indent(commands.map(printable).join('\n'))}`)
   if (services.length > 0)
-    parts.push(`services of this host\n${indent(services.map(printable).join('\n'))}`)
+    parts.push(`services on this host\n${indent(services.map(printable).join('\n'))}`)
   if (restart.length > 0) parts.push(restartText(restart))
   return parts.join('\n\n')
 }
@@ -84,35 +84,39 @@ function addressTexts(settings: PlanReport['settings']): string[] {
   const lines = [
     ...after
       .filter(ip => !before.includes(ip))
-      .map(ip => `${ip}: this balancer takes it if nobody has it, and is a backup otherwise`),
+      .map(
+        ip =>
+          `${ip}: this load balancer becomes active if no other one holds the address, and is a standby otherwise`,
+      ),
     ...before
       .filter(ip => !after.includes(ip))
       .map(
-        ip => `${ip}: this balancer gives it up. Visitors reach it only while another balancer has it`,
+        ip =>
+          `${ip}: this load balancer releases the address. Clients can only reach it while another load balancer holds it`,
       ),
-    'all balancers need the same balancer.address and balancer.failover',
+    'all load balancers need the same balancer.address and balancer.failover',
   ]
-  return [`shared addresses\n${indent(lines.map(printable).join('\n'))}`]
+  return [`virtual IPs\n${indent(lines.map(printable).join('\n'))}`]
 }
 
 function certificateTexts(settings: PlanReport['settings']): string[] {
   if (!settings.some(({ path }) => path === 'acme.directory')) return []
   const lines = [
-    'all certificates of tls.hosts will be ordered again, from the new authority. The old ones stay in use until then',
-    'all balancers need the same acme.directory',
+    'all certificates for tls.hosts will be ordered again from the new certificate authority. The old ones stay in use until then',
+    'all load balancers need the same acme.directory',
   ]
   return [`certificates\n${indent(lines.join('\n'))}`]
 }
 
 function restartText(settings: readonly string[]): string {
-  const how = 'systemctl restart muster, or muster handover and a new start'
+  const how = 'systemctl restart muster, or run muster handover and start it again'
   return printable(`needs a restart of the agent (${how}): ${settings.join(', ')}`)
 }
 
 function refusalText(method: PlanReport['method'], error: string): string {
   const consequence =
     method === 'reload'
-      ? 'HAProxy would refuse its new file, and nothing would change'
+      ? 'HAProxy would reject the new configuration, so nothing would change'
       : "HAProxy's current configuration is invalid. Its next start or reload will fail"
   return `${consequence}:\n${indent(printableLines(error))}`
 }
@@ -121,7 +125,8 @@ const METHOD_TEXTS: Readonly<Record<PlanReport['method'], (id: string) => string
   nothing: () => 'HAProxy already has this configuration',
   runtime: id => `plan ${id}: without a reload, over HAProxy's socket`,
   reload: id => `plan ${id}: a hitless reload`,
-  file: id => `plan ${id}: only HAProxy's file is written; the process already has these values`,
+  file: id =>
+    `plan ${id}: only HAProxy's configuration file changes, because the running process already has these values`,
 }
 
 function settingRow({ path, from, to, where }: PlanReport['settings'][number]): string[] {

@@ -223,7 +223,7 @@ async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<voi
     if (balancer?.haproxy.pid === undefined) return false
     if (balancer.haproxy.pid !== world.haproxy.pid)
       throw new NotThisWay(
-        `HAProxy was not adopted: it was ${world.haproxy.pid} and is ${balancer.haproxy.pid}`,
+        `HAProxy was not adopted: its pid changed from ${world.haproxy.pid} to ${balancer.haproxy.pid}`,
       )
     return members.alive > 1 // the agent has received the member list
   })
@@ -244,7 +244,7 @@ async function nextAgent(
     const web = services.find(({ name }) => name === 'web')
     if (web?.state !== 'ready') return false
     if (web.pid !== before?.pid)
-      throw new NotThisWay(`its process was ${before?.pid} and is ${web.pid}`)
+      throw new NotThisWay(`the pid of its process changed from ${before?.pid} to ${web.pid}`)
     return true
   })
 }
@@ -275,7 +275,7 @@ async function until(world: World, signal: AbortSignal, isSo: () => Promise<bool
       last = messageOf(failure)
     }
     await sleep(world.clock, POLL_MS, signal).catch((cause: unknown) => {
-      throw new Error(`${messageOf(cause)}${last && `; last: ${last}`}`, { cause })
+      throw new Error(`${messageOf(cause)}${last && `; last error: ${last}`}`, { cause })
     })
   }
 }
@@ -287,7 +287,7 @@ function isAnother(now: ProcessIdentity | undefined, before: ProcessIdentity): b
 async function abortable(work: Promise<void>, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()
   await new Promise<void>((resolve, reject) => {
-    const fail = () => reject(new Error(`its agent has not ended: ${messageOf(signal.reason)}`))
+    const fail = () => reject(new Error(`its agent did not exit: ${messageOf(signal.reason)}`))
     signal.addEventListener('abort', fail, { once: true })
     work.then(resolve, reject).finally(() => signal.removeEventListener('abort', fail))
   })

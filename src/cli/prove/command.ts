@@ -10,58 +10,68 @@ import { type ProveCommand, RATE_MAX, readProve, SCENARIOS, SOCKET_VARIABLE, WOR
 
 export const command: CommandSpec = {
   options: [
-    option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good response'),
+    option(
+      '--url <URL>',
+      'the http or https URL to test; any status from 200 to 399 counts as a good response',
+    ),
     option(
       '--rate <N>',
-      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 100)`,
+      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, or 100 in scenarios)`,
     ),
-    option('--kinds <LIST>', `some of ${KINDS.join(',')} (default: close,keep-alive, scenarios all)`),
+    option(
+      '--kinds <LIST>',
+      `the kinds of requests to send, from ${KINDS.join(',')} (default: close,keep-alive, or all in scenarios)`,
+    ),
     option(
       '--duration <T>',
       'how long to send requests without COMMAND, or to run a scenario (default: 60s)',
     ),
-    option('--timeout <T>', 'a request without a response in this time is lost (default: 15s)'),
+    option(
+      '--timeout <T>',
+      'count a request as lost if it gets no response within this time (default: 15s)',
+    ),
     listOption(
       '--ledger <FILE|URL>',
-      'ids that servers have executed: a file, or http://SERVER/.muster/ledger (library muster/ledger); without it, POSTs that ran twice are not found',
+      'the request IDs that a server executed, as a file or as http://SERVER/.muster/ledger (see the muster/ledger library); needed to detect POSTs that ran twice',
     ),
     option('--ws-path <PATH>', 'path for WebSockets (default: /ws)'),
-    option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s)'),
+    option('--ws-life <T>', 'maximum lifetime of a WebSocket connection (default: 10s)'),
     option('--server-header <H>', "response header with the server's name (default: x-backend-name)"),
-    option('--echo', "a good response must contain the request's id"),
+    option('--echo', "a good response must contain the request's ID"),
     option('--insecure', 'accept any certificate'),
-    option('--tail <T>', 'how long to send requests after COMMAND (default: 2s)'),
-    option('--seed <N>', 'scenarios: repeat the acts of a run with this seed'),
+    option('--tail <T>', 'how long to keep sending requests after COMMAND exits (default: 2s)'),
+    option('--seed <N>', 'for scenarios: repeat the acts of an earlier run that used this seed'),
     option(
       '--template <NAME>',
-      "scenarios: HAProxy's template: slots (built in), or file (a file as users have it)",
+      'for scenarios: the HAProxy template, either slots (built in) or file (a typical custom template)',
     ),
   ],
   choices: [...SCENARIOS, ...WORDS],
   notes: `muster prove --url URL [options] -- COMMAND …   send requests to a site while COMMAND runs
 muster prove --url URL --duration 60s           only send requests
-muster prove SCENARIO [options]                 start a sandbox on this machine, and disturb it:
+muster prove SCENARIO [options]                 start a sandbox on this machine, and run one of these scenarios:
                                                 ${SCENARIOS.join(', ')}
-muster prove mark NAME                          in COMMAND: start a new act, a row of the table
-muster prove kill-begins [SERVER]               in COMMAND: call it before you kill or freeze SERVER
-muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER is gone, or runs again
+muster prove mark NAME                          in COMMAND: start a new act, which gets its own row in the table
+muster prove kill-begins [SERVER]               in COMMAND: run this before you kill or freeze SERVER
+muster prove kill-ends [SERVER]                 in COMMAND: run this once SERVER is gone, or is running again
 
-Requests are sent at a fixed rate, whether earlier ones are answered or not. There are five kinds: close (a new connection
-for each request), keep-alive, post (with an id, as ?id= and x-ledger-id), browser (a POST that is sent again if its connection
+Requests are sent at a fixed rate, whether or not earlier ones were answered. There are five kinds: close (a new connection
+for each request), keep-alive, post (with an ID in ?id= and x-ledger-id), browser (a POST that is sent again if its connection
 closes without a response, as browsers do), and websocket (messages that are echoed).
 
   lost      a request without a good response
-  doubled   a POST that ran twice, according to the servers' ledgers, or a message with two echoes
-  unknown   a request in flight at a kill or freeze that must not be retried: a POST, or a WebSocket message to that server
+  doubled   a POST that ran twice according to the servers' ledgers, or a message that was echoed twice
+  unknown   a POST or WebSocket message that was in flight when a server was killed or frozen, and must not be retried
 
-A request that muster prove cannot send, because too many are in flight, is not lost. The run then ends with "not proved":
-use a lower --rate.
+If a request cannot be sent because too many are in flight, it does not count as lost, but the result is "not proved".
+In that case, use a lower --rate.
 
 With -o json, the output of COMMAND goes to standard error.
-COMMAND can also use the unix socket in ${SOCKET_VARIABLE}: each line, such as "mark NAME", is answered with "ok" or an error.
+COMMAND can also write lines such as "mark NAME" to the unix socket named by ${SOCKET_VARIABLE}. Each line is answered with "ok" or an error.
 
 Exit status: 0 if COMMAND succeeded, all requests were sent, none was lost or doubled, and all unknown ones were in flight
-at a kill or freeze; 1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/guides/proving.md`,
+during a kill or freeze. Otherwise 1, or 2 for wrong usage, or 130 if the run was interrupted (the results so far are printed).
+See docs/guides/proving.md`,
   examples: [
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',
     'muster prove churn --duration 10m --seed 7',

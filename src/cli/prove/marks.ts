@@ -58,7 +58,7 @@ function applyLine(line: string, load: MarkedLoad): string {
     if (word === 'mark' && name !== '') load.beginAct(name)
     else if (word === 'kill-begins') load.killBegins(server)
     else if (word === 'kill-ends') load.killEnds(server)
-    else return `"${word}" is none of mark NAME, kill-begins [SERVER], kill-ends [SERVER]`
+    else return `"${word}" is not one of mark NAME, kill-begins [SERVER], kill-ends [SERVER]`
     return 'ok'
   } catch (failure) {
     return messageOf(failure)
@@ -73,7 +73,7 @@ export function tellProver(path: string, words: readonly string[]): Promise<void
     socket.setTimeout(RESPONSE_MS_MAX, () => socket.destroy(new Error('muster prove does not answer')))
     socket.setEncoding('utf8')
     socket.on('error', reject)
-    socket.on('close', () => reject(new Error('muster prove has ended')))
+    socket.on('close', () => reject(new Error('muster prove has already exited')))
     socket.on('data', (chunk: string) => {
       response += chunk
       if (!response.includes('\n')) return

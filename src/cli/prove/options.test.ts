@@ -63,14 +63,14 @@ test('wrong options are refused with an error that names them', async () => {
     [['--rate', '5', '--', 'x'], /--url: is missing/],
     [['--url', 'ftp://site/'], /not http/],
     [[...site, '--'], /the command after -- is missing/],
-    [[...site, 'deploy.sh'], /"deploy.sh" is none of churn/],
+    [[...site, 'deploy.sh'], /"deploy.sh" is not one of churn/],
     [[...site, '--rate', '0'], /whole number from 1/],
-    [[...site, '--kinds', 'get'], /"get" is none of close/],
+    [[...site, '--kinds', 'get'], /"get" is not one of close/],
     [[...site, '--duration', '5'], /not a duration/],
-    [[...site, '--duration', '5s', '--', 'x'], /without COMMAND/],
+    [[...site, '--duration', '5s', '--', 'x'], /cannot be combined with a COMMAND/],
     [[...site, '--seed', '5'], /only for scenarios/],
     [['churn', ...site], /--url is only for your own site/],
-    [['churn', '--', 'x'], /takes no COMMAND/],
+    [['churn', '--', 'x'], /does not accept a COMMAND/],
     [['churn', 'more'], /after --/],
   ] as const)
     expect(() => parseProve(args)).toThrow(words)

@@ -111,7 +111,7 @@ function runOf(typed: TypedOptions, command: readonly string[] | undefined): Pro
   if (command !== undefined && command.length === 0)
     throw new UsageError(`the command after -- is missing${SEE}`)
   if (command !== undefined && duration !== undefined)
-    throw new UsageError('--duration is only for use without COMMAND')
+    throw new UsageError('--duration cannot be combined with a COMMAND')
   const kinds = kindsOf(typed.kinds ?? 'close,keep-alive')
   return {
     kind: 'run',
@@ -134,7 +134,8 @@ function scenarioOf(
   command: readonly string[] | undefined,
 ): ProveCommand {
   const scenario = SCENARIOS.find(known => known === name)
-  if (scenario === undefined) throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}${SEE}`)
+  if (scenario === undefined)
+    throw new UsageError(`"${name}" is not one of ${SCENARIOS.join(', ')}${SEE}`)
   refuseOwnSite(name, typed, command)
   return {
     kind: 'scenario',
@@ -151,7 +152,8 @@ function refuseOwnSite(
   typed: TypedOptions,
   command: readonly string[] | undefined,
 ): void {
-  if (command !== undefined) throw new UsageError(`the scenario ${name} takes no COMMAND${SEE}`)
+  if (command !== undefined)
+    throw new UsageError(`the scenario ${name} does not accept a COMMAND${SEE}`)
   const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
   refuse(
     { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
@@ -169,7 +171,7 @@ function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' |
   if (text === undefined) return undefined
   const template = toChoice('--template', text, ['slots', 'file'])
   if (template === 'slots' && scenario === 'reload')
-    throw new UsageError('--template: reload works only with file')
+    throw new UsageError('--template: the reload scenario only works with the template "file"')
   return template
 }
 
@@ -195,5 +197,5 @@ function kindsOf(text: string): Kind[] {
 function durationOf(flag: string, text: string, minMs: number): number {
   const ms = parseDuration(text)
   if (ms !== undefined && ms >= minMs) return ms
-  throw new UsageError(`--${flag}: "${text}" is not a duration such as 10s, at least ${minMs} ms`)
+  throw new UsageError(`--${flag}: "${text}" is not a duration of at least ${minMs} ms, such as 10s`)
 }

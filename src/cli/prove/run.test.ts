@@ -6,6 +6,6 @@ test('a site that gives no response has kept COMMAND from being started, where t
     'COMMAND was not started',
   )
   expect(silenceText('http://lb/', 'ECONNREFUSED', undefined)).toBe(
-    'http://lb/ gives no good response (ECONNREFUSED); nothing is proved',
+    'http://lb/ did not return a good response (ECONNREFUSED); nothing was proved',
   )
 })

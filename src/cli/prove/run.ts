@@ -90,7 +90,7 @@ async function untilAnswered(
 
 /** The error for a site that gives no good response. */
 export function silenceText(url: string, why: string, command: RunOptions['command']): string {
-  return `${url} gives no good response (${why}); ${command === undefined ? 'nothing is proved' : 'COMMAND was not started'}`
+  return `${url} did not return a good response (${why}); ${command === undefined ? 'nothing was proved' : 'COMMAND was not started'}`
 }
 
 /** Runs COMMAND, or waits for the duration. Resolves also when interrupted. */
@@ -194,7 +194,7 @@ async function findingsOf(
     )
   const notes = [...found.notes]
   if (kinds.some(isPost) && ledgers.length === 0)
-    notes.push('without --ledger, POSTs that ran twice are not found')
+    notes.push('without --ledger, POSTs that ran twice cannot be detected')
   const ownLag = load.processLag()
   const self = lagWarning(stats, ownLag)
   if (self !== undefined) notes.push(self)

@@ -48,7 +48,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   printMessage(
     `${scenario} on ${sandbox.site}: ${rate} requests a second of each kind (${kinds.join(', ')})`,
   )
-  printMessage(shell`the same acts again: --seed ${seed}`)
+  printMessage(shell`to repeat the same acts: --seed ${seed}`)
   const progress = scope.use(showProgress(load, clock))
   await sleep(clock, LEAD_MS, signal).catch(() => {}) // aborted
   const acts = await direct(
@@ -85,12 +85,12 @@ async function conclude(
   const idle = found.acts.filter(act => act.followedMs === undefined)
   const objections = [
     ...findObjections(stats),
-    ...idle.map(({ name, problem }) => `${name}: it did not take effect: ${problem}`),
+    ...idle.map(({ name, problem }) => `${name} did not take effect: ${problem}`),
     ...found.flaws,
   ]
   const reloads = signal.aborted ? undefined : await reloadsOf(world).catch(() => undefined)
   const notes = [
-    `${found.acts.length} acts, ${reloads ?? '?'} reloads by the agent, ${counts.templateChanges} changes of template or configuration`,
+    `${found.acts.length} acts, ${reloads ?? '?'} reloads by the agent, ${counts.templateChanges} template or configuration changes`,
   ]
   const self = lagWarning(stats, ownLag)
   if (self !== undefined) notes.push(self)
@@ -98,6 +98,6 @@ async function conclude(
   const more = { scenario: options.scenario, seed, reloads, counts, doubled, unexecuted }
   present({ stats, ownLag, objections, notes, acts, interrupted: signal.aborted, more }, options.output)
   if (signal.aborted) return INTERRUPTED
-  if (objections.length > 0) printMessage(`the logs of all agents: ${sandbox.keepLogs()}`)
+  if (objections.length > 0) printMessage(`the logs of all agents are in ${sandbox.keepLogs()}`)
   return objections.length === 0 ? EXIT.ok : EXIT.failed
 }

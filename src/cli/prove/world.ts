@@ -65,13 +65,15 @@ export async function flawsOf(world: World): Promise<string[]> {
   const flaws: string[] = []
   const { haproxy, counts } = world
   const now = await world.sandbox.haproxy()
-  if (now.pid !== haproxy.pid) flaws.push(`HAProxy's master was ${haproxy.pid} and is ${now.pid}`)
+  if (now.pid !== haproxy.pid)
+    flaws.push(`the pid of HAProxy's master process changed from ${haproxy.pid} to ${now.pid}`)
   const workers = workersOf(now).length
-  if (workers !== 1) flaws.push(`${workers} HAProxy workers are left; one is wanted`)
+  if (workers !== 1)
+    flaws.push(`${workers} HAProxy workers are running, but there should be exactly one`)
   const reloads = await reloadsOf(world)
   const explained = counts.templateChanges + collisionsOf(world)
   if (reloads > explained)
-    flaws.push(`HAProxy was reloaded ${reloads} times; ${explained} can be explained`)
+    flaws.push(`HAProxy was reloaded ${reloads} times, but at most ${explained} reloads were expected`)
   return flaws
 }
 

@@ -17,7 +17,7 @@ export function socketAccess(routes: RouteTable, { method, path }: Received): Ac
     .filter(([, { rights }]) => rights.includes('socket'))
     .map(([endpoint]) => endpoint.split(' '))
   const methods = known.filter(([, knownPath]) => knownPath === path).map(([name]) => name)
-  if (methods.length > 0) return refuse(405, `${path} accepts only ${methods.join(', ')}`)
+  if (methods.length > 0) return refuse(405, `${path} only accepts ${methods.join(', ')}`)
   const paths = new Set(known.map(([, knownPath]) => knownPath))
   return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
@@ -29,8 +29,8 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
   if (role === 'metrics') return refuse(403, 'this key is only for GET /metrics')
   if (role === 'traefik') return refuse(403, 'this key is only for GET /v1/traefik')
   return route?.rights.includes('operator')
-    ? refuse(403, 'this key may only read; for a key that may act, run: muster dashboard')
-    : refuse(403, 'no key allows this request; use the command line on this host')
+    ? refuse(403, 'this key is read-only; to get a key that can make changes, run: muster dashboard')
+    : refuse(403, 'this request cannot be made with an API key; use the command line on this host')
 }
 
 /**
@@ -48,11 +48,11 @@ export function agentAccess(
   if (route?.isCommand === true && isRestricted === true)
     return refuse(
       403,
-      `${node} takes no commands from ${ip}. To allow them, add "${ip}" to cluster.allow_commands_from in its muster.yaml, and run muster handover there`,
+      `${node} does not accept commands from ${ip}. To allow them, add "${ip}" to cluster.allow_commands_from in the agent's configuration on that host, and run muster handover there`,
     )
   if (route?.rights.includes('cluster')) return { route }
   if (!route?.rights.includes('balancer')) return refuse(403, 'other agents may not send this request')
-  return hasBalancerKey ? { route } : refuse(403, 'this needs the balancer key')
+  return hasBalancerKey ? { route } : refuse(403, 'this request requires the balancer key')
 }
 
 /**

@@ -172,14 +172,14 @@ test('a drain is started, listed and cancelled with query parameters, and refuse
 test('a wait of more than a month is refused with the reason', async () => {
   await using _api = await serve()
   const drain = (wait: number) => apiRequest(socketPath, 'POST /v1/drain', { server: 'web-2', wait })
-  const refused = { status: 400, message: 'wait: at most 2592000000 ms, which is 30 days' }
+  const refused = { status: 400, message: 'wait: must be at most 2592000000 ms, which is 30 days' }
   await expect(drain(99_999_999_999_999)).rejects.toMatchObject(refused)
   expect(await drain(2_592_000_000)).toMatchObject({ server: 'web-2' })
 })
 
 test('an empty pool or plan is refused, because the request would do more than intended', async () => {
   await using _api = await serve()
-  const refused = { status: 400, message: expect.stringContaining('it is empty') as unknown }
+  const refused = { status: 400, message: expect.stringContaining('is empty') as unknown }
   await expect(apiRequest(socketPath, 'POST /v1/apply', { plan: '' })).rejects.toMatchObject(refused)
   await expect(
     apiRequest(socketPath, 'POST /v1/drain', { server: 'web-2', pool: '' }),
@@ -272,7 +272,7 @@ test('a user who may not use the socket gets the error `permission denied`', () 
 test('a node that is not a balancer says so when it is asked for the traffic', async () => {
   await using _api = await serve()
   await expect(apiRequest(socketPath, 'GET /v1/traffic')).rejects.toThrow(
-    new NotFoundError('lb is not a balancer; ask a balancer'),
+    new NotFoundError('lb is not a load balancer; send this request to a load balancer'),
   )
 })
 

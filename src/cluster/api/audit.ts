@@ -87,7 +87,7 @@ export class Refusals implements Disposable {
 
   #endMinute(): void {
     // The number is in the outcome, so that the page folds these records into one line.
-    const record = { actor: 'unknown', command: 'requests without a valid key, or without the right' }
+    const record = { actor: 'unknown', command: 'requests without a valid key, or without permission' }
     if (this.#withoutKey > 0) this.#record({ ...record, outcome: `${this.#withoutKey} refused` })
     this.#timer?.cancel()
     this.#timer = undefined

@@ -33,7 +33,8 @@ export async function checkResponse(
   if (response.status !== 200) throw errorIn(response, node)
   const schema = await loadResponseSchema(route)
   // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the response's memory.
-  if (!z.validate(schema, response.body)) throw new InvalidResponseError(node, 'its content is wrong')
+  if (!z.validate(schema, response.body))
+    throw new InvalidResponseError(node, 'its content does not have the expected format')
   const data = schema.parse(response.body)
   // A shortened text keeps the whole text in memory, but its copy does not.
   return route.hasSentences ? structuredClone(withQuotes(data, node)) : data

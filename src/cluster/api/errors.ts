@@ -18,8 +18,8 @@ export class AgentUnreachableError extends MusterError {
       isForbidden
         ? `permission denied: this user may not use ${socketPath}. Run the command with sudo, or as the agent's user`
         : options.cause instanceof LateResponseError
-          ? `the agent on ${socketPath} has not answered in time. It may still do the work`
-          : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
+          ? `the agent on ${socketPath} did not answer in time, but it may still carry out the request`
+          : `no agent answers on ${socketPath}. If the agent uses another socket, specify it with --socket or MUSTER_API_SOCKET`,
       options,
     )
     this.isLate = options.cause instanceof LateResponseError
@@ -46,16 +46,16 @@ export class PeerUnreachableError extends MusterError {
 export class InvalidResponseError extends MusterError {
   readonly code = 'API_INVALID_RESPONSE'
   constructor(node: string, problem: string) {
-    super(`the agent of ${node} has sent an invalid response: ${problem}`)
+    super(`the agent of ${node} sent an invalid response: ${problem}`)
   }
 }
 
 const NEEDED = {
   cluster:
-    'agents ask each other only with a cluster key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT',
+    "agents need a cluster key to send requests to each other. Create one with muster keygen, and set it as cluster.encrypt in the agent's configuration on every host. In containers, set MUSTER_CLUSTER_ENCRYPT",
   balancer:
-    'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
-  port: 'agents ask each other only with a cluster key and api.peer_port, and this agent has no such port. Set the same one on every host, usually 7947',
+    "load balancers need a balancer key to send this request to each other. Create one with muster keygen, and set it as cluster.balancer_key in the agent's configuration on every load balancer",
+  port: 'agents need a cluster key and api.peer_port to send requests to each other, but this agent has no peer port. Set the same port on every host, usually 7947',
 }
 
 /** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */

@@ -79,8 +79,8 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
   agent: ({ node, event, version, pid, reason, missing, sinceMs, at }) => {
     if (event === 'absent') {
       const absentMs = new Date(at as string | number).getTime() - Number(sinceMs)
-      const what = `the agent did not run for ${formatAge(absentMs)}`
-      return { who: textOf(node), what, why: 'requests of that time were not counted' }
+      const what = `the agent was not running for ${formatAge(absentMs)}`
+      return { who: textOf(node), what, why: 'requests during that time were not counted' }
     }
     if (event === 'gap')
       return {
@@ -124,7 +124,7 @@ function tagChangeText(key: string, before: unknown, after: unknown): string {
 /** Lists the changed servers of a receipt, which records a change of HAProxy. */
 function changesText(record: Fields): string {
   const changes = listOf(record['changes'])
-  if (changes.length === 0) return 'no server has changed'
+  if (changes.length === 0) return 'no server changed'
   const shown = changes.slice(0, CHANGES_SHOWN).map(({ pool, server, address, before, after }) => {
     const states = `${serverStateText(before, 'new')} → ${serverStateText(after, 'gone')}`
     return `${textOf(pool)}/${textOf(server)} ${textOf(address)} ${states}`

@@ -58,34 +58,36 @@ export function metricsText(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
   return [
-    metric('status', '0: ok. 1: a warning fires. 2: a critical alert fires.', [
-      [{}, STATUS_VALUES[report.status]],
-    ]),
+    metric(
+      'status',
+      'The overall status: 0 if ok, 1 if a warning is firing, 2 if a critical alert is firing.',
+      [[{}, STATUS_VALUES[report.status]]],
+    ),
     metric(
       'alerts',
-      'The alerts that fire in the cluster.',
+      'Number of alerts that are firing in the cluster.',
       [...groupBy(report.alerts, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
         same => same.map(({ code, severity }): Sample => [{ code, severity }, same.length]),
       ),
     ),
     metric(
       'requests_total',
-      'Requests that have ended, the failed ones included.',
+      'Number of finished requests, including failed ones.',
       byPool(pool => totalOf.get(pool)?.requests ?? 0),
     ),
     metric(
       'requests_failed_total',
-      'Requests that got a status 5xx, a broken response, or none.',
+      'Number of requests that got a 5xx status, a broken response, or no response.',
       byPool(pool => totalOf.get(pool)?.failed ?? 0),
     ),
     metric(
       'requests_client_errors_total',
-      'Requests that got a status 4xx.',
+      'Number of requests that got a 4xx status.',
       byPool(pool => totalOf.get(pool)?.clientErrors ?? 0),
     ),
     metric(
       'requests_waiting',
-      'Requests that wait for a server.',
+      'Number of requests that are waiting for a server.',
       byPool(pool => totalOf.get(pool)?.waiting),
     ),
     ...logMetrics(totalOf),
@@ -95,11 +97,15 @@ export function metricsText(
     ...sinkMetrics(report),
     ...scheduleMetrics(schedules),
     ...backupMetrics(volumes),
-    metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
-    metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
+    metric('members', 'Number of members that this load balancer should be able to reach.', [
+      [{}, report.hears.all],
+    ]),
+    metric('members_alive', 'Number of members that this load balancer can reach.', [
+      [{}, report.hears.alive],
+    ]),
     metric(
       'certificate_end_timestamp_seconds',
-      'The Unix time at which the certificate of a host name ends.',
+      'Unix time at which the certificate of a domain expires.',
       latestEndFirst.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
     ),
   ].join('')
@@ -133,10 +139,10 @@ function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string
   return [
     metric(
       'logged_failures_total',
-      'Failed requests in the access log, by status and cause.',
+      'Number of failed requests in the access log, by status and cause.',
       failures,
     ),
-    `# HELP ${name} Time until a response began, from the access log. Failed requests do not count.\n`,
+    `# HELP ${name} Time until the response started, according to the access log. Failed requests are excluded.\n`,
     `# TYPE ${name} histogram\n`,
     ...times,
   ]
@@ -152,8 +158,8 @@ function serverMetrics({ pools }: HealthReport): string[] {
     servers.map(({ name, state }): Sample => [{ pool, server: name }, state === 'ready' ? 1 : 0]),
   )
   return [
-    metric('pool_servers', 'Servers of a pool in each state.', byState),
-    metric('server_in_traffic', '1 if the server gets new requests.', inTraffic),
+    metric('pool_servers', 'Number of servers in a pool, by state.', byState),
+    metric('server_in_traffic', '1 if the server is in rotation, and so gets new requests.', inTraffic),
   ]
 }
 
@@ -167,35 +173,35 @@ function replicaMetrics({ scale = [] }: HealthReport): string[] {
   return [
     metric(
       'replicas_desired',
-      'The number of replicas that should run.',
+      'Number of replicas that should be running.',
       byService(({ desired }) => desired),
     ),
     metric(
       'replicas_serving',
-      'Replicas that serve.',
+      'Number of replicas that are serving.',
       byService(({ serving }) => serving),
     ),
     metric(
       'replicas_needed',
-      'Replicas that the traffic needs now.',
+      'Number of replicas that the current traffic needs.',
       byService(({ need }) => need),
     ),
     metric(
       'replicas_min',
-      'The setting scale.min.',
+      'The value of the setting scale.min.',
       byService(({ min }) => min),
     ),
     metric(
       'replicas_max',
-      'The setting scale.max.',
+      'The value of the setting scale.max.',
       byService(({ max }) => max),
     ),
     metric(
       'replicas_set_by_hand',
-      '1 while a number from muster scale holds.',
+      '1 while the number of replicas is set manually with muster scale.',
       byService(({ isSetByHand }) => Number(isSetByHand)),
     ),
-    metric('host_replicas', 'Replicas that serve on a host.', byHost),
+    metric('host_replicas', 'Number of replicas that are serving on a host.', byHost),
   ]
 }
 
@@ -206,17 +212,17 @@ function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] 
   return [
     metric(
       'address_active',
-      '1 if this balancer holds the shared address.',
+      '1 if this load balancer holds the virtual IP.',
       byAddress(({ active }) => Number(active.includes(node))),
     ),
     metric(
       'address_active_balancers',
-      'Balancers that hold the shared address, as this one sees it.',
+      'Number of load balancers that hold the virtual IP, as seen by this load balancer.',
       byAddress(({ active }) => active.length),
     ),
     metric(
       'address_moves_total',
-      'Moves of the shared address.',
+      'Number of times that the virtual IP has moved.',
       byAddress(({ moves }) => moves),
     ),
   ]
@@ -231,12 +237,32 @@ function sinkMetrics({ sinks = [] }: HealthReport): string[] {
       sinks.map(report => [{ sink: report.sink, host: report.host }, value(report)]),
     )
   return [
-    bySink('behind_bytes', 'Bytes that the sink has not confirmed.', sink => sink.behindBytes),
-    bySink('behind_seconds', 'The age of the oldest such line.', sink => toSeconds(sink.behindMs)),
-    bySink('failing', '1 if the last write has failed.', sink => Number(sink.failure !== undefined)),
-    bySink('shipped_records_total', 'Records that the sink has taken.', sink => sink.shippedRecords),
-    bySink('rejected_records_total', 'Records refused for good.', sink => sink.rejected?.records ?? 0),
-    bySink('lost_bytes_total', 'Bytes deleted before the sink had them.', sink => sink.lostBytes),
+    bySink(
+      'behind_bytes',
+      'Bytes of logs that the sink has not acknowledged yet.',
+      sink => sink.behindBytes,
+    ),
+    bySink('behind_seconds', 'Age of the oldest log line that the sink has not acknowledged.', sink =>
+      toSeconds(sink.behindMs),
+    ),
+    bySink('failing', '1 if the last write to the sink failed.', sink =>
+      Number(sink.failure !== undefined),
+    ),
+    bySink(
+      'shipped_records_total',
+      'Number of records that the sink accepted.',
+      sink => sink.shippedRecords,
+    ),
+    bySink(
+      'rejected_records_total',
+      'Number of records that the sink rejected permanently.',
+      sink => sink.rejected?.records ?? 0,
+    ),
+    bySink(
+      'lost_bytes_total',
+      'Bytes of logs that were deleted before the sink received them.',
+      sink => sink.lostBytes,
+    ),
   ]
 }
 
@@ -245,7 +271,7 @@ function scheduleMetrics(schedules: readonly ScheduleReport[]): string[] {
   return [
     metric(
       'run_last_success_timestamp_seconds',
-      'The Unix time at which a scheduled service has last ended well. 0: never.',
+      'Unix time at which a scheduled job last finished successfully, or 0 if it never has.',
       schedules.map(({ service, last }) => [{ service }, toSeconds(last?.successMs ?? 0)]),
     ),
   ]
@@ -262,7 +288,7 @@ function backupMetrics(volumes: readonly VolumeReport[]): string[] {
   return [
     metric(
       'backup_timestamp_seconds',
-      'The Unix time before which a backup has all writes. 0: there is none.',
+      'Unix time up to which the backup contains all writes, or 0 if there is no backup.',
       samples,
     ),
   ]

@@ -1,7 +1,7 @@
 /**
  * Schemas for the query parameters of a URL. Each schema parses a text into a typed value. Handlers
  * receive that type, and clients pass it. Error messages are worded to follow the parameter's name, as
- * in `force: takes 1 or 0`.
+ * in `force: must be 1 or 0`.
  */
 import * as z from 'zod'
 import { RANGES } from './responses/constants.ts'
@@ -30,13 +30,16 @@ export const optionalShortText = optionalText.overwrite(given =>
  * An optional parameter that narrows a change, such as `pool`. An empty value is refused: it may come
  * from an unset shell variable, and without the filter the request would change too much.
  */
-export const filter = z.string().min(1, 'it is empty; give a value, or leave it out').optional()
+export const filter = z.string().min(1, 'is empty; give it a value, or leave it out').optional()
 
 /** A name or an address. */
 export const subject = z
   .preprocess(
     unlessEmpty,
-    z.string().max(SUBJECT_CHARACTERS_MAX, `at most ${SUBJECT_CHARACTERS_MAX} characters`).optional(),
+    z
+      .string()
+      .max(SUBJECT_CHARACTERS_MAX, `must have at most ${SUBJECT_CHARACTERS_MAX} characters`)
+      .optional(),
   )
   .optional()
 
@@ -47,11 +50,11 @@ export const reason = z
   })
   .optional()
 
-export const range = z.enum(RANGES, `takes ${RANGES.join(', ')}`).default('1h')
+export const range = z.enum(RANGES, `must be one of ${RANGES.join(', ')}`).default('1h')
 
 /** A yes-or-no parameter. An unknown word is refused, so that `dry-run=yes` does not apply a change. */
 export const flag = z
-  .stringbool({ truthy: ['1', 'true'], falsy: ['0', 'false'], error: 'takes 1 or 0' })
+  .stringbool({ truthy: ['1', 'true'], falsy: ['0', 'false'], error: 'must be 1 or 0' })
   .optional()
 
 /** @param range for example `z.int().max(10)` */
@@ -77,7 +80,7 @@ export const time = z
   .string()
   .refine(given => given === '' || !Number.isNaN(unixMsOf(given)), {
     error: ({ input }) =>
-      `"${String(input)}" is not a time; write 2026-11-21T12:03:07Z, or milliseconds`,
+      `"${String(input)}" is not a time; use the form 2026-11-21T12:03:07Z, or a Unix time in milliseconds`,
   })
   .transform(given => (given === '' ? undefined : unixMsOf(given)))
   .pipe(z.int().min(0).optional())
@@ -86,7 +89,7 @@ export const time = z
 /** An optional list of some of these words, separated by commas. */
 export function listOf<const Word extends string>(words: readonly Word[]) {
   const word = z.enum(words, {
-    error: ({ input }) => `"${String(input)}" is none of ${words.join(', ')}`,
+    error: ({ input }) => `"${String(input)}" is not one of ${words.join(', ')}`,
   })
   return z
     .preprocess((given: string) => unlessEmpty(given)?.split(','), z.array(word).optional())

@@ -6,5 +6,5 @@ export function reasonProblem(reason: string | undefined): string | undefined {
   if (reason === undefined) return undefined
   if (reason !== '' && reason.length <= REASON_CHARACTERS_MAX && !/\p{C}/u.test(reason))
     return undefined
-  return `a reason is one line of 1 to ${REASON_CHARACTERS_MAX} characters, without control characters`
+  return `a reason must be one line of 1 to ${REASON_CHARACTERS_MAX} characters, without control characters`
 }

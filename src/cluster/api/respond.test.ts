@@ -39,12 +39,12 @@ test('an invalid parameter is refused by name', async () => {
   const refusals: [string, RegExp][] = [
     ['at=noon', /^at: "noon" is not a time/],
     ['since=2026-11-21', /^since: .* is not a time/],
-    ['kind=snapshot', /^kind: "snapshot" is none of member, service/],
-    ['limit=0', /^limit: 0 is not 1 to 1000/],
-    ['limit=1001', /not 1 to 1000/],
+    ['kind=snapshot', /^kind: "snapshot" is not one of member, service/],
+    ['limit=0', /^limit: 0 is not between 1 and 1000/],
+    ['limit=1001', /not between 1 and 1000/],
     ['after=-1', /^after: "-1" is not a whole number/],
     ['before=99999999999999999', /not a whole number/],
-    [`what=${'x'.repeat(257)}`, /^what: at most 256/],
+    [`what=${'x'.repeat(257)}`, /^what: must have at most 256/],
   ]
   for (const [query, sentence] of refusals)
     expect(await history(query), query).toEqual({ error: expect.stringMatching(sentence) })
@@ -56,7 +56,7 @@ test('a parameter that is needed is refused if it is absent or empty', async () 
       error: 'server: the parameter is missing',
     })
   expect(await read('POST', '/v1/keys?user=anna')).toEqual({
-    error: 'role: takes operator, viewer, metrics, traefik',
+    error: 'role: must be one of operator, viewer, metrics, traefik',
   })
 })
 
@@ -64,7 +64,9 @@ test('a flag with an unknown value is refused, so that a wish for a dry run neve
   for (const value of ['1', 'true'])
     expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({ 'dry-run': true })
   for (const value of ['yes', ''])
-    expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({ error: 'dry-run: takes 1 or 0' })
+    expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({
+      error: 'dry-run: must be 1 or 0',
+    })
 })
 
 test('a long wait is shortened, and of a repeated parameter the first value counts', async () => {

@@ -41,7 +41,7 @@ export async function respond(
   backend: ApiBackend | undefined,
   log: Log,
 ): Promise<RawResponse> {
-  if (backend === undefined) return errorResponse(503, 'the agent is starting; ask again in a moment')
+  if (backend === undefined) return errorResponse(503, 'the agent is starting; try again in a moment')
   try {
     const node = request.query.get('node') || backend.node
     const body =
@@ -89,8 +89,8 @@ async function handle(route: ApiRoute, request: Received, backend: ApiBackend): 
   if (handler === undefined)
     throw new NotFoundError(
       route.isForBalancers
-        ? `${backend.node} is not a balancer; ask a balancer`
-        : `${backend.node} does not run the part that answers ${path}`,
+        ? `${backend.node} is not a load balancer; send this request to a load balancer`
+        : `${backend.node} does not run the component that handles ${path}`,
     )
   return await handler(await readRequest(route, request), { ip, isRestricted })
 }
@@ -98,7 +98,7 @@ async function handle(route: ApiRoute, request: Received, backend: ApiBackend): 
 async function passOn(route: ApiRoute, request: Received, node: string, backend: ApiBackend) {
   const { method, path } = request
   if (!route.rights.includes('cluster'))
-    throw new ApiResponseError(400, `node: ${path} works only on this node`)
+    throw new ApiResponseError(400, `node: ${path} cannot be forwarded to another node`)
   const endpoint = `${method} ${path}` as PeerEndpoint
   return await backend.ask(node, endpoint, await readRequest(route, request))
 }

@@ -17,21 +17,23 @@ const RECORDS_MAX = 1_000
 const KEY_USER_CHARACTERS_MAX = 64
 
 const user = params.optionalText.describe(
-  'The person who gives the command. The history records the name.',
+  'The name of the person who runs the command, which is recorded in the event log.',
 )
 const service = params.text.describe('The name of a service.')
 const scaled = params.text.describe('The name of a service or pool with `scale`.')
 const server = params.text.describe('The name of a member or a server, or an address.')
-const pool = params.filter.describe('Default: all pools of the server.')
-const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
-const yes = params.flag.describe('Goes on even if the move of a shared address breaks connections.')
-const reason = params.reason.describe('One line, for the history.')
-const dryRun = params.flag.describe('Changes nothing, and only returns the plan.')
-const range = params.range.describe('The time up to now. Default: `1h`.')
-const shownPool = params.subject.describe('The name of a pool. Default: all together.')
+const pool = params.filter.describe("The name of a pool. Default: all of the server's pools.")
+const force = params.flag.describe(
+  'Continues even if too few servers would be left. Requires a `reason`.',
+)
+const yes = params.flag.describe('Continues even if moving a virtual IP would break connections.')
+const reason = params.reason.describe('A one-line reason, which is recorded in the event log.')
+const dryRun = params.flag.describe('Returns the plan without changing anything.')
+const range = params.range.describe('The time range, which ends now. Default: `1h`.')
+const shownPool = params.subject.describe('The name of a pool. Default: all pools combined.')
 const keyUser = params.text
   .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
-  .describe('The name of a person, for the history.')
+  .describe('The name of a person, which is recorded in the event log.')
 
 export const ROUTES = {
   'GET /v1/version': {
@@ -48,7 +50,7 @@ export const ROUTES = {
     responseBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
   },
   'GET /v1/host': {
-    summary: 'Measures what this host and its services use.',
+    summary: 'Returns the resource usage of this host and its services.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: false,
     response: 'HostReport',
@@ -61,26 +63,28 @@ export const ROUTES = {
     showsSecrets: true,
   },
   'GET /v1/logs': {
-    summary: 'Returns lines that the services of this host have written.',
+    summary: 'Returns log lines from the services on this host.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({
-      service: params.optionalText.describe('Default: all services.'),
+      service: params.optionalText.describe('The service whose log to read. Default: all services.'),
       grep: params.optionalText.describe(
-        'Only lines with this plain text, of those that the other parameters choose. Without `service`, the access log is searched, too. A page can be empty although `more` is true.',
+        'Returns only the lines that contain this literal text, out of those that the other parameters select. Without `service`, the access log is searched too. A page can be empty even though `more` is true.',
       ),
       after: params.optionalText.describe(
-        'The value `next` of a page, to get the lines after it. Then `since` and `last` are ignored.',
+        'The `next` value of the previous page, to get the lines that follow it. If it is given, `since` and `last` are ignored.',
       ),
-      since: params.time.describe('Begins at this time.'),
+      since: params.time.describe('Returns lines from this time onward.'),
       last: params
-        .wholeNumber(z.int().min(0).max(LINES_MAX, `at most ${LINES_MAX}`))
+        .wholeNumber(z.int().min(0).max(LINES_MAX, `must be at most ${LINES_MAX}`))
         .optional()
-        .describe('Returns only this many of the newest lines. Default: begins with the oldest line.'),
+        .describe(
+          'Returns only this many of the newest lines. By default, the response starts with the oldest line.',
+        ),
       wait: params
         .wait(LOGS_WAIT_MS_MAX)
         .describe(
-          `Milliseconds to wait if there is no line. The agent waits at most ${LOGS_WAIT_MS_MAX}.`,
+          `How many milliseconds to wait if no line is available. The agent waits for at most ${LOGS_WAIT_MS_MAX} ms.`,
         ),
     }),
     response: 'LogPage',
@@ -88,20 +92,20 @@ export const ROUTES = {
     showsSecrets: true,
   },
   'GET /v1/history': {
-    summary: 'Returns records of the event log, or the pools at a past time.',
+    summary: 'Returns records from the event log, or the state of the pools at a past time.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
-      what: params.subject.describe('Only records about this name or address.'),
+      what: params.subject.describe('Returns only records about this name or address.'),
       at: params.time.describe(
-        'Asks for the pools at this time, not for records. Then all parameters except `what` are ignored.',
+        'Returns the state of the pools at this time instead of records. All other parameters except `what` are then ignored.',
       ),
-      since: params.time.describe('Only records from this time on.'),
-      until: params.time.describe('Only records up to this time.'),
-      kind: params.listOf(HISTORY_KINDS).describe('Only records of these kinds.'),
+      since: params.time.describe('Returns only records from this time onward.'),
+      until: params.time.describe('Returns only records up to this time.'),
+      kind: params.listOf(HISTORY_KINDS).describe('Returns only records of these kinds.'),
       limit: params
         .wholeNumber(
           z
-            .int({ error: ({ input }) => `${String(input)} is not 1 to ${RECORDS_MAX}` })
+            .int({ error: ({ input }) => `${String(input)} is not between 1 and ${RECORDS_MAX}` })
             .min(1)
             .max(RECORDS_MAX),
         )
@@ -110,8 +114,8 @@ export const ROUTES = {
       after: params
         .wholeNumber()
         .optional()
-        .describe('Asks for the oldest records after this index, instead of the newest records.'),
-      before: params.wholeNumber().optional().describe('Only records before this index.'),
+        .describe('Returns the oldest records after this index, instead of the newest records.'),
+      before: params.wholeNumber().optional().describe('Returns only records before this index.'),
     }),
     response: 'History',
   },
@@ -119,25 +123,28 @@ export const ROUTES = {
     summary: 'Explains the state of a server, service, pool or member.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
-      what: params.subject.describe('A name or an address. Default: this node and all that it knows.'),
+      what: params.subject.describe(
+        'The name or address to explain. Default: this node and everything that it knows about.',
+      ),
     }),
     response: 'WhyReport',
   },
 
   'GET /v1/summary': {
-    summary: 'Returns the status and the alerts. A node that is not a balancer asks the balancers.',
+    summary:
+      'Returns the overall status and the alerts. A node that is not a load balancer gets them from the load balancers.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'SummaryResponse',
   },
   'GET /v1/report': {
-    summary: 'Returns all that the dashboard shows.',
+    summary: 'Returns everything that the dashboard shows.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ at: params.time.describe('A past time. Default: now.') }),
     response: 'ReportMoment',
     isForBalancers: true,
   },
   'GET /v1/application': {
-    summary: 'Returns the status, the replicas and the last deploys of an application.',
+    summary: "Returns an application's status, replicas and recent deploys.",
     rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true, // its alerts quote log lines
     query: z.object({ name: params.text.describe('The name of an application.') }),
@@ -153,7 +160,7 @@ export const ROUTES = {
     isForBalancers: true,
   },
   'GET /v1/metric-history': {
-    summary: 'Returns the traffic of all balancers over time, for a chart.',
+    summary: 'Returns the traffic of all load balancers as a time series.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
       range,
@@ -163,20 +170,20 @@ export const ROUTES = {
     isForBalancers: true,
   },
   'GET /v1/failures': {
-    summary: 'Tells which requests have failed on all balancers.',
+    summary: 'Lists the requests that failed, across all load balancers.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ range, pool: shownPool }),
     response: 'FailureList',
     isForBalancers: true,
   },
   'GET /v1/hosts': {
-    summary: 'Lists the members with their roles, versions and numbers of servers.',
+    summary: 'Lists the members with their roles, versions and server counts.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'HostList',
     isForBalancers: true,
   },
   'GET /v1/stream': {
-    summary: 'Sends the report at each change, and the traffic each second.',
+    summary: 'Streams the report whenever it changes, and the traffic every second.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'ReportEvent',
     format: 'events',
@@ -191,11 +198,11 @@ export const ROUTES = {
   },
   'GET /v1/traefik': {
     summary:
-      "Returns the servers of the cluster for Traefik's HTTP provider. Needs `api.traefik`. The status is 503 until the agent knows the cluster.",
+      "Returns the cluster's servers for Traefik's HTTP provider. Requires `api.traefik`. Responds with a 503 until the agent knows the cluster.",
     rights: ['socket', 'traefik'],
     query: z.object({
       user: params.optionalText.describe(
-        'A key sets it. With a user, stopping services count the request as one of Traefik.',
+        'Set automatically from the API key. If it is present, services that are stopping count the request as a poll by Traefik.',
       ),
     }),
     response: 'TraefikDocument',
@@ -204,7 +211,7 @@ export const ROUTES = {
 
   'POST /v1/drain': {
     summary:
-      'Takes a server out of traffic on all balancers. A balancer hands over its shared addresses.',
+      'Takes a server out of rotation on all load balancers. Draining a load balancer hands over its virtual IPs.',
     rights: ['socket', 'operator'],
     query: z.object({
       server,
@@ -218,10 +225,15 @@ export const ROUTES = {
           z
             .int()
             .min(0)
-            .max(params.DRAIN_WAIT_MS_MAX, `at most ${params.DRAIN_WAIT_MS_MAX} ms, which is 30 days`),
+            .max(
+              params.DRAIN_WAIT_MS_MAX,
+              `must be at most ${params.DRAIN_WAIT_MS_MAX} ms, which is 30 days`,
+            ),
         )
         .optional()
-        .describe('Milliseconds that the client will wait for the drain. The agent answers at once.'),
+        .describe(
+          'How many milliseconds the client intends to wait for the drain. The agent itself responds immediately.',
+        ),
     }),
     response: 'DrainReport',
     audit: { command: ['drain'], handlerRecords: 'tried' },
@@ -234,14 +246,18 @@ export const ROUTES = {
     audit: { command: ['drain --undo'], handlerRecords: 'tried' },
   },
   'GET /v1/drains': {
-    summary: "Lists the operators' drains, and how far they are.",
+    summary: 'Lists the drains that operators started, with their progress.',
     rights: ['socket', 'viewer', 'operator'],
-    query: z.object({ server: params.filter.describe('Default: all servers.'), pool }),
+    query: z.object({
+      server: params.filter.describe('The server whose drains to list. Default: all servers.'),
+      pool,
+    }),
     response: 'DrainList',
   },
 
   'GET /v1/addresses': {
-    summary: 'Lists the shared addresses. A node that is not a balancer asks the balancers.',
+    summary:
+      'Lists the virtual IPs. A node that is not a load balancer gets them from the load balancers.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: false,
     response: 'AddressList',
@@ -250,14 +266,20 @@ export const ROUTES = {
   },
   'POST /v1/move-address': {
     summary:
-      'Hands over a shared address that this balancer holds. Does not wait for its open connections.',
+      'Hands over a virtual IP that this load balancer holds, without waiting for open connections to close.',
     rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({
-      address: params.text.describe('The address, as `GET /v1/addresses` writes it.'),
-      to: params.filter.describe('The name of a balancer. Default: the healthiest other one.'),
-      yes: params.flag.describe('Goes on even if connections break, or `to` is less healthy.'),
-      'dry-run': params.flag.describe('Changes nothing, and only tells where the address would go.'),
+      address: params.text.describe('The virtual IP, as it appears in `GET /v1/addresses`.'),
+      to: params.filter.describe(
+        'The load balancer that should get the virtual IP. Default: the healthiest of the other load balancers.',
+      ),
+      yes: params.flag.describe(
+        'Continues even if connections would break, or if the load balancer in `to` is less healthy.',
+      ),
+      'dry-run': params.flag.describe(
+        'Returns where the virtual IP would move, without changing anything.',
+      ),
       reason,
       user,
     }),
@@ -266,18 +288,22 @@ export const ROUTES = {
   },
 
   'GET /v1/scale': {
-    summary: 'Tells how many replicas the services and pools with `scale` have, where, and why.',
+    summary:
+      'Returns how many replicas each service or pool with `scale` has, where they run, and the reason for that number.',
     rights: ['socket', 'viewer', 'operator'],
-    query: z.object({ service: params.subject.describe('Default: all.') }),
+    query: z.object({
+      service: params.subject.describe('The name of a service or pool. Default: all of them.'),
+    }),
     response: 'ScaleList',
   },
   'POST /v1/scale': {
-    summary: 'Sets the number of replicas in the whole cluster. Does not wait for them.',
+    summary:
+      'Sets the number of replicas in the whole cluster, without waiting for them to start or stop.',
     rights: ['socket', 'operator'],
     query: z.object({
       service: scaled,
-      number: params.wholeNumber(z.int().min(0).max(REPLICAS_MAX, `at most ${REPLICAS_MAX}`)),
-      force: params.flag.describe('Allows 0 for a service that gets requests.'),
+      number: params.wholeNumber(z.int().min(0).max(REPLICAS_MAX, `must be at most ${REPLICAS_MAX}`)),
+      force: params.flag.describe('Allows 0 replicas for a service that gets requests.'),
       reason,
       user,
     }),
@@ -285,7 +311,7 @@ export const ROUTES = {
     audit: { command: ['scale'], handlerRecords: 'tried' },
   },
   'DELETE /v1/scale': {
-    summary: 'Lets the settings and the traffic decide the number of replicas again.',
+    summary: 'Lets the settings and the traffic determine the number of replicas again.',
     rights: ['socket', 'operator'],
     query: z.object({ service: scaled, reason, user }),
     response: 'ScaleSet',
@@ -293,7 +319,7 @@ export const ROUTES = {
   },
 
   'POST /v1/restart': {
-    summary: 'Begins to replace the running instances of a service of this host.',
+    summary: 'Starts replacing the running instances of a service on this host.',
     rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service, user }),
@@ -301,7 +327,7 @@ export const ROUTES = {
     audit: { command: ['restart'], handlerRecords: 'begun' },
   },
   'GET /v1/rollout': {
-    summary: 'Tells how far the replacement of a service of this host is.',
+    summary: "Returns the progress of replacing a service's instances on this host.",
     rights: ['socket', 'viewer', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service }),
@@ -309,7 +335,7 @@ export const ROUTES = {
     responseBytesMax: 512 * KIB,
   },
   'DELETE /v1/deploy': {
-    summary: 'Stops the deploy of the application `service`. Its hosts go back.',
+    summary: 'Stops the deploy of the application that `service` names, and rolls its hosts back.',
     rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service, user }),
@@ -318,34 +344,35 @@ export const ROUTES = {
   },
 
   'GET /v1/plan': {
-    summary: 'Compares the configuration files with what is active.',
+    summary: 'Compares the configuration files with the active configuration.',
     rights: ['socket'],
     response: 'PlanReport',
   },
   'POST /v1/apply': {
-    summary: 'Activates the configuration files.',
+    summary: 'Applies the configuration files.',
     rights: ['socket'],
     query: z.object({
       plan: params.filter.describe(
-        'The id of a plan. Nothing is applied if the changes are no longer the same.',
+        'The ID of a plan. If the changes no longer match that plan, nothing is applied.',
       ),
-      reload: params.flag.describe('Reloads HAProxy even if nothing differs.'),
+      reload: params.flag.describe('Reloads HAProxy even if nothing has changed.'),
       'dry-run': dryRun,
       user,
     }),
     response: 'ApplyReport',
   },
   'POST /v1/handover': {
-    summary: 'Ends the agent, so that a new one can take over. Services and HAProxy keep running.',
+    summary:
+      'Makes the agent exit so that a new agent can take over. Services and HAProxy keep running.',
     rights: ['socket'],
     response: 'HandoverBegun',
   },
 
   'POST /v1/keys': {
-    summary: 'Makes the code for a link to the dashboard, or a key for Prometheus.',
+    summary: 'Creates the code for a dashboard login link, or an API key for Prometheus or Traefik.',
     rights: ['socket'],
     query: z.object({
-      role: z.enum(ROLES, `takes ${ROLES.join(', ')}`),
+      role: z.enum(ROLES, `must be one of ${ROLES.join(', ')}`),
       user: keyUser,
     }),
     response: 'NewKey',
@@ -360,12 +387,16 @@ export const ROUTES = {
   'DELETE /v1/keys': {
     summary: 'Revokes keys and codes, and lists them.',
     rights: ['socket'],
-    query: z.object({ which: params.text.describe('An id, a user, or `all`.'), user: keyUser }),
+    query: z.object({
+      which: params.text.describe('The ID of a key, the name of a user, or `all`.'),
+      user: keyUser,
+    }),
     response: 'KeyList',
     showsSecrets: true,
   },
   'POST /v1/login': {
-    summary: 'Exchanges the code of a link for a key. A code works once, and for ten minutes.',
+    summary:
+      'Exchanges the code of a login link for an API key. A code can be used once, within ten minutes.',
     rights: ['link'],
     response: 'Login',
     showsSecrets: true,

@@ -263,9 +263,9 @@ test('a body that is too large, no JSON or of another form is refused with the r
     body: { error: expect.stringMatching(error) },
   })
   expect(await post('/internal/sample', { hosts: ['x'.repeat(65_536)] })).toEqual(
-    refusal(413, /^body: at most 65536 bytes/),
+    refusal(413, /^body: must be at most 65536 bytes/),
   )
-  expect(await post('/internal/sample', undefined)).toEqual(refusal(400, /^body: it is not JSON/))
+  expect(await post('/internal/sample', undefined)).toEqual(refusal(400, /^body: is not valid JSON/))
   expect(await post('/internal/sample', { hosts: [7] })).toEqual(
     refusal(400, /^body.hosts: .*expected string/),
   )

@@ -43,7 +43,7 @@ test('an info leaves the status ok, and the headline is only the count', () => {
   const missing = [{ name: 'lb-2', why: 'does not answer' }]
   expect(summaryOf({ ...report, recent: { ...report.recent, missing } })).toMatchObject({
     status: 'ok',
-    headline: '0 of 6,000 requests failed in the last 5 minutes, without those of lb-2.',
+    headline: '0 of 6,000 requests failed in the last 5 minutes, not counting requests to lb-2.',
   })
 })
 

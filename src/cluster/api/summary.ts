@@ -31,7 +31,8 @@ const OF_LOST_HOST = ['host-failed', 'agent-silent']
 
 /** Returns the summary of the whole cluster, or of one application or pool. */
 export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
-  if (report.status === 'unknown') return unknownSummary('The agent of this balancer did not run.')
+  if (report.status === 'unknown')
+    return unknownSummary('The agent of this load balancer was not running.')
   const alerts = scope === undefined ? report.alerts : alertsIn(report, scope)
   return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
 }
@@ -41,7 +42,7 @@ export function summaryWith(alerts: readonly Alert[], counted: SummaryCount | un
   const alert = causeOf(worstOf(alerts), alerts)
   const count = alert?.code === 'haproxy-down' ? undefined : counted // nobody counts what fails now
   const sentences = [count && countText(count), alert && alertHeadline(alert)].filter(Boolean)
-  return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warning.', count, alert }
+  return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warnings.', count, alert }
 }
 
 export function unknownSummary(headline: string): Summary {
@@ -104,11 +105,11 @@ export function plainAlert(alert: Alert): Alert & { readonly sources: readonly s
 export function countText({ name, requests, failed, withoutPool = 0, missing }: SummaryCount): string {
   const count =
     requests === 0
-      ? `${name === undefined ? 'No' : 'no'} request was counted`
+      ? `${name === undefined ? 'No' : 'no'} requests were counted`
       : `${formatNumber(failed)} of ${formatCount(requests, 'request')} failed`
   const early =
     withoutPool > 0 ? `, ${formatNumber(withoutPool)} of them before they reached a pool` : ''
-  return say`${ifKnown`${name}: `}${count} in the last 5 minutes${early}${ifKnown`, without those of ${missing}`}.`
+  return say`${ifKnown`${name}: `}${count} in the last 5 minutes${early}${ifKnown`, not counting requests to ${missing}`}.`
 }
 
 /** Returns the sentences of `muster why`. The first one is the answer. */

@@ -37,7 +37,7 @@ export class KeyHistory {
       this.#saved = ids
       await this.#file.write(ids).catch((failure: unknown) => {
         const sentence =
-          'cannot note the cluster keys; the next agent may take a rotation for a new key'
+          'cannot record which cluster keys are in use; the next agent may mistake a key rotation for a completely new key'
         log.warn({ reason: messageOf(failure) }, sentence)
       })
     }

@@ -37,8 +37,8 @@ export const CANNOT_ASK = {
   code: 'cannot-ask',
   topic: 'member',
   severity: 'warning',
-  summary: 'An agent cannot ask another one',
-  next: 'Open port 7947 (api.peer_port) between the hosts, and give all of them the same cluster.encrypt. All balancers also need the same cluster.balancer_key',
+  summary: 'An agent cannot query another agent',
+  next: 'Open port 7947 (api.peer_port) between the hosts, and make sure that all hosts have the same cluster.encrypt. All load balancers also need the same cluster.balancer_key',
 } as const
 
 /** The shared part of all alerts about a missing key. */
@@ -46,15 +46,16 @@ export const NO_KEY = {
   code: 'no-cluster-key',
   topic: 'host',
   severity: 'warning',
-  summary: ({ node }: { readonly node: string }) => say`${node} lacks a key`,
-  next: 'Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host (in a container: MUSTER_CLUSTER_ENCRYPT)',
+  summary: ({ node }: { readonly node: string }) => say`${node} is missing a key`,
+  next: "Generate a key with muster keygen, and set it as cluster.encrypt in the agent's configuration on every host (in a container: MUSTER_CLUSTER_ENCRYPT)",
 } as const
 
 const KEY_CHANGED = {
   code: 'key-changed',
   topic: 'host',
   severity: 'warning',
-  summary: ({ node }: { readonly node: string }) => say`The files of ${node} have another key`,
+  summary: ({ node }: { readonly node: string }) =>
+    say`The key on disk on ${node} is not the one in use`,
 } as const
 
 const SHARED_STATE = {
@@ -63,29 +64,31 @@ const SHARED_STATE = {
   severity: 'warning',
   summary: 'The shared state may lose entries',
 } as const
-const NEW_KEY = 'a new cluster key empties it. See docs/guides/keys.md, "If a key was stolen"'
+const NEW_KEY =
+  'you can clear the shared state by switching to a new cluster key. See docs/guides/keys.md, "If a key was stolen"'
 
 const WITHOUT_ASKING: Readonly<Record<string, string>> = {
   scale:
-    'the number of replicas can be wrong for the traffic, and a surplus replica can stop too early',
-  state: 'it may miss a drain, a number of muster scale or a deploy',
+    'the number of replicas may not match the traffic, and a surplus replica may be stopped too early',
+  state: 'it may miss a drain, a deploy, or a replica count set with muster scale',
   replace: 'it may not replace a server that hangs or fails',
-  record: 'it may miss servers, replicas and labels of that host',
+  record: 'it may not know about the servers, replicas and labels on that host',
 }
 
 export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   'address-gone': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`${node} has lost its address`,
+    summary: ({ node }) => say`${node} lost its IP address`,
     description: ({ place, ip, present }) =>
-      say`other hosts cannot reach this one: ${place} has the address ${ip}, but this host now has ${present}`,
-    next: 'Write that address, or set cluster.interface. The agent then restarts whenever the address changes',
+      say`other hosts cannot reach this host, because ${place} is set to ${ip}, but this host now has ${present}`,
+    next: 'Change the setting to the current address, or set cluster.interface so that the agent restarts whenever the address changes',
   },
   'next-cluster-key': {
     ...KEY_CHANGED,
-    description: 'the next start of this agent would use another cluster key than the cluster has now',
-    next: 'If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
+    description:
+      'after a restart, this agent would use a different cluster key from the one that the cluster uses now',
+    next: 'If you are moving all hosts to the new key, restart their agents with `muster handover`. Otherwise, put the key that `muster keys --list` shows in cluster.encrypt, or in the cluster.keyring file',
   },
   'next-balancer-key': {
     ...KEY_CHANGED,
@@ -95,41 +98,41 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   'queries-unanswered': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`No member answers the queries of ${node}`,
+    summary: ({ node }) => say`No member answers queries from ${node}`,
     description:
-      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail',
-    next: ['Check that UDP passes between the hosts', 'muster query ping'],
+      'no member answers queries from this agent, so stopping services, draining and changing keys may be delayed or fail',
+    next: ['Check that UDP traffic is allowed between the hosts', 'muster query ping'],
   },
   'state-full': {
     ...SHARED_STATE,
     description:
-      'the shared state is nearly full, and then each new entry drops the oldest, such as a drain',
-    next: `Undo drains and numbers of muster scale that are no longer needed. If a member has filled it, ${NEW_KEY}`,
+      'the shared state is nearly full. Once it is full, every new entry evicts the oldest one, which could be a drain',
+    next: `Undo any drains and muster scale overrides that you no longer need. If another member filled it up, ${NEW_KEY}`,
   },
   'state-ahead': {
     ...SHARED_STATE,
     description: ({ writer }) =>
-      say`the shared state has an entry from the future in the name of ${writer}, which can win against newer ones`,
-    next: `Check the clocks of the hosts. If they are right, the entry is forged, and ${NEW_KEY}`,
+      say`the shared state has an entry attributed to ${writer} with a timestamp in the future, so it can override newer entries`,
+    next: `Check the hosts' clocks. If they are correct, the entry was forged, and ${NEW_KEY}`,
   },
   'rpc-open': {
     topic: 'host',
     severity: 'warning',
     summary: ({ node }) => say`Serf's RPC is open on ${node}`,
     description: ({ address }) =>
-      say`whoever reaches ${address}, so each user of this host, can read the cluster key and change the cluster by Serf's RPC`,
-    next: "Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it",
+      say`anyone who can reach ${address}, including every user on this host, can read the cluster key and change the cluster through Serf's RPC`,
+    next: "Set cluster.rpc_auth, or remove cluster.rpc, since Muster's own commands do not need it",
   },
   'no-cluster-key': {
     ...NO_KEY,
     description: ({ address }) =>
-      say`gossip on ${address} has no cluster key, so everybody who reaches this port can join, and get requests of the site`,
+      say`gossip on ${address} has no cluster key, so anyone who can reach this port can join the cluster and receive your site's requests`,
   },
   'cannot-ask': {
     ...CANNOT_ASK,
-    summary: ({ node }) => say`The agent of ${node} cannot be asked`,
+    summary: ({ node }) => say`The agent on ${node} cannot be queried`,
     description: ({ purpose, node, problem }) =>
-      say`this agent cannot ask ${node}, so ${WITHOUT_ASKING[say`${purpose}`]}: ${problem}`,
+      say`this agent cannot query ${node}, so ${WITHOUT_ASKING[say`${purpose}`]}: ${problem}`,
   },
 }
 

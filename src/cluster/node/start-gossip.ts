@@ -23,9 +23,9 @@ class AddressGoneError extends MusterError {
   readonly code = 'AGENT_ADDRESS_GONE'
 
   constructor({ cluster, origin }: PlacedSettings, cause: unknown) {
-    const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) has the address ${cluster.bind.ip}, but this host has ${ownAddressesText()}`
+    const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) is set to ${cluster.bind.ip}, but this host has ${ownAddressesText()}`
     const advice =
-      'Write the right address, or set cluster.interface instead, which follows each change'
+      'Correct the address, or set cluster.interface instead, so that the agent follows address changes'
     super(`${problem}. ${advice}`, { cause })
   }
 }

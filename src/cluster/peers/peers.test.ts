@@ -29,7 +29,7 @@ test('a member cannot pass the stream that a balancer opens to it on to another 
   streams.accept = from => stream => stream.end(from)
   const { signal } = new AbortController()
   expect(await text(await streams.open('lb-1', signal))).toBe('lb-1')
-  await expect(streams.open('impostor', signal)).rejects.toThrow('refuses the stream')
+  await expect(streams.open('impostor', signal)).rejects.toThrow('refused the stream')
 })
 
 test('only 32 members of one address are asked, and a later member elsewhere still is', async () => {
@@ -52,6 +52,6 @@ test('only 32 members of one address are asked, and a later member elsewhere sti
   )
   const names = members.slice(1).map(({ name }) => name)
   const { failures } = await peers.askEach(names, 'GET /internal/facts', {})
-  const tried = names.filter(name => !failures.get(name)?.message.includes('is not asked'))
+  const tried = names.filter(name => !failures.get(name)?.message.includes('was not queried'))
   expect(tried).toEqual([...names.slice(0, 32), 'web'])
 })

@@ -77,7 +77,7 @@ export async function startPeers(
     const atItsIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
     if (key === 'cluster' && atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
       throw new PeerUnreachableError(
-        `the agent of ${node} is not asked, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
+        `the agent on ${node} was not queried, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
       )
     return { ip: member.ip, port: portFor(member.port) }
   }
@@ -116,7 +116,7 @@ export async function startPeers(
       const fields = { address: formatAddress(address), reason: messageOf(failure) }
       log.warn(
         fields,
-        'other agents cannot ask this one for logs, restarts or replicas; requests are not affected',
+        'other agents cannot reach this agent to read logs, restart services or check replicas; client traffic is not affected',
       )
     }
   }

@@ -96,7 +96,7 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
           onResponse?.(node, response)
         },
       ).catch((failure: unknown) =>
-        log.debug({ reason: messageOf(failure) }, 'cannot ask other agents'),
+        log.debug({ reason: messageOf(failure) }, 'cannot query other agents'),
       )
       return responses
     },

@@ -155,7 +155,7 @@ function askSelf<E extends PeerEndpoint>(
   request: RequestOf<E>,
   { timeoutMs = ASK_TIMEOUT_MS, signal = new AbortController().signal }: AskOptions,
 ): Promise<unknown> {
-  const timeoutError = () => new PeerUnreachableError(`the agent of ${node} has not answered in time`)
+  const timeoutError = () => new PeerUnreachableError(`the agent on ${node} did not answer in time`)
   if (signal.aborted) throw timeoutError()
   const response = respondToSelf(routes[endpoint], toRawRequest(endpoint, request), backend(), log)
   return withTimeout(response, { clock, timeoutMs, signal, timeoutError })

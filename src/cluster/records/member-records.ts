@@ -111,7 +111,7 @@ export class MemberRecords {
     if (member === this.#self)
       return { lines: this.#deps.own().lines, attachment: this.#attached.get(attachment)?.() }
     const known = this.#known.get(member)
-    if (known === undefined) throw new NotFoundError('that is not a member of the cluster')
+    if (known === undefined) throw new NotFoundError('that host is not a member of the cluster')
     return { lines: known.copy.lines }
   }
 

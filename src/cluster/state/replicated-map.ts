@@ -69,7 +69,7 @@ export class ReplicatedMap {
     const entry = { key, value, stamp, writer }
     if (bytesOf(entry) > STATE_LIMITS.entryBytes)
       throw new RefusedError(
-        `cannot store ${key}: the entry is too long: it has ${bytesOf(entry)} bytes, and the limit is ${STATE_LIMITS.entryBytes}; nothing is changed`,
+        `cannot store ${key}: the entry is too long (${bytesOf(entry)} bytes, and the limit is ${STATE_LIMITS.entryBytes}); nothing was changed`,
       )
     return this.#add([entry])
   }

@@ -65,7 +65,7 @@ export class Table<T> {
   async set(name: string, value: T): Promise<void> {
     const [issue] = this.#schema.safeParse(value).error?.issues ?? []
     if (issue !== undefined)
-      throw new RefusedError(`${issue.path.join('.')}: ${issue.message}; nothing is changed`)
+      throw new RefusedError(`${issue.path.join('.')}: ${issue.message}; nothing was changed`)
     await this.#store.write(this.#prefix + name, JSON.stringify(value))
   }
 

@@ -122,7 +122,9 @@ export class Deployment implements World, Disposable {
   ignoreInterrupt(): void {
     const { signal, output } = this.#work
     signal.addEventListener('abort', () =>
-      output.say('the application must start first. A second Ctrl-C may leave it stopped'),
+      output.say(
+        'waiting for the application to start again before exiting. A second Ctrl-C may leave it stopped',
+      ),
     )
     this.#work.signal = new AbortController().signal
   }
@@ -165,7 +167,7 @@ export class Deployment implements World, Disposable {
       call(work, host, 'keepCopy', { volume, generation }),
     ).catch(failure =>
       work.output.say(
-        `warning: the other copy has no snapshot, but stays as an unused volume: ${messageOf(failure)}`,
+        `warning: could not take a snapshot of the other copy, so it is kept as an unused volume: ${messageOf(failure)}`,
       ),
     )
     for (const step of all('stage')) await stageEarly(step, work)
@@ -247,7 +249,7 @@ export class Deployment implements World, Disposable {
       )
     if ((await answersAt(publicIps?.ips)) && !(await answersAt(ips)))
       throw new Error(
-        `it answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports there, or correct public_ip in "hosts"`,
+        `this host answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports there, or correct public_ip in "hosts"`,
       )
     await call(this.#work, host, 'setPublicIps', input)
   }
@@ -283,7 +285,7 @@ export class Deployment implements World, Disposable {
     const work = this.#work
     const { application, output } = work
     output.say(
-      `stopping ${application} on all hosts; it does not answer until this command starts it again`,
+      `stopping ${application} on all hosts; it will be down until this command starts it again`,
     )
     await this.#switchToStop(input)
     await onEach(hosts, async host => {
@@ -292,14 +294,14 @@ export class Deployment implements World, Disposable {
         named: input.named,
         keepsFiles: moving.includes(host),
       })
-      if (isClean) output.say('no process of it runs any more', host)
+      if (isClean) output.say('all processes of the application have stopped', host)
     })
   }
 
   async #switchToStop(input: Stop): Promise<void> {
     await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
     if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete')
-      throw new Error(`${this.#work.application} has not stopped on all hosts`)
+      throw new Error(`${this.#work.application} did not stop on all hosts`)
   }
 
   /** @returns false if it failed. All volumes are then as before */
@@ -313,7 +315,7 @@ export class Deployment implements World, Disposable {
       await this.#settleVolumes()
       if (transfers.some(({ source }) => source.kind === 'written'))
         throw new Error(
-          `${messageOf(failure)}\nNo file is lost. To go on WITHOUT the written files, take their path out of muster.yaml again, and deploy`,
+          `${messageOf(failure)}\nNo files were lost. To continue WITHOUT the written files, remove their path from muster.yaml and deploy again`,
           { cause: failure },
         )
       work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))

@@ -15,7 +15,7 @@ export function dockerIn(folder: string, say: (line: string) => void): Docker {
       const names = files.map(({ name }) => name).join(' with ')
       if (!(await succeeds(['docker', 'compose', 'version'])))
         throw new UsageError(
-          `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on this computer`,
+          `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on your machine`,
         )
       // The repository chooses these names. In the environment, some of them would choose the code that runs here.
       using session = new Session()
@@ -76,7 +76,9 @@ async function inspectImage(
       await run(['docker', 'image', 'inspect', '--format', '{{json .Config}}', id.trim()]),
     )
   } catch (failure) {
-    say(`Docker cannot tell its ports and volumes: ${messageOf(failure).trim().split('\n').at(-1)}`)
+    say(
+      `could not get the image's ports and volumes from Docker: ${messageOf(failure).trim().split('\n').at(-1)}`,
+    )
     return undefined
   }
 }

@@ -67,7 +67,9 @@ async function converge(intent: Intent, world: World, journal: Journal): Promise
       return { outcome, goal }
     }
   }
-  throw new Error('the hosts keep changing, probably because other deploys keep coming first')
+  throw new Error(
+    'the state of the hosts keeps changing, probably because other deploys are running at the same time',
+  )
 }
 
 /** @returns true if the release that this command stopped is running again */

@@ -118,7 +118,7 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
   const script =
     '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
   const { folder } = pathsOf(NEW_STATE_DIR, name)
-  const failure = `its agent does not say whether it has an application ${name}.`
+  const failure = `could not find out from the agent whether this host already has an application named ${name}.`
   const output = await connection.run(['sh', '-c', script, folder], { failure })
   return { agent, isDeployed: output.includes(folder) }
 }

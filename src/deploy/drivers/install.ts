@@ -51,7 +51,10 @@ export async function connectTunnels(
   await onEach(steps, async ({ host, input }) => {
     await call(work, host, 'tunnel', input)
     if (tunnelOn(host, hosts) === undefined)
-      work.output.say(`WireGuard is up, as ${input.self.ip}, at UDP port ${input.self.port}`, host)
+      work.output.say(
+        `WireGuard is up, with address ${input.self.ip} on UDP port ${input.self.port}`,
+        host,
+      )
   })
   await onEach(steps, ({ host, input }) => awaitPeers(host, input, hosts, work))
 }
@@ -65,8 +68,8 @@ export async function joinCluster(
   // An earlier deploy may have stopped at a closed port.
   if (tunnel !== undefined && tunnel.self.ip === input.bind) await awaitPeers(host, tunnel, hosts, work)
   const { wasSetUp } = await call(work, host, 'init', input)
-  const done = `${input.join.length === 0 ? 'founded' : 'joined'} the cluster as ${name}${isBalancer ? ', a balancer' : ''}`
-  work.output.say(wasSetUp ? 'another deploy has set it up meanwhile' : done, host)
+  const done = `${input.join.length === 0 ? 'founded' : 'joined'} the cluster as ${name}${isBalancer ? ', a load balancer' : ''}`
+  work.output.say(wasSetUp ? 'another deploy set up this host in the meantime' : done, host)
 }
 
 /** A demotion never fails, because the release runs already. */
@@ -79,12 +82,17 @@ export async function changeAgent(
   if (step.kind === 'renew-join') await call(work, host, 'setJoinList', step.input)
   else if (step.kind === 'promote') {
     await call(work, host, 'promote', step.input)
-    output.say(step.wasBalancer ? 'has the key of the other balancers now' : 'is a balancer now', host)
+    output.say(
+      step.wasBalancer
+        ? 'now has the same balancer key as the other load balancers'
+        : 'is now a load balancer',
+      host,
+    )
   } else
     await call(work, host, 'demote', {}).then(
       () =>
         output.say(
-          'is no balancer any more. It has known the balancer key, and the secrets of its releases',
+          'is no longer a load balancer. Keep in mind that it had access to the balancer key and to the secrets of its releases',
           host,
         ),
       failure => output.remark({ code: 'not-demoted', host, problem: messageOf(failure) }),
@@ -123,7 +131,7 @@ async function runInstaller(
     input: Readable.from([...archives, await packMuster(work)]).flatMap((path: string) =>
       createReadStream(path),
     ),
-    failure: 'the installation has failed:',
+    failure: 'the installation failed:',
   })
 }
 
@@ -151,8 +159,8 @@ async function awaitPeers(
     .filter(({ publicKey }) => silent.includes(publicKey))
     .map(peer =>
       endpointOf(peer, self) === undefined
-        ? `it has no IP version in common with ${peer.label}`
-        : `WireGuard does not reach ${peer.label} at ${endpointOf(peer, self)}. Open UDP port ${peer.port} there, and ${self.port} here, also in the provider's firewall. If that address is wrong, write public_ip in "hosts"`,
+        ? `this host has no IP version in common with ${peer.label}`
+        : `WireGuard cannot reach ${peer.label} at ${endpointOf(peer, self)}. Open UDP port ${peer.port} on that host and ${self.port} on this one, including in your provider's firewall. If that address is wrong, set public_ip in "hosts"`,
     )
   if (problems.length > 0) throw new Error(problems.join('\n'))
 }

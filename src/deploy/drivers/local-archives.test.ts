@@ -70,7 +70,7 @@ test('an exported directory can be imported again (V23)', async () => {
   const root = folderWith({ 'in/uploads/a b.jpg': 'photo', 'in/schema.sql': 'text' })
   await saveArchive(await openLocalArchive(`${root}/in`, true, signal), `${root}/out`, signal)
   expect(readTree(`${root}/out`)).toEqual(readTree(`${root}/in`))
-  expect(() => checkExportPath(`${root}/out`)).toThrow('exists already')
+  expect(() => checkExportPath(`${root}/out`)).toThrow('already exists')
 })
 
 test('an exported dump has a file for each database, and is imported as the same dump (V22, V24)', async () => {
@@ -91,7 +91,7 @@ test('a compressed dump is imported only if it is complete', async () => {
 })
 
 test.for([
-  ['missing', 'there is no'],
+  ['missing', 'does not exist'],
   ['empty.sql', 'would only erase the volume'],
   ['app.db', 'put it into a directory'],
 ] as const)('importing %s is refused', ([name, message]) => {

@@ -16,12 +16,12 @@ const TAR_ENV = { ...process.env, COPYFILE_DISABLE: '1' }
 /** @throws UsageError unless `path` is a directory, a tar archive or a SQL dump */
 export function checkImportPath(path: string): void {
   const stats = statSync(path, { throwIfNoEntry: false })
-  if (stats === undefined) throw new UsageError(`there is no ${printable(path)}`)
+  if (stats === undefined) throw new UsageError(`${printable(path)} does not exist`)
   if (stats.isDirectory() ? readdirSync(path).length === 0 : stats.size === 0)
     throw new UsageError(`${printable(path)} is empty, so importing it would only erase the volume`)
   if (!stats.isDirectory() && !DUMP.test(path) && !TAR.test(path))
     throw new UsageError(
-      `${printable(path)} is not a directory, and its name ends in none of .tar, .tar.gz, .tgz, .sql and .sql.gz. To import a single file, put it into a directory`,
+      `${printable(path)} is not a directory, and its name does not end in .tar, .tar.gz, .tgz, .sql or .sql.gz. To import a single file, put it into a directory`,
     )
 }
 
@@ -73,7 +73,7 @@ export function checkExportPath(directory: string): void {
     existsSync(directory) &&
     (!statSync(directory).isDirectory() || readdirSync(directory).length > 0)
   )
-    throw new UsageError(`${printable(directory)} exists already. Name a new or empty directory`)
+    throw new UsageError(`${printable(directory)} already exists. Choose a new or empty directory`)
 }
 
 /**

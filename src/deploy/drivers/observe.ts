@@ -219,7 +219,7 @@ async function askSkipped(host: string, site: Site, work: Work) {
   try {
     return (await call(work, host, 'ownVolumes', { stateDir: usualStateDirOf(site) })).volumes
   } catch (failure) {
-    work.output.say(`cannot get its newest data: ${messageOf(failure)}`, host)
+    work.output.say(`cannot get the latest data from this host: ${messageOf(failure)}`, host)
     return undefined
   }
 }

@@ -65,7 +65,7 @@ export class Receiver {
     try {
       for await (const message of readMessages(this.#child.stdout)) this.#deliver(message)
       const [status] = (await closed) as [number | null]
-      failure = new ProgramError('muster has failed:', status, words.trim().split('\n'))
+      failure = new ProgramError('muster failed:', status, words.trim().split('\n'))
     } catch {
       failure = new InvalidResponseError(undefined, [])
     }

@@ -168,8 +168,7 @@ export function download(runtime: Runtime, cpu: string, { output, signal }: Work
       cwd: cacheFolder(),
       signal,
     })
-    if (!isGood())
-      throw new Error(`${path} has another hash than Muster expects, so it is not installed`)
+    if (!isGood()) throw new Error(`${path} does not have the expected hash, so it was not installed`)
     return path
   }
   if (!downloads.has(path)) downloads.set(path, fetch())
@@ -189,7 +188,7 @@ export async function installRuntime(
     {
       signal: work.signal,
       input: createReadStream(await download(runtime, cpu, work)),
-      failure: `the installation of ${runtime.name} has failed:`,
+      failure: `the installation of ${runtime.name} failed:`,
     },
   )
 }

@@ -92,7 +92,7 @@ export async function collectSource(
  */
 export async function exportCommit(folder: string, isDirty: boolean, own: readonly string[] = []) {
   const list = async (...args: string[]) => (await git(...args)).split('\0').filter(Boolean)
-  const failure = 'muster deploy sends the last commit, but git finds none here:'
+  const failure = 'muster deploy sends the last commit, but git found no commit in this directory:'
   const commit = (await run(['git', 'rev-parse', '--short', 'HEAD'], { failure })).trim()
   const changed = [
     ...(await list('diff', '-z', '--name-only', '--relative', 'HEAD')),

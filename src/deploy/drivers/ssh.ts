@@ -67,7 +67,7 @@ export class Connection implements Disposable {
     master.stderr.on('data', chunk => (words = `${words}${chunk}`.slice(-2_000)))
     // A bastion's `ssh` keeps this pipe open for as long as the connection lasts.
     const [status] = (await once(master, 'exit').catch(() => [undefined])) as [number | undefined]
-    if (status === undefined) throw new ConnectionError('ssh is not installed on this computer')
+    if (status === undefined) throw new ConnectionError('ssh is not installed on your machine')
     if (status !== 0) await Promise.race([once(master, 'close'), setTimeout(200)])
     ;(master.stderr as Socket).unref()
     if (status !== 0) throw new ConnectionError(explained(destination, words.trim()))
@@ -87,7 +87,7 @@ export class Connection implements Disposable {
 
   /** @returns the standard output, unless `onLine` is given. @throws ProgramError, ConnectionError */
   async run(command: readonly string[], options: RunOptions = {}): Promise<string> {
-    const failure = options.failure ?? `${command[0]} has failed:`
+    const failure = options.failure ?? `${command[0]} failed:`
     const whole = [...this.#ssh, 'host', this.#lineOf(command)]
     return await run(whole, { ...options, failure }).catch(rethrow)
   }
@@ -136,7 +136,7 @@ export class Connection implements Disposable {
   async #becomeRoot(): Promise<void> {
     if (/^0$/m.test(await this.run(['id', '-u']))) return
     this.#sudo = ['sudo', '-n']
-    await this.run(['true'], { failure: 'this user is not root, and needs sudo without a password:' })
+    await this.run(['true'], { failure: 'the SSH user is not root, so it needs passwordless sudo:' })
   }
 
   #lineOf(command: readonly string[]): string {
@@ -152,12 +152,12 @@ export async function hostnameOf(destination: string): Promise<string | undefine
 
 function rethrow(thrown: unknown): never {
   const isLost = thrown instanceof ProgramError && thrown.status === SSH_FAILED
-  throw isLost ? new ConnectionError('the SSH connection is lost', { cause: thrown }) : thrown
+  throw isLost ? new ConnectionError('the SSH connection was lost', { cause: thrown }) : thrown
 }
 
 function explained(destination: string, words: string): string {
   const login = shell`ssh ${destination}`
   if (!/Host key verification failed/.test(words) || /CHANGED/.test(words))
     return `${words}\nTo try it yourself: ${login}`
-  return `the host key is not known. Check and accept it once with ${login}. In CI, put it into ~/.ssh/known_hosts`
+  return `the host key is not known. Check and accept it once with ${login}. In CI, add it to ~/.ssh/known_hosts`
 }

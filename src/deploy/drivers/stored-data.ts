@@ -37,7 +37,10 @@ export class StoredData implements Disposable {
     const connections = await session.connectAll(destinations)
     for (const [host, result] of connections)
       if (!(result instanceof Connection))
-        output.say(`warning: its volumes and snapshots are left out: ${messageOf(result)}`, host)
+        output.say(
+          `warning: skipping the volumes and snapshots on this host: ${messageOf(result)}`,
+          host,
+        )
     const hosts = [...connections].flatMap(([host, result]) =>
       result instanceof Connection ? host : [],
     )
@@ -72,7 +75,9 @@ export class StoredData implements Disposable {
       snapshotId === undefined ? await this.#findSetAside(volume) : await this.findSnapshot(snapshotId)
     if (snapshot.volume !== volume)
       throw new UsageError(
-        printable(`the snapshot ${shortIdOf(snapshot)} is of ${snapshot.volume}, not of ${volume}`),
+        printable(
+          `the snapshot ${shortIdOf(snapshot)} belongs to the volume ${snapshot.volume}, not to ${volume}`,
+        ),
       )
     const { method, bytes } = snapshot
     await fromAnyCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
@@ -181,7 +186,7 @@ export class StoredData implements Disposable {
     const lists = await Promise.all(
       this.#hosts.map(async host => {
         const list = await call(this.#work, host, 'snapshots', {}).catch(failure => {
-          output.say(`warning: its snapshots are left out: ${messageOf(failure)}`, host)
+          output.say(`warning: skipping the snapshots on this host: ${messageOf(failure)}`, host)
           return undefined
         })
         if (list?.problem) output.say(`warning: cannot read backup.repository: ${list.problem}`, host)

@@ -73,9 +73,11 @@ async function runJob(
   const begun = await call(work, host, 'begin', request, UNINTERRUPTED)
   if (begun.id !== id) return await awaitOtherJob(host, begun, work)
   const interrupt = () => {
-    output.say('interrupted; the hosts go back. They do so also if you press Ctrl-C again')
+    output.say(
+      'interrupted; the hosts are rolling back, and will finish even if you press Ctrl-C again',
+    )
     call(work, host, 'interrupt', { id }, UNINTERRUPTED).catch(failure =>
-      output.say(`the interrupt has failed, so the deploy may go on: ${messageOf(failure)}`),
+      output.say(`could not interrupt the deploy, so it may still be running: ${messageOf(failure)}`),
     )
   }
   if (signal.aborted) interrupt()
@@ -95,7 +97,7 @@ async function runJob(
 async function awaitOtherJob(host: string, job: DeployBegun, work: Caller): Promise<'overtaken'> {
   let hasTold = false
   const onReport = ({ user }: DeployReport) => {
-    if (!hasTold) work.output.say(`waiting for the deploy of ${user}, which runs now`)
+    if (!hasTold) work.output.say(`waiting for a deploy by ${user} to finish`)
     hasTold = true
   }
   // After an error, the next round asks the hosts again.
@@ -107,17 +109,18 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   const { end, missed, hosts, error, stoppedBy = 'you', preDeploy } = report
   const later =
     end === 'done'
-      ? 'It switches by itself when it is back'
-      : 'If it has not gone back yet, it does so within a minute'
+      ? 'It will switch automatically when it is back'
+      : 'If it has not rolled back yet, it will within a minute'
   for (const { node, problem } of missed) output.say(`${problem}. ${later}`, labelOf(node))
   if (end === 'done') return
-  const stop = end === 'agent-stopped' ? 'the agent that ran it has stopped' : `stopped by ${stoppedBy}`
+  const stop =
+    end === 'agent-stopped' ? 'the agent that was running it stopped' : `stopped by ${stoppedBy}`
   const failed = hosts.find(({ state }) => state === 'failed')
   const hint =
     failed &&
     shell`. To see more: muster logs ${shortNameOf(failed.service)} --since 10m` +
       output.wording.fileOption
-  output.say(`the deploy has failed: ${error?.message ?? stop}${hint ?? ''}`)
+  output.say(`the deploy failed: ${error?.message ?? stop}${hint ?? ''}`)
   if (preDeploy !== undefined)
     output.say(
       preDeploy === 'done'
@@ -148,11 +151,11 @@ function printEvent(
         labelOf(event.node),
       )
     case 'host-lost':
-      return output.say('does not answer; the deploy goes on without it', labelOf(event.node))
+      return output.say('does not answer; the deploy continues without it', labelOf(event.node))
     case 'judged':
       return judgedLines(event).forEach(line => output.say(line))
     case 'going-back':
-      return output.say('going back')
+      return output.say('rolling back')
     default: {
       const isDone = event.code === 'pre-deploy-ended' && event.state === 'done'
       return output[isDone ? 'progress' : 'say'](

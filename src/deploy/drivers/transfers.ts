@@ -26,7 +26,7 @@ export async function stageEarly(
     await stageAll(early, input, work, hosts)
   } catch (failure) {
     await fence(false).catch(problem =>
-      work.output.say(`its writers stay stopped: ${messageOf(problem)}`),
+      work.output.say(`the services that write to the volume are still stopped: ${messageOf(problem)}`),
     )
     throw failure
   }

@@ -52,7 +52,7 @@ export class Trees {
       },
     })
     if (!tree.startsWith(`${input.prefix}.`))
-      throw new Error('its build has another name than it should')
+      throw new Error('the host returned a build with an unexpected name')
     if (input.commands.length > 0)
       output.say(`built in ${((performance.now() - startMs) / 1_000).toFixed(1)} s`, host)
     this.built.push(tree)
@@ -164,7 +164,7 @@ async function buildImage(
     target === undefined ? [] : ['--target', target],
     ...Object.entries(args).map(([key, value]) => ['--build-arg', `${key}=${value}`]),
   ]
-  const failure = `the image of ${service} does not build for ${platform}:`
+  const failure = `the image of ${service} failed to build for ${platform}:`
   await run(['docker', 'build', ...flags.flat(), context], { ...options, failure })
   mkdirSync(folder, { recursive: true })
   await run(['docker', 'save', '--output', `${folder}.tar`, name], options)

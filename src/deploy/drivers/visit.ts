@@ -39,8 +39,8 @@ export async function visitSite(
   const isHttps = addresses.some(address => address.startsWith('https:'))
   const lacksCertificate = isHttps && (await awaitCertificates(entrance, work)) === false
   const advice = lacksCertificate
-    ? 'The reason for a missing certificate is above'
-    : `Its name must lead to ${host}, and the ports ${httpPort} and ${httpsPort} must be open there`
+    ? 'See above for why the certificate is missing'
+    : `Its domain must resolve to ${host}, and ports ${httpPort} and ${httpsPort} must be open there`
   const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
   const mustWork = isRepeat || entrance.areDomainsNew
   let works = true
@@ -55,7 +55,7 @@ export async function visitSite(
       work.output.say(
         failed.outcome === 'elsewhere'
           ? `note: users of ${address} don't reach these hosts yet, because another server answers at ${failed.ip}. When you are ready, point its DNS records, or the origin of its CDN, to ${host}`
-          : `note: it is not verified that ${address} reaches these hosts: ${failed.result}`,
+          : `note: could not verify that ${address} reaches these hosts: ${failed.result}`,
       )
       continue
     }
@@ -63,7 +63,7 @@ export async function visitSite(
       failed.status === undefined
         ? `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
         : `it answers ${failed.status === LOOP_STATUS ? `with ${failed.result}` : failed.result}. To see why: muster logs`
-    work.output.say(`but ${address} does not work from here: ${problem}${fileOption}`)
+    work.output.say(`but ${address} does not work from your machine: ${problem}${fileOption}`)
     if (mustWork) works = false
   }
   const tried =
@@ -134,6 +134,6 @@ async function request(
     if (probes.some(({ outcome }) => outcome === 'good')) return undefined
     const failed = probes.find(({ outcome }) => outcome !== 'skipped')
     if (failed?.isOurs || performance.now() >= untilMs || signal.aborted) return failed
-    output.progress(`waiting until the hook has moved ${address}`)
+    output.progress(`waiting for the failover hook to move ${address}`)
   }
 }

@@ -21,7 +21,7 @@ type Advised = Written & Consent & { advice: Advice | undefined }
 type Carried = { carryOver?: CarryOver }
 
 const OBSTACLES: Record<Obstacle, string> = {
-  'bind-mount-has-files': 'it is a bind mount that has files',
+  'bind-mount-has-files': 'it is a bind mount that contains files',
   'mount-point': 'it is a mount point',
   'other-driver': 'it is not a directory on this host',
   'unsafe-parent': 'a container, or a user other than root, can change its parent directory',
@@ -58,7 +58,7 @@ export const DATA_REFUSALS = {
         : []),
       ...(fields.silent
         ? [
-            `${fields.silent} MUST BE OFF. If it still runs the application, it may take writes that the restored data will lack. Switch it off at your provider first`,
+            `${fields.silent} MUST BE OFF. If it still runs the application, it may take writes that the restored data will lack. Power it off at your provider first`,
           ]
         : []),
       ...(isAnswered ? [] : [`To continue, ${consentText(fields)}`]),
@@ -88,7 +88,7 @@ export const DATA_REFUSALS = {
   'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
     `no load balancer answers, so no host can confirm the release that the others would run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
   'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
-    `no host that answers has the services of ${lost}. Only its backup host has them. If that one is lost too, replace both in "hosts", and run this, which offers the remaining snapshots: muster deploy${fileOption}`,
+    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both in "hosts", and run this, which offers the remaining snapshots: muster deploy${fileOption}`,
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
     `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", and muster.yaml doesn't run all of those there. Add such a host to their "hosts", or use hosts of one kind`,
   'volume-left': (
@@ -114,15 +114,15 @@ export const DATA_REFUSALS = {
       `${volumeText(left)} has the data of ${service}, and this release would ${others.length > 0 ? `start on ${joinNames(others)} in its place` : `leave ${joinNames(dropped) || 'it'} unused`}`,
       moves
         ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${toRestore(on, { fileOption })}`
-        : `To keep the data, keep this in the service: ${line}`,
+        : `To keep the data, leave this line in the service: ${line}`,
       ...carryOverText(left, wording),
-      `To go on WITHOUT that data, ${consentText(left)}. Its files are not deleted`,
+      `To continue WITHOUT that data, ${consentText(left)}. Its files are not deleted`,
     ].join('\n')
   },
   'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
-    `${volumeText(doubt)} has the data at ${doubt.from}, and this release has ${doubt.to}. So ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds it at the new path, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has the data at ${doubt.from}, but this release uses ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds it at the new path, ${consentText(doubt)}`,
   'volume-lost': (doubt: Doubt<{ hasFiles: boolean; allLost: Names }>, { fileOption }: Wording) =>
-    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and nobody knows how old the files in its place are' : ''}. If it is on a disk of its own, mount that. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
+    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
   'volume-has-backup': (
     fields: Consent & {
       volume: string
@@ -131,7 +131,7 @@ export const DATA_REFUSALS = {
     },
   ) =>
     [
-      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host knows the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest is last:`,
+      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest is last:`,
       ...tableLines([
         [...SNAPSHOT_COLUMNS, 'TO LOAD IT'],
         ...fields.choices
@@ -141,7 +141,7 @@ export const DATA_REFUSALS = {
       `To start WITHOUT that data, ${consentText(fields)}`,
     ].join('\n'),
   'nothing-to-restore': ({ problem }: { problem: string | undefined }, wording: Wording) =>
-    `${problem ? `${offsiteText(problem)}\n` : ''}no snapshot that can be reached fits these options. ${toList(wording)}`,
+    `${problem ? `${offsiteText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${toList(wording)}`,
   'snapshot-unknown': (
     fields: { id: string; isAmbiguous: boolean; problem: string | undefined },
     wording: Wording,
@@ -151,7 +151,7 @@ export const DATA_REFUSALS = {
     { id, volume }: { id: string; volume: string },
     { fileOption }: Wording,
   ) =>
-    `the snapshot ${id} is of ${printable(volume)}, which the running release doesn't use. To get its files: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+    `the snapshot ${id} belongs to the volume ${printable(volume)}, which the running release doesn't use. To get its files: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
   'volume-unknown': ({ volume, names }: { volume: string; names: Names }) =>
     `--volume: the running release has no volume ${printable(volume)}. It has ${joinNames(names) || 'none'}`,
   'two-snapshots': ({ volume }: { volume: string }) =>
@@ -179,25 +179,25 @@ export const DATA_REFUSALS = {
   'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
     `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If this is a staging copy, it would change production's data, so give it another path, or add :ro\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
-    `--from: no volume is known on ${from}. That option takes the names in "hosts", and the data is on ${joinNames(hosts)}`,
+    `--from: no volume is known on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
     'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
-    `this deploy would move written files into the volume ${volume}, and also replace it. Add the new path in a deploy of its own`,
+    `this deploy would move written files into the volume ${volume}, and also replace it. Add the new path in a separate deploy`,
   'volume-host-skipped': (named: Named) =>
     `${volumeText(named)} is new, so that host cannot be skipped`,
   'volume-older': (doubt: Doubt) =>
-    `this release would start on data that an earlier deploy has left in ${volumeText(doubt)}. It lacks all that was written since. If you want that, ${consentText(doubt)}`,
+    `this release would start on data that an earlier deploy left in ${volumeText(doubt)}. That data lacks everything that was written since. If you want that, ${consentText(doubt)}`,
   'volume-split': (doubt: Doubt<{ to: string }>) =>
-    `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep it for all visitors, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} shall have other data, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
     [
-      `${volumeText(doubt)} was used by ${doubt.other}. If you have renamed that application, it would start without it. To keep the data, keep: name: ${doubt.other}`,
+      `${volumeText(doubt)} was used by ${doubt.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${doubt.other}`,
       ...carryOverText(doubt, wording),
-      `If this is another application, or to go on WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
+      `If this is another application, or to continue WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
     ].join('\n'),
   'volume-not-empty': (doubt: Doubt) =>
-    `this deploy would move written files into ${volumeText(doubt)}, which has files already. Give them a volume of their own\nTo mix both, ${consentText(doubt)}. The volume's present contents are kept as a snapshot`,
+    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give them a volume of their own\nTo mix both, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
   'no-copy-for-image': (
     doubt: Doubt<{
       service: string
@@ -208,7 +208,7 @@ export const DATA_REFUSALS = {
     { fileOption }: Wording,
   ) =>
     [
-      `${doubt.service} gets a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk lacks ${formatBytes(doubt.bytes)}`}. If the image fails on the volume itself, it can destroy the data`,
+      `${doubt.service} gets a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. If the image fails on the volume itself, it can destroy the data`,
       doubt.hasBackup
         ? `To take a backup and then change the image in place, ${consentText(doubt)}`
         : `That volume has no backups, so first run: ${shell`muster volumes export ${doubt.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(doubt)}`,
@@ -220,23 +220,23 @@ export const DATA_REFUSALS = {
     const { service, variables } = doubt
     const commands = variables.flatMap(name => passwordCommandOf(name, service) ?? [])
     return [
-      `the image of ${service} reads ${joinNames(variables)} only when it makes a new database. Write the earlier value again, or first change it in the database`,
+      `the image of ${service} reads ${joinNames(variables)} only when it creates a new database. Restore the previous value, or change it in the database first`,
       ...commands.map(line => `  ${shell`muster run ${service}`}${fileOption} -- sh -c '${line}'`),
-      `${commands.length > 0 ? 'That asks for the new password. New connections of the running release fail from then on. ' : ''}When it is changed, ${consentText(doubt)}`,
+      `${commands.length > 0 ? 'That command prompts for the new password. From then on, the running release cannot open new connections. ' : ''}Once you have changed it, ${consentText(doubt)}`,
     ].join('\n')
   },
   'database-restarts': (restart: Consent & { services: Names; stopsAll: boolean }) =>
     `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
   'written-files': (written: Advised, wording: Wording) =>
     [
-      `${writtenText(written)}, which no volume of the application keeps`,
+      `${writtenText(written)}, outside the application's volumes`,
       ...adviceText(written, wording),
-      `To go on WITHOUT these files, ${consentText(written)}. They are kept as a snapshot`,
+      `To continue WITHOUT these files, ${consentText(written)}. They are kept as a snapshot`,
     ].join('\n'),
   'link-replaced': (written: Written & Consent) =>
     [
       replacedLinkText(written),
-      `To go on with the older files in the volume, ${consentText(written)}. The newer ones are kept as a snapshot, which you can export and import`,
+      `To continue with the older files in the volume, ${consentText(written)}. The newer ones are kept as a snapshot, which you can export and import`,
     ].join('\n'),
   'written-files-differ': ({
     volume,
@@ -247,20 +247,21 @@ export const DATA_REFUSALS = {
     choices: readonly (Consent & { replica: string })[]
   }) =>
     [
-      `several replicas have their own files for the volume ${volume}. Those of one replica go into it, and the others are kept as snapshots`,
+      `several replicas have their own files for the volume ${volume}. Only the files of one replica can go into the volume, and the others are kept as snapshots`,
       ...choices.map(
-        choice => `To take the files of ${printable(choice.replica)}, ${consentText(choice)}`,
+        choice => `To use the files of ${printable(choice.replica)}, ${consentText(choice)}`,
       ),
     ].join('\n'),
   'written-files-unread': (unread: Writer<Consent & { problem: string }>) =>
-    `${writerText(unread.replica)} may have written data outside of the volumes, but: ${printable(unread.problem)}\nTo go on without such files, ${consentText(unread)}`,
+    `${writerText(unread.replica)} may have written data outside its volumes, but the check failed: ${printable(unread.problem)}\nTo continue without such files, ${consentText(unread)}`,
 }
 
 const WAITS: Record<Engine, string> = {
   postgres: '',
-  mysql: '. Writers wait meanwhile if a table is not InnoDB',
-  paused: '. Its database PAUSES for some seconds each time',
-  files: '. If it has a busy SQLite database without WAL, writers wait while that is copied',
+  mysql: '. If a table is not InnoDB, writes are blocked during each backup',
+  paused: '. Its database PAUSES for a few seconds during each backup',
+  files:
+    '. If it has a busy SQLite database without WAL, writes are blocked while the database is copied',
 }
 
 export const DATA_NOTES = {
@@ -282,15 +283,15 @@ export const DATA_NOTES = {
     return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}. Backups don't include files outside the volumes`
   },
   'path-without-backup': (path: Named) =>
-    `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. For one, write: backup: { include: ${yamlList([path.volume])} }`,
+    `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. To back it up, add: backup: { include: ${yamlList([path.volume])} }`,
   'keep-backup-password': (_fields: object) =>
-    'note: KEEP THE VALUE OF backup.password outside of this computer and of the hosts, with your other secrets. Without it, nobody can read backup.repository',
+    'note: KEEP THE VALUE OF backup.password with your other secrets, somewhere other than your machine and the hosts. Without it, nobody can read backup.repository',
   'data-host-skipped': (named: Named, wording: Wording) =>
-    `warning: ${volumeText(named)} stays there, so its services are DOWN while that host is. ${toRestore(named.on, wording)}`,
+    `warning: ${volumeText(named)} stays there, so its services are DOWN as long as that host is down. ${toRestore(named.on, wording)}`,
   'older-copy-kept': (named: Named) =>
-    `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Look into it before you delete it`,
+    `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Inspect it before you delete it`,
   'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
-    `note: ${waiting.image} is now another image on ${waiting.on} than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
+    `note: ${waiting.image} on ${waiting.on} now refers to a different image than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
     `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy, which needs the application's secrets: muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
@@ -299,11 +300,11 @@ export const DATA_NOTES = {
     `note: the pre_deploy command of ${service} has run since this snapshot was taken, so the restored data may lack a migration. To run it again: ${shell`muster run ${service}`}${fileOption} -- COMMAND`,
   'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
   'volume-not-restored': ({ volume }: { volume: string }) =>
-    `warning: the volume ${volume} is NOT restored, because nothing fits it`,
+    `warning: the volume ${volume} is NOT restored, because no snapshot matches it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
     `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml, or the next deploy will ask to move the data: hosts: ${yamlList([to])}`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
-    `warning: this release goes on without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
+    `warning: this release runs without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-found': (written: Advised, wording: Wording) =>
     [
       `warning: ${writtenText(written)} outside its volumes, so this data has NO BACKUP`,
@@ -314,11 +315,11 @@ export const DATA_NOTES = {
   'written-files-unchecked': ({ replica, problem }: Writer<{ problem: string }>) =>
     `warning: ${writerText(replica)} may have data without a backup, because the search for files outside its volumes failed: ${printable(problem)}`,
   'written-files-aside': (written: Written) =>
-    `warning: ${writtenText(written)}. That is kept as a snapshot, and the next release starts without it`,
+    `warning: ${writtenText(written)}. These files are kept as a snapshot, and the next release starts without them`,
   'written-files-unknown': ({ replica, problem }: Writer<{ problem: string }>) =>
-    `warning: nobody knows what ${writerText(replica)} has written, and the next release starts without it: ${problem}`,
+    `warning: could not find out which files ${writerText(replica)} wrote, and the next release starts without them: ${problem}`,
   'clean-keeps-data': (_fields: object) =>
-    'note: the volumes stay as they are. Look there for what an intruder has left',
+    'note: the volumes are not changed. Check them for anything that an intruder may have left behind',
 }
 
 function replacedLinkText(written: Written): string {
@@ -341,7 +342,7 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
     )
     if (replica !== PROCESSES)
       lines.push(
-        'A volume hides all that later images have in its directory, so that directory must not have your code',
+        'A volume hides everything that later images put in its directory, so that directory must not contain your code',
       )
     if (isServed)
       lines.push('Users can then download only the paths that you also name in "public_data"')
@@ -416,19 +417,19 @@ export function choiceText(
   if ('snapshot' in choice)
     return `Load the snapshot ${snapshotRow(choice.snapshot).slice(0, 5).join('  ')}`
   return 'replica' in choice
-    ? `Take the files of ${choice.replica}`
+    ? `Use the files of ${choice.replica}`
     : `Continue with the copy on ${choice.on}`
 }
 
 export function toRestore(host: string, { fileOption }: Pick<Wording, 'fileOption'>): string {
   return (
-    shell`If that host is lost, bring its data back on another one: muster restore --from ${host}` +
+    shell`If that host is lost, restore its data on another host: muster restore --from ${host}` +
     fileOption
   )
 }
 
 function offsiteText(problem: string): string {
-  return `cannot read backup.repository. Check it, backup.password and backup.env: ${problem}`
+  return `cannot read backup.repository. Check that setting, backup.password and backup.env: ${problem}`
 }
 
 function volumeText({ volume, on }: Named): string {

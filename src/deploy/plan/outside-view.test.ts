@@ -69,7 +69,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     { ...WITHOUT_B, visits: [at('b', 'blocked')] },
     'muster move-address a',
   ],
-  ['a balancer does not report', 'degraded', WITHOUT_B, 'b does not report: timed out'],
+  ['a balancer does not report', 'degraded', WITHOUT_B, 'b does not report its status: timed out'],
   [
     'the ports of the backup are closed',
     'degraded',

@@ -73,7 +73,7 @@ interface ClosedPorts {
 }
 
 const WARNING = { topic: 'host', severity: 'warning' } as const
-const THIS_COMPUTER = 'this computer'
+const THIS_COMPUTER = 'your machine'
 
 export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   ...SITE_ALERTS,
@@ -81,30 +81,31 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   'site-unverified': {
     ...SITE_ALERTS['site-unverified'],
     ...WARNING,
-    summary: ({ url }) => say`This computer cannot tell whether ${url} works`,
+    summary: ({ url }) => say`Cannot verify from your machine whether ${url} works`,
   },
   'balancer-silent': {
     ...WARNING,
     subject: ({ host }) => host,
-    summary: ({ host }) => say`The balancer ${host} does not report`,
-    description: ({ host, problem }) => say`the balancer ${host} does not report: ${problem}`,
-    next: 'Check that host. If it is gone for good, replace it in "hosts" and deploy. If it has an older Muster, or lacks the application, deploy again',
+    summary: ({ host }) => say`The load balancer ${host} does not report its status`,
+    description: ({ host, problem }) =>
+      say`the load balancer ${host} does not report its status: ${problem}`,
+    next: 'Check that host. If it is gone for good, replace it in "hosts" and deploy. If it runs an older version of Muster, or does not have the application, deploy again',
   },
   'port-closed': {
     ...WARNING,
     subject: ({ ip }) => ip,
-    summary: ({ ip }) => say`Visitors cannot reach ${ip}`,
+    summary: ({ ip }) => say`Users cannot reach ${ip}`,
     description: ({ ip, ports }) =>
-      say`this computer cannot connect to ${ip}, port ${ports}, but to another balancer. Visitors who are sent there get no page`,
-    next: 'Open its firewall, also at the provider. If that is not its public address, write public_ip in "hosts"',
+      say`your machine cannot connect to ${ip}, port ${ports}, although it can reach another load balancer. Users who are sent to that address cannot load the site`,
+    next: 'Open the ports in the firewalls of the host and of your provider. If that is not the public address of the host, set public_ip in "hosts"',
   },
   'hosts-split': {
     ...WARNING,
     subject: ({ nodes }) => nodes.join(),
     summary: ({ nodes, tunnelPort }) =>
-      say`The ${tunnelPort ? 'tunnel' : 'path'} between ${nodes} is cut`,
+      say`The ${tunnelPort ? 'tunnel' : 'network path'} between ${nodes} is down`,
     description: ({ nodes, tunnelPort }) =>
-      say`${nodes} both run, but do not hear each other${tunnelPort ? ' through their tunnel' : ''}`,
+      say`${nodes} are both running, but cannot reach each other${tunnelPort ? ' through their tunnel' : ''}`,
     next: ({ tunnelPort }) =>
       say`Open ${ifKnown`UDP port ${tunnelPort}` || 'port 7946, for TCP and UDP,'} between them, in both directions`,
   },
@@ -151,7 +152,7 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
     status?.active === undefined || own.some(({ code }) => code === 'site-unverified')
   const headline =
     status?.active === undefined && summary.status === 'ok'
-      ? `${application} does not run.`
+      ? `${application} is not running.`
       : summary.headline
   return {
     status,

@@ -121,7 +121,7 @@ const ROWS: Record<string, Row> = {
   'bare hosts in one network become a cluster': {
     before: [],
     steps: `install a b c, first-balancer a, join b c, build c, ${ALL}`,
-    says: 'whether the others reach b and c',
+    says: 'whether the other hosts can reach b and c',
   },
   'bare hosts with public addresses get a tunnel': {
     networks: PUBLIC,
@@ -344,7 +344,7 @@ const ROWS: Record<string, Row> = {
     before: [{}, blog()],
     command: ONE_BALANCER,
     steps: ALL,
-    says: 'stays a balancer, for blog',
+    says: 'remains a load balancer for blog',
   },
 
   // A lost or skipped host
@@ -392,7 +392,7 @@ const ROWS: Record<string, Row> = {
     before: [ONE_BALANCER, blog({ balancers: ['a'] })],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'], balancer: { failover: { hook: './dns.sh' } } }),
-    says: 'the visitors of shop.example.org to the',
+    says: 'the traffic for shop.example.org to the',
   },
   'a lost host leaves the tunnel with the file': {
     networks: PUBLIC,
@@ -407,7 +407,7 @@ const ROWS: Record<string, Row> = {
     before: [{}, blog()],
     change: site => (site.reinstall('b').system.hostname = 'debian'),
     steps: 'install b, tunnel-key b, tunnel a b c, join b, copy b, store b, switch',
-    says: 'start its agent as b, a balancer',
+    says: 'start its agent as b, a load balancer',
   },
   'a database does not start empty on a reinstalled host': {
     before: [db()],
@@ -560,7 +560,7 @@ const ROWS: Record<string, Row> = {
     before: [{}, V2],
     change: git('newer'),
     refusals: ['commit-missing'],
-    says: 'ada has deployed the commit c2',
+    says: 'ada deployed the commit c2',
   },
   'a clone that has not fetched the running commit is refused': {
     change: git('unknown'),
@@ -602,7 +602,7 @@ const ROWS: Record<string, Row> = {
   'an open service with the code of a protected one gets a warning': {
     command: admin({}),
     notes: ['protected-code-open'],
-    says: 'admin has rate_limit, but the same code runs without that as web',
+    says: 'admin has rate_limit, but the same code runs without that protection as web',
   },
   'a protected service with its own code gets no warning': {
     command: admin({ command: 'node admin.js' }),
@@ -632,7 +632,7 @@ const ROWS: Record<string, Row> = {
     before: [secret('first-token')],
     command: { ...secret(''), variables: {} },
     refusals: ['variable-unset'],
-    says: '.env.muster, which is not in git, or into the environment. To see the value that runs now: muster run web -- printenv KEY',
+    says: '.env.muster, which is not in git, or set it in your environment. To see the value currently in use: muster run web -- printenv KEY',
   },
   'a hook without its path is refused before the set-up': {
     before: [],

@@ -43,52 +43,53 @@ const REFUSALS = {
   ) =>
     [
       problem,
-      ...(hasData ? [`It has data. ${toRestore(host, wording)}`] : []),
+      ...(hasData ? [`This host stores data. ${toRestore(host, wording)}`] : []),
       ...(maySkip ? [toSkip(host)] : []),
     ].join('\n'),
   'invalid-response': ({
     host,
     problem,
   }: On<{ problem: string; maySkip: boolean; hasData: boolean }>) =>
-    `${problem}. Somebody may have broken in there. ${toSkip(host)}`,
+    `${problem}. This host may be compromised. ${toSkip(host)}`,
   'newer-muster': ({ version, own }: On<{ version: string; own: string }>) =>
-    `it has Muster ${version}, and this computer has only ${own}. Update Muster here`,
+    `this host runs Muster ${version}, which is newer than ${own} on your machine. Upgrade Muster on your machine`,
   'foreign-muster': (_fields: On) =>
-    'it has another Muster, which apt has not installed. Update or remove that one',
+    'this host has a different version of Muster that was not installed with apt. Upgrade or remove that installation',
   'wrong-system': ({ system }: On<{ system: string }>) =>
-    `it has ${system}, but needs Debian 12 or Ubuntu 24.04, or a newer one, with systemd`,
-  'wrong-cpu': ({ cpu }: On<{ cpu: string }>) => `it has the CPU ${cpu}, but needs amd64 or arm64`,
-  'disk-full': ({ mib }: On<{ mib: number }>) => `it has less than ${mib} MiB free in /var/lib`,
+    `this host runs ${system}, but Muster needs Debian 12 or Ubuntu 24.04 or later, with systemd`,
+  'wrong-cpu': ({ cpu }: On<{ cpu: string }>) =>
+    `this host's CPU architecture is ${cpu}, but Muster needs amd64 or arm64`,
+  'disk-full': ({ mib }: On<{ mib: number }>) => `this host has less than ${mib} MiB free in /var/lib`,
   'agent-down': (_fields: On) =>
-    'its agent does not run. There, see journalctl -u muster, and run: systemctl start muster',
+    'the agent is not running. On that host, check journalctl -u muster, and then run: systemctl start muster',
   'language-unfit': (unfit: On<Contradiction & { found: string }>, { manual }) =>
     unfit.language === 'php'
-      ? `${contradictionText(unfit)} (${manual}/frameworks/dockerfile.md). With one, delete muster.yaml, and run: muster deploy --from dockerfile`
+      ? `${contradictionText(unfit)} (${manual}/frameworks/dockerfile.md). Once you have a Dockerfile, delete muster.yaml, and run: muster deploy --from dockerfile`
       : contradictionText(unfit),
   'no-effect': ({ on, step }: { on: string; step: string }) =>
     `this step had no effect${on && ` on ${on}`}: ${step}`,
 
   // The cluster
   'two-clusters': ({ hosts }: { hosts: Names }) =>
-    `${joinNames(hosts)} have different cluster keys. Either they are in two clusters, or a change of the key has stopped. To complete that: muster keys --rotate`,
+    `${joinNames(hosts)} have different cluster keys. Either they are in two clusters, or a key rotation was interrupted. To complete the rotation: muster keys --rotate`,
   'no-cluster-key': (_fields: On, { manual }) =>
-    `its cluster has no key, so the agents cannot ask each other. See ${manual}/guides/keys.md`,
+    `this host's cluster has no cluster key, so the agents cannot send requests to each other. See ${manual}/guides/keys.md`,
   'same-member': ({ hosts, node }: { hosts: Names; node: string }) =>
-    `${joinNames(hosts)} both lead to the member ${node}`,
+    `${joinNames(hosts)} both refer to the same member, ${node}`,
   'founding-with-skip': (_fields: object) =>
-    'no cluster is founded while a host is skipped, because that host may be in one',
+    'cannot create a new cluster while a host is skipped, because that host may already be in one',
   'address-changed': ({
     host,
     ip,
     recorded,
     isHearsay,
   }: On<{ ip: string; recorded?: string; isHearsay?: boolean }>) =>
-    `it says that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No balancer confirms that record, so another host may be the one that lies' : ''}. If ${ip} is right, give it this setting in "hosts": cluster: { bind: ${ip} }. If not, somebody may have broken in there. ${toSkip(host)}`,
+    `this host reports that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No load balancer confirms that record, so the false information may come from another host' : ''}. If ${ip} is correct, give the host this setting in "hosts": cluster: { bind: ${ip} }. If not, it may be compromised. ${toSkip(host)}`,
   'address-taken': ({ host, holder }: On<{ holder: string }>) =>
-    `it has the address or the WireGuard key of ${holder}. If it is no copy of that host, somebody may have broken in there. ${toSkip(host)}`,
+    `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${toSkip(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
-    `it had the address ${recorded}, but the others no longer reach it in a private network. Open the TCP port 7946 there. If it has moved, write "wireguard: true". ${toSkip(host)}`,
-  'tunnel-full': (_fields: On) => 'the tunnel has no free address for it',
+    `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on it or, if it has moved, set "wireguard: true". ${toSkip(host)}`,
+  'tunnel-full': (_fields: On) => 'the tunnel has no free address for this host',
   'no-service-address': ({ service }: { service: string }) =>
     `${service} has no address yet, so its host cannot be skipped`,
 
@@ -100,11 +101,11 @@ const REFUSALS = {
       `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new ones`,
     ].join('\n'),
   'false-balancer': ({ host }: On) =>
-    `it says that it is a load balancer, but muster.yaml doesn't make it one, and no host that muster.yaml does make one confirms that. A load balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, somebody may have broken in there. ${toSkip(host)}`,
+    `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, it may be compromised. ${toSkip(host)}`,
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
-    `a new balancer needs the key of the balancer ${node}. Add that host to "hosts"`,
+    `a new load balancer needs the balancer key from ${node}. Add that host to "hosts"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
-    `the balancer ${node} has the routes of ${application}, and would keep the old ones. Add it to "hosts"`,
+    `the load balancer ${node} has the routes of ${application}, and would keep the old ones. Add it to "hosts"`,
   'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
     `${program} listens on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
 
@@ -112,24 +113,24 @@ const REFUSALS = {
   'submodule-empty': ({ path }: { path: string }) =>
     `the submodule ${path} is empty. Run: git submodule update --init --recursive`,
   'include-missing': ({ path }: { path: string }) =>
-    `include: there is no ${path}. Make it before the deploy`,
+    `include: ${path} does not exist. Create it before you deploy`,
   'file-not-sent': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is not among the files that are sent. If git ignores it, add it to "include"`,
   'path-is-link': ({ setting, path }: NamedFile) =>
-    `${setting}: ${path} is a symbolic link, and a deploy follows none. Write the path that it leads to, or put the file itself there`,
+    `${setting}: ${path} is a symbolic link, which a deploy does not follow. Use the path of its target, or replace the link with the file itself`,
   'runtime-invalid': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
-    `${rangesText(ranges)} is no version of ${name}`,
+    `${rangesText(ranges)} is not a valid version of ${name}`,
   'runtime-unfit': (unfit: Contradiction & { written: string }) => contradictionText(unfit),
   'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
-    `npm's registry has no version of ${name} for ${rangesText(ranges)}. Name a wider range there, or use a Dockerfile`,
+    `npm's registry has no version of ${name} for ${rangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
   'lfs-pointers': ({ paths }: { paths: Names }) =>
-    `the commit has only a pointer of Git LFS for ${someOf(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
+    `the commit has only a Git LFS pointer for ${someOf(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
   'hook-not-executable': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is not executable. Run chmod +x on it, and commit that`,
   'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
-    `${setting}: ${path} does not read MUSTER_ACTION. It may move the visitors only if that is "activate". See ${manual}/guides/high-availability.md`,
+    `${setting}: ${path} does not read MUSTER_ACTION. The hook must only move the traffic when that environment variable is "activate". See ${manual}/guides/high-availability.md`,
   'hook-without-path': ({ setting, program, path }: NamedFile & { program: string }) =>
-    `${setting}: the hosts would look for ${program} among their own programs. For your file, write ./${path}`,
+    `${setting}: the hosts would look for ${program} among their installed programs. To run the file in your repository, write ./${path}`,
   'variable-unset': (
     {
       variable,
@@ -142,26 +143,26 @@ const REFUSALS = {
     },
     { fileOption },
   ) => {
-    const problem = `${setting}: the variable ${variable} is not set. Write it into ${VARIABLES_FILE}, which is not in git, or into the environment`
-    if (running === undefined) return `${problem}. For a plain $, write $$`
+    const problem = `${setting}: the environment variable ${variable} is not set. Add it to ${VARIABLES_FILE}, which is not in git, or set it in your environment`
+    if (running === undefined) return `${problem}. For a literal $, write $$`
     if ('path' in running)
-      return `${problem}. The values that run now are on ${running.host}, in ${running.path}`
-    return `${problem}. To see the value that runs now: ${shell`muster run ${running.service}`}${fileOption}${shell` -- printenv ${running.name}`}`
+      return `${problem}. The values currently in use are on ${running.host}, in ${running.path}`
+    return `${problem}. To see the value currently in use: ${shell`muster run ${running.service}`}${fileOption}${shell` -- printenv ${running.name}`}`
   },
   'secret-goes-back': ({ settings, user }: { settings: Names; user: string }) =>
-    `this deploy would put the earlier value of ${someOf(settings)} back. Your ${VARIABLES_FILE} or your environment may be out of date; ${user} has deployed last. If you want the earlier value, add --force`,
+    `this deploy would revert ${someOf(settings)} to an earlier value. Your ${VARIABLES_FILE} or your environment may be out of date; the last deploy was by ${user}. If you want the earlier value, add --force`,
   'name-in-use': (_fields: object, wording) => `${nameInUse(wording)}. Then run: muster deploy`,
   'other-application': ({ commit, domain }: { commit: string; domain: string }, wording) =>
-    `${nameInUse(wording)}. If it is the same, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
+    `${nameInUse(wording)}. If it is the same application, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
   'commit-missing': ({ commit, user }: { commit: string; user: string }) =>
-    `${user} has deployed the commit ${commit}, and your code lacks it. Get it first, as by: git pull\nTo undo it, add --force`,
+    `${user} deployed the commit ${commit}, which your code doesn't include. Get it first, for example with: git pull\nTo deploy without that commit, add --force`,
   'code-was-left': (left: ReleaseRef, { fileOption }) =>
-    `a rollback has left ${releaseText(left)}, and this deploy would bring it back. Commit a repair first, or revert that commit\nIf it was not the cause: ${shell`muster deploy --force`}${fileOption}`,
+    `${releaseText(left)} was rolled back, and this deploy would bring it back. Commit a fix first, or revert that commit\nIf that release did not cause the problem: ${shell`muster deploy --force`}${fileOption}`,
 
   ...DATA_REFUSALS,
 
   // A rollback or a removal
-  'not-deployed': (_fields: object, { application }) => `${application} is not on these hosts`,
+  'not-deployed': (_fields: object, { application }) => `${application} is not deployed on these hosts`,
   'no-such-release': ({
     wanted,
     known,
@@ -172,37 +173,37 @@ const REFUSALS = {
     const list = known.map(
       each =>
         releaseText(each) +
-        (each.runs ? ', which runs' : each.isLeft ? ', which a rollback has left' : ''),
+        (each.runs ? ', which is running' : each.isLeft ? ', which was rolled back' : ''),
     )
     return `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list.length > 0 ? `. The hosts have ${list.join('; ')}` : ''}`
   },
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
-    `it has ${releaseText(past)}, but no balancer confirms it. If you trust that host: ${rollbackTo(past, wording)}`,
+    `this host has ${releaseText(past)}, but no load balancer confirms it. If you trust that host: ${rollbackTo(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
-    `${releaseText(past)} is from before the clean start, so it has the old secrets, and perhaps the hole. To go back anyway: ${rollbackTo(past, wording)}`,
+    `${releaseText(past)} is from before the clean start, so it has the old secrets, and perhaps the vulnerability. To roll back anyway: ${rollbackTo(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
-    incomplete(past, 'no balancer has its routes, with their passwords and protections', wording),
+    incomplete(past, 'no load balancer has its routes, with their passwords and protections', wording),
   'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
     incomplete(
       past,
-      `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and no host of today has it`,
+      `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and none of the current hosts has it`,
       wording,
     ),
   'release-lacks-files': (past: ReleaseRef & { hosts: Names }, wording) =>
     incomplete(past, `no host has its files for ${joinNames(past.hosts)}`, wording),
   'protection-removed': (past: ReleaseRef & { key: string; pool: string }, wording) =>
-    `that release has no ${past.key}, so everybody could visit ${past.pool}. To keep it, use git revert and muster deploy\nTo go back anyway: ${rollbackTo(past, wording)} --force`,
+    `that release has no ${past.key}, so anyone could access ${past.pool}. To keep that protection, use git revert and muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
 } satisfies Table
 
 /** The command prints each of these once, and goes on. */
 const NOTES = {
-  'going-back': (past: ReleaseRef) => `going back to ${releaseText(past)}`,
+  'going-back': (past: ReleaseRef) => `rolling back to ${releaseText(past)}`,
   'values-go-back': ({ names }: { names: Names }) =>
-    `warning: these go back to their earlier values: ${names.join(', ')}`,
+    `warning: the rollback restores the earlier values of: ${names.join(', ')}`,
   uncommitted: ({ paths }: { paths: Names }) =>
-    `not committed, so not sent: ${someOf(paths)}. To send them, too: --dirty`,
+    `uncommitted changes are not deployed: ${someOf(paths)}. To include them, add --dirty`,
   'node-chosen': ({ version }: { version: string }) =>
-    `Node ${version}. To stay with it, write: runtimes: { node: "${Number.parseInt(version, 10)}" }`,
+    `using Node ${version}. To stay on this major version, add: runtimes: { node: "${Number.parseInt(version, 10)}" }`,
   'language-downloaded': ({
     language,
     version,
@@ -215,29 +216,29 @@ const NOTES = {
   'runtime-differs': (other: Contradiction & { written: string }) =>
     `note: ${contradictionText(other)}`,
   'whole-folder-served': ({ service, isPhp }: { service: string; isPhp: boolean }) =>
-    `note: ${service} serves its whole folder. Visitors can ${isPhp ? 'run each PHP file outside of vendor/, and ' : ''}download all HTML, CSS, JavaScript, pictures, fonts and media, and each ${isPhp ? '' : '.json, .xml, .csv, .md, '}.txt, .pdf and .zip. To choose the files yourself, move them into a folder, and name it in "${isPhp ? 'php' : 'static'}"`,
+    `note: ${service} serves its whole directory. Anyone can ${isPhp ? 'run every PHP file outside vendor/, and ' : ''}download all HTML, CSS, JavaScript, images, fonts and media, and every ${isPhp ? '' : '.json, .xml, .csv, .md, '}.txt, .pdf and .zip. To choose the files yourself, move them into a directory, and name it in "${isPhp ? 'php' : 'static'}"`,
   'data-not-served': ({ service, paths }: { service: string; paths: Names }) =>
-    `note: ${service} does not serve the data in ${joinNames(paths)}. If visitors may download these files, and none is a database, give it: public_data: [${paths.join(', ')}]`,
+    `note: ${service} does not serve the data in ${joinNames(paths)}. If users should be able to download these files, and none of them is a database, add: public_data: [${paths.join(', ')}]`,
   'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
-    `warning: ${service} has ${joinNames(keys)}, but the same code runs without that as ${joinNames(others)}. Another name, or another spelling of a path, can reach its pages there. Let the application protect them, too`,
+    `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may be reachable there through another domain, or another spelling of the path. Protect them in the application as well`,
   'secrets-change': ({ settings }: { settings: Names }) =>
     `note: this deploy changes ${someOf(settings)}`,
   'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>
-    `warning: ${user} has deployed the commit ${commit}, which is not in your branch. This deploy replaces it`,
+    `warning: ${user} deployed the commit ${commit}, which is not in your branch. This deploy replaces it`,
   'left-code-returns': (left: ReleaseRef & { user: string }) =>
-    `note: ${left.user} has rolled back from ${releaseText(left)}. Its changes come back now, unless this commit has repaired or reverted them`,
+    `note: ${left.user} rolled back ${releaseText(left)}. This deploy brings its changes back, unless this commit fixes or reverts them`,
   'several-builds': (
     { part, kinds }: { part: string; kinds: readonly { kind: string; hosts: Names }[] },
     { application },
   ) =>
-    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Builds can differ, and then a page of one host does not fit the scripts of another. Next.js is such a case. Use hosts of one kind`,
+    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Builds can differ, as they do with Next.js, so a page from one host may not work with the scripts from another. Use hosts of one kind`,
   'services-removed': ({ services }: { services: Names }) =>
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
   'in-clear': ({ hosts }: { hosts: Names }) =>
     `note: the other hosts reach ${joinNames(hosts)} ${IN_CLEAR}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
-    `note: ${joinNames(peers)} has no tunnel to this host yet. It gets one with the next deploy that reaches it and a balancer`,
+    `note: ${joinNames(peers)} has no tunnel to this host yet. It gets one with the next deploy that reaches both it and a load balancer`,
   'hosts-skipped': (
     {
       hosts,
@@ -252,34 +253,35 @@ const NOTES = {
       : isRemoval
         ? 'muster deploy --remove'
         : 'muster deploy'
-    return `note: when ${joinNames(hosts)} is back, ${hasNewKey ? 'name the old and the new balancer in "balancers", and ' : ''}run: ${command}${fileOption}`
+    return `note: when ${joinNames(hosts)} is back, ${hasNewKey ? 'name the old and the new load balancer in "balancers", and ' : ''}run: ${command}${fileOption}`
   },
   'hosts-dropped': ({ ips }: { ips: Names }) =>
-    `note: ${joinNames(ips)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
+    `note: ${joinNames(ips)} is no longer in muster.yaml, and gets no more requests. If that host is still up, its servers are still running, so run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
   'balancer-without-routes': ({ nodes }: { nodes: Names }) =>
-    `note: ${joinNames(nodes)} is a balancer of this cluster, but gets no routes, because it is skipped or not in "hosts"`,
+    `note: ${joinNames(nodes)} is a load balancer in this cluster, but gets no routes, because it is skipped or not in "hosts"`,
   'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>
-    `note: when this deploy is complete, balancer.failover.hook sends the visitors of ${joinNames([...domains, ...(withOthers ? ['the other applications'] : [])])} to the active balancer`,
-  'stays-last-balancer': (_fields: On) => 'stays a balancer, while no other one is there',
+    `note: when this deploy is complete, balancer.failover.hook sends the traffic for ${joinNames([...domains, ...(withOthers ? ['the other applications'] : [])])} to the active load balancer`,
+  'stays-last-balancer': (_fields: On) => 'remains a load balancer until there is another one',
   'stays-balancer-for': ({ applications }: On<{ applications: Names }>) =>
-    `stays a balancer, for ${joinNames(applications)}`,
+    `remains a load balancer for ${joinNames(applications)}`,
   'stays-balancer-in-dns': ({ domain }: On<{ domain: string }>) =>
-    `stays a balancer, because ${domain} leads there. Change that in DNS, wait for the TTL, and deploy again`,
+    `remains a load balancer, because ${domain} resolves to it. Change the DNS records, wait for the TTL to expire, and deploy again`,
   'neighbour-without-routes': ({ application }: { application: string }) =>
-    `warning: no balancer here has the routes of ${application}. Run muster deploy in its folder. Its services and data stay as they are`,
+    `warning: none of these load balancers has the routes of ${application}. Run muster deploy in its directory. Its services and data stay as they are`,
   'neighbour-incomplete': ({ application, lacks }: { application: string; lacks: Names }) =>
-    `note: ${application} needs a deploy of its own, for ${joinNames(lacks)}`,
+    `note: ${application} needs its own deploy to get ${joinNames(lacks)}`,
   'neighbour-not-copied': ({
     application,
     problem,
   }: On<{ application: string; problem: string | undefined }>) =>
-    `note: ${application} needs a deploy of its own, because it cannot be copied here${ifKnown`: ${problem}`}`,
+    `note: ${application} needs its own deploy, because it cannot be copied here${ifKnown`: ${problem}`}`,
 
   // Only a step that runs can find these.
-  overtaken: (_fields: object) => 'another deploy has come first; planning again',
+  overtaken: (_fields: object) => 'another deploy got there first; planning again',
   'assets-missing': ({ problem }: On<{ problem: string }>) =>
-    `warning: the assets of the former release are missing here: ${problem}`,
-  'not-demoted': ({ problem }: On<{ problem: string }>) => `warning: it stays a balancer: ${problem}`,
+    `warning: the assets of the previous release are missing here: ${problem}`,
+  'not-demoted': ({ problem }: On<{ problem: string }>) =>
+    `warning: this host remains a load balancer: ${problem}`,
   'not-pruned': ({ problem }: { problem: string }) =>
     `warning: old releases were not deleted, and no data was set aside: ${problem}`,
   'single-points': ({ lines }: { lines: Names }) => lines.map(line => `note: ${line}`).join('\n'),
@@ -288,13 +290,13 @@ const NOTES = {
 /** A dry run cannot know these. */
 const LATER = {
   'after-upgrade': ({ hosts }: { hosts: Names }) =>
-    `all other steps, because the Muster of ${joinNames(hosts)} does not answer this one`,
+    `all other steps, because this version of Muster cannot query the version on ${joinNames(hosts)}`,
   'private-network': ({ hosts }: { hosts: Names }) =>
-    `whether the others reach ${joinNames(hosts)} in a private network. If not, they get WireGuard`,
+    `whether the other hosts can reach ${joinNames(hosts)} over a private network. If not, Muster sets up WireGuard`,
   'after-loading': (_fields: object) =>
     'the build and the switch, which come after the snapshots are loaded',
   'release-works': (_fields: object) =>
-    'whether the release builds, fits beside the other settings of each host, and works',
+    'whether the release builds, is compatible with the other settings on each host, and works',
 } satisfies Table
 
 export type Refusal = Coded<typeof REFUSALS>
@@ -343,7 +345,7 @@ export function releaseText({ release, commit }: ReleaseRef): string {
 }
 
 function toSkip(host: string): string {
-  return shell`To go on without it, add --skip ${host}`
+  return shell`To continue without it, add --skip ${host}`
 }
 
 function someOf(names: Names): string {
@@ -363,13 +365,13 @@ function contradictionText({ from, language, range, wanted, found, written }: Co
   const actual = written === undefined ? `this system has ${found}` : `"runtimes" has ${written}`
   const advice =
     language === 'php'
-      ? 'A Dockerfile can have any version'
+      ? 'With a Dockerfile, you can use any version'
       : `Write: runtimes: { ${language}: "${wanted}" }`
   return `${from} asks for ${language} ${range}, but ${actual}. ${advice}`
 }
 
 function nameInUse({ application, file }: Wording): string {
-  return `these hosts have an application called ${application} already. If this is another one, change "name" in ${file}`
+  return `these hosts already have an application called ${application}. If this is a different application, change "name" in ${file}`
 }
 
 function rollbackTo({ release }: ReleaseRef, { fileOption }: Wording): string {

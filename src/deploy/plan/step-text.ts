@@ -22,18 +22,20 @@ export function stepText(step: Step): string {
     case 'install':
       return `install ${packagesText(step)}`
     case 'tunnel-key':
-      return `install ${packagesText(step)}, and make a key`
+      return `install ${packagesText(step)}, and generate a key`
     case 'tunnel':
-      return `set WireGuard up${step.peers.length > 0 ? `, to ${joinNames(step.peers)}` : ''}`
+      return `set up WireGuard${step.peers.length > 0 ? ` to ${joinNames(step.peers)}` : ''}`
     case 'renew-join':
       return 'replace the lost hosts in its cluster.join'
     case 'promote':
-      return step.wasBalancer ? 'give it the key of the other balancers' : 'make it a balancer'
+      return step.wasBalancer
+        ? 'give it the balancer key of the other load balancers'
+        : 'make it a load balancer'
     case 'first-balancer':
     case 'join':
-      return `start its agent as ${step.name}${step.isBalancer ? ', a balancer' : ''}`
+      return `start its agent as ${step.name}${step.isBalancer ? ', a load balancer' : ''}`
     case 'public-ips':
-      return `take ${joinNames(step.ips)} as its address for visitors`
+      return `use ${joinNames(step.ips)} as its public address`
     case 'copy':
       return `copy the application ${step.application} here`
     case 'build':
@@ -41,20 +43,22 @@ export function stepText(step: Step): string {
         ? `build, with ${joinNames(step.databases)} started for it`
         : 'build'
     case 'take-site':
-      return 'take the static files out of the build'
+      return 'extract the static files from the build'
     case 'build-image':
-      return `build the image of ${step.service} for ${step.platform}, on this computer`
+      return `build the image of ${step.service} for ${step.platform}, on your machine`
     case 'store':
       return ['send the release', ...step.changes.map(changeText)].join('\n  ')
     case 'backups':
-      return `${step.checks ? 'check backup.repository, and ' : ''}set the backups up`
+      return `${step.checks ? 'check backup.repository, and ' : ''}set up the backups`
     case 'revoke':
       return 'remove the credentials of backup.repository'
     case 'keep-copy':
       return `keep its copy of the volume ${step.volume} as a pinned snapshot`
     case 'stage':
       return [
-        ...step.fences.map(host => `stop the application on ${host}, which SSH still reaches`),
+        ...step.fences.map(
+          host => `stop the application on ${host}, which is still reachable over SSH`,
+        ),
         ...step.transfers.map(each => transferText(each)),
       ].join('\n')
     case 'stage-stopped':
@@ -66,7 +70,7 @@ export function stepText(step: Step): string {
     case 'switch':
       return `switch ${joinNames(step.hosts)}`
     case 'demote':
-      return 'make it a plain host'
+      return 'remove its load balancer role'
   }
 }
 
@@ -89,14 +93,14 @@ function changeText({ name, how, isRebuilt, keys = [], variables = [] }: Change)
   const parts = [
     ...(isRebuilt ? ['the build'] : []),
     ...keys,
-    ...variables.map(variable => `the variable ${variable}`),
+    ...variables.map(variable => `the environment variable ${variable}`),
   ]
   return `${name}: ${how}${parts.length > 0 ? ` (${parts.join(', ')})` : ''}`
 }
 
 export function rolloutText({ service, state, sentence, output }: RolloutOutcome): string {
   if (state === 'done') return `${shortNameOf(service)}: ${sentence}`
-  return [`${shortNameOf(service)} has failed: ${sentence}`, ...output].join('\n  ')
+  return [`${shortNameOf(service)} failed: ${sentence}`, ...output].join('\n  ')
 }
 
 /** Returns the lines to print for one event of a `pre_deploy` command. */
@@ -104,17 +108,17 @@ export function preDeployLines(event: PreDeployEvent): string[] {
   const name = 'service' in event ? `${shortNameOf(event.service)}: its pre_deploy command` : ''
   switch (event.code) {
     case 'pre-deploy-begun':
-      return [`${name} runs`]
+      return [`${name} is running`]
     case 'pre-deploy-output': {
       const lines = event.lines.map(line => `  ${printableLine(line)}`)
       if (event.missing <= 0) return lines
       return [printable(`  … ${formatCount(event.missing, 'line')}, which muster logs shows`), ...lines]
     }
     case 'pre-deploy-stopping':
-      return ['interrupted; waiting until the command has stopped']
+      return ['interrupted; waiting for the command to stop']
     case 'pre-deploy-ended': {
       if (event.state === 'done') return [`${name} is done`]
-      const verb = event.state === 'failed' ? 'failed' : 'is out of sight'
+      const verb = event.state === 'failed' ? 'failed' : 'can no longer be monitored'
       return [`${name} ${verb}: ${printable(event.sentence)}`]
     }
   }
@@ -129,21 +133,21 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
     const page = `GET ${path}/ of ${joinNames(alike.map(({ name }) => `"${hostOf(name)}"`))}`
     const status = alike[0]?.status
     if (status === undefined)
-      return `warning: ${page} was not tried. That needs a new server, a balancer that answers, and \`settings.ownRequestLines\` if the template is your own`
+      return `warning: ${page} was not tested. The test needs a new server, a load balancer that answers and, if you use a custom template, \`settings.ownRequestLines\``
     return status < 500
       ? `${page} answers ${status}`
-      : `warning: ${page} answers ${status}. No earlier release is known to do better, so this one stays`
+      : `warning: ${page} answers ${status}. No earlier release is known to do better, so this release stays active`
   })
-  const judged = `${formatCount(requests, 'request')} of visitors to the new servers`
+  const judged = `${formatCount(requests, 'request')} from users to the new servers`
   const ofTraffic = {
     unchanged: [],
     unread: [
-      'warning: no balancer has shown an access log, so the requests of visitors were not judged',
+      'warning: no load balancer provided an access log, so requests from users were not checked',
     ],
     read: [
       errors === undefined
-        ? `judged ${judged}${requests > 0 ? ', with no error' : ''}`
-        : `warning: judged ${judged}, with ${errors}. That does not show that the old release did better`,
+        ? `checked ${judged}${requests > 0 ? ', with no errors' : ''}`
+        : `warning: checked ${judged}, with ${errors}. There is no evidence that the old release did better`,
     ],
   }
   return [...ofDomains, ...ofTraffic[traffic]].map(printable)

@@ -50,7 +50,7 @@ export function transferText(
     case 'files':
       return `copy the volume ${volume} from ${source.from} to ${to}, with all its writes`
     case 'dump':
-      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. That has the image's own postgresql.conf and pg_hba.conf`
+      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. The new database uses the image's default postgresql.conf and pg_hba.conf`
     case 'copy':
       return `copy the volume ${volume} on ${to}, and give the new image the copy`
     case 'in-place':
@@ -61,7 +61,7 @@ export function transferText(
       return `replace the contents of the volume ${volume} on ${to} with ${source.path}`
     case 'snapshot': {
       const [first] = source.copies
-      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, with the image ${source.image} that wrote it` : ''}. It lacks later writes`
+      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, with the image ${source.image} that wrote it` : ''}. It lacks anything that was written later`
     }
   }
 }

@@ -193,7 +193,7 @@ export class InvalidResponseError extends MusterError {
   readonly response: unknown
 
   constructor(response: unknown, path: readonly PropertyKey[]) {
-    super(`it has sent an invalid ${path.slice(0, 2).join('.') || 'response'}`)
+    super(`the host sent an invalid ${path.slice(0, 2).join('.') || 'response'}`)
     this.response = response
   }
 }

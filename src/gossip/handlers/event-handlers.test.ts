@@ -179,7 +179,7 @@ test('a script that fails or has no output does not answer a query, and a refuse
   await handlers.idle()
   expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
-    'an event handler has failed: echo no; exit 3',
+    'an event handler failed: echo no; exit 3',
     'the output of a handler was not sent as a response: echo late',
   ])
 })
@@ -215,7 +215,7 @@ test('each script handles one event at a time, and a slow script is logged once 
   running[3]?.end()
   await turn()
   expect(started().slice(3)).toEqual(['slow b', 'slow join'])
-  expect(lines).toEqual(['an event handler still runs after 1s: slow'])
+  expect(lines).toEqual(['an event handler is still running after 1s: slow'])
   for (const script of running) script.end()
   await handlers.idle()
 })
@@ -293,5 +293,5 @@ test('an event whose name is invalid in an environment variable is skipped, and 
   handlers.handle(user('a\0b'))
   handlers.handle(query(responses))
   await handlers.idle()
-  expect([lines, responses]).toEqual([['an event handler has failed: echo ok'], ['ok\n']])
+  expect([lines, responses]).toEqual([['an event handler failed: echo ok'], ['ok\n']])
 })

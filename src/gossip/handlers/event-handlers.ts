@@ -149,7 +149,7 @@ class ScriptQueue {
       } catch (failure) {
         this.#options.log.error(
           { script: this.script, reason: messageOf(failure) },
-          'an event handler has failed',
+          'an event handler failed',
         )
       }
     }
@@ -169,7 +169,7 @@ class ScriptQueue {
     const env = scriptEnvironment(event, { name: selfName, tags: tags() })
     this.#runningScript = spawn({ script: this.script, env, input: scriptInput(event) })
     const slowTimer = clock.after(SLOW_MS, () =>
-      log.warn({ script: this.script }, 'an event handler still runs after 1s'),
+      log.warn({ script: this.script }, 'an event handler is still running after 1s'),
     )
     try {
       await this.#report(event, await this.#runningScript.ended)
@@ -186,7 +186,7 @@ class ScriptQueue {
     if (result.exitStatus !== 0) {
       const { exitStatus, signal } = result
       const fields = { script: this.script, event: event.kind, exitStatus, signal, output }
-      return log.error(fields, 'an event handler has failed')
+      return log.error(fields, 'an event handler failed')
     }
     if (event.kind !== 'query' || result.output.length === 0) return
     try {

@@ -181,8 +181,8 @@ test('a peer that has gone is tried every second although others are alive, and 
   expect(warnings).toEqual([])
   expect(infos).toEqual([
     'a: joined the cluster',
-    'b: a peer from the join list has gone; trying again until it is back',
-    'b: a peer from the join list answers now',
+    'b: a peer from the join list is gone; trying again until it is back',
+    'b: a peer from the join list is now reachable',
   ])
 })
 
@@ -201,7 +201,7 @@ test('a peer that does not answer is logged once although another has answered, 
   expect(warnings).toEqual([
     'typo: a peer from the join list does not answer; trying again until it does',
   ])
-  expect(infos).toEqual(['a: joined the cluster', 'typo: a peer from the join list answers now'])
+  expect(infos).toEqual(['a: joined the cluster', 'typo: a peer from the join list is now reachable'])
 })
 
 test('no address is tried or logged while the node leaves the cluster', async () => {

@@ -155,7 +155,7 @@ class Joiner {
     // If this node was alone, `#updatePeer` logs instead that this node has joined the
     // cluster.
     if (peer.isLoggedAsMissing && this.#isInCluster)
-      this.#deps.log.info({ address: peer.address }, 'a peer from the join list answers now')
+      this.#deps.log.info({ address: peer.address }, 'a peer from the join list is now reachable')
     peer.isLoggedAsMissing = false
     this.#updatePeer(peer)
   }
@@ -180,7 +180,7 @@ class Joiner {
         'a peer from the join list does not answer; trying again until it does',
       )
     else
-      log.info({ address, errors }, 'a peer from the join list has gone; trying again until it is back')
+      log.info({ address, errors }, 'a peer from the join list is gone; trying again until it is back')
   }
 
   /**
@@ -195,7 +195,7 @@ class Joiner {
     const errors = this.peers.flatMap(peer => peer.errors ?? [])
     this.#deps.log.warn(
       { errors },
-      'no peer from the join list answers yet; this node works alone and keeps trying',
+      'no peer from the join list answers yet; this node is running on its own and will keep trying',
     )
     this.#isAloneLogged = true
     // The warning has the errors of these peers, so they need no warning of their own.

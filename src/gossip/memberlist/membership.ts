@@ -321,7 +321,11 @@ export class Membership {
       if (member.state !== 'suspect') return
       const { incarnation, name: node } = member
       const afterMs = Math.round(atMs - suspicion.startedAtMs)
-      log('info', { member: node, afterMs }, 'suspect did not refute in time; it is dead')
+      log(
+        'info',
+        { member: node, afterMs },
+        'a suspected member did not refute the suspicion in time; marking it as dead',
+      )
       this.handleDead({ type: 'dead', incarnation, node, from: this.local.name }, atMs)
     })
   }

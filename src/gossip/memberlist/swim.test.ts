@@ -23,7 +23,7 @@ const host: Delegate = {
 }
 
 const SUSPENDED: unknown = expect.objectContaining({
-  sentence: 'the process was suspended; all deadlines are moved',
+  sentence: 'the process was suspended; extending all deadlines',
 })
 const bytesOf = (ip: string) => ipToBytes(ip) ?? new Uint8Array(0)
 const addressOf = (number: number): Address => ({ ip: `10.0.0.${number}`, port: 7946 })

@@ -297,7 +297,7 @@ export class Swim {
       const suspendedAtMs = Math.min(dueMs, lastCallMs + this.#config.gossipIntervalMs)
       this.#suspendedMs += nowMs - suspendedAtMs
       const lateMs = Math.round(nowMs - dueMs)
-      this.#context.log('warn', { lateMs }, 'the process was suspended; all deadlines are moved')
+      this.#context.log('warn', { lateMs }, 'the process was suspended; extending all deadlines')
     }
     this.#atMs = nowMs - this.#suspendedMs
     return this.#atMs

@@ -57,5 +57,5 @@ export function warning(sentence: string, fields: LogFields = {}): SerfEffect {
 
 /** Returns the warning about a message whose time `LamportClock.witness` has refused. */
 export function tooFarAhead(type: string, ltime: LTime): SerfEffect[] {
-  return [warning('ignored a message with a Lamport time that no cluster reaches', { type, ltime })]
+  return [warning('ignored a message with an impossibly high Lamport time', { type, ltime })]
 }

@@ -18,7 +18,7 @@ export class EventFilterError extends MusterError {
 
   constructor(filter: EventFilter) {
     const known = `*, ${KINDS.join(', ')}, user:NAME and query:NAME`
-    super(`Unknown event kind '${describeFilter(filter)}'; known are ${known}`)
+    super(`Unknown event kind '${describeFilter(filter)}'; the known kinds are ${known}`)
     this.filter = filter
   }
 }

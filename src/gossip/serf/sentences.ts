@@ -3,7 +3,7 @@ import { type AlertTypes, ifKnown, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 
 const RIGHT_KEY =
-  'write the right key at `encrypt` in its muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent'
+  "set `encrypt` to the correct key in that host's muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent"
 
 const NAME_CLASH = {
   code: 'name-clash',
@@ -17,8 +17,8 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     ...NAME_CLASH,
     topic: 'host',
     description: ({ name, rival }) =>
-      say`${name} has lost its name: another host${ifKnown` (${rival})`} is also called ${name}, so this one does not gossip while the other one answers`,
-    next: 'Change node.name here and restart the agent',
+      say`${name} lost a name conflict: another host${ifKnown` (${rival})`} is also called ${name}, so this host stays out of the cluster for as long as the other host responds`,
+    next: 'Change node.name on this host and restart the agent',
   },
   'name-claimed': {
     ...NAME_CLASH,
@@ -33,18 +33,18 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ member }) => member,
     summary: ({ member }) => say`${member} has a forged Lamport clock`,
     description: ({ member }) =>
-      say`${member} has a Lamport clock that no honest cluster reaches, so its queries, events and leaves are ignored. Somebody with the cluster key has forged a message, and stock Serf agents keep such a time`,
+      say`${member} has a Lamport clock that is impossibly high, so its queries, events and leave messages are ignored. Someone who has the cluster key forged a message, and stock Serf agents keep the forged clock value`,
     next: 'See docs/guides/keys.md, "If a key was stolen"',
   },
   'key-mismatch': {
     topic: 'member',
     severity: 'warning',
     subject: ({ member, ip }) => member ?? ip,
-    summary: ({ member, ip }) => say`${member ?? ip} has another cluster key`,
+    summary: ({ member, ip }) => say`${member ?? ip} has a different cluster key`,
     description: ({ member, ip }) =>
       say`${ifKnown`${member} (${ip})` || ip} uses a cluster key that this node does not have. All hosts need the same key`,
     next: [
-      `Unless a thief has had the wrong host, ${RIGHT_KEY}. To compare the keys`,
+      `Find the host that has the wrong key. Unless it was compromised, ${RIGHT_KEY}. To compare the keys`,
       'muster keys --list',
     ],
   },
@@ -52,9 +52,9 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     topic: 'member',
     severity: 'info',
     subject: ({ ip }) => ip,
-    summary: ({ ip }) => say`${ip} sends packets that cannot be read`,
+    summary: ({ ip }) => say`${ip} is sending unreadable packets`,
     description: ({ ip }) =>
-      say`${ip} sends packets that this node cannot read, and they have no effect`,
-    next: `If it is a host of yours, ${RIGHT_KEY}`,
+      say`${ip} is sending packets that this node cannot read, so they are ignored`,
+    next: `If it is one of your hosts, ${RIGHT_KEY}`,
   },
 }

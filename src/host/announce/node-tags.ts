@@ -292,7 +292,7 @@ export class NodeTags {
   #setSection<S extends Section>(section: S, entries: ReadonlyMap<string, EntryOf<S>>): void {
     if (!this.#record.set(section, entries))
       this.#warnOnce(
-        `this host has more than ${RECORD_LIMITS.bytes / 1024} KiB to announce, so the other hosts miss its changes; move services to another host`,
+        `this host has more than ${RECORD_LIMITS.bytes / 1024} KiB to announce, so the other hosts will miss its changes; move some services to another host`,
       )
   }
 
@@ -308,7 +308,9 @@ export class NodeTags {
     const value = this.#record.tag(freeBytesIn({ ...others, [RECORD_TAG]: '' }) - 2)
     const tags = { ...others, [RECORD_TAG]: value }
     if (freeBytesIn(tags) >= 0) return tags
-    this.#warnOnce('the tags of this host are full, so it cannot tell what it runs; remove node.tags')
+    this.#warnOnce(
+      'the tags of this host are full, so it cannot announce its services; remove node.tags',
+    )
     return this.#ownTags
   }
 
@@ -337,7 +339,10 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
     ({ pool, scale, schedule }) => (pool ?? scale ?? schedule) !== undefined,
   )
   if (announces && bytes > TAGS_BYTES_MAX - RESERVED_BYTES)
-    throw new TagsTooLargeError(bytes, `The services need ${RESERVED_BYTES} of them. Remove node.tags`)
+    throw new TagsTooLargeError(
+      bytes,
+      `The services need ${RESERVED_BYTES} of these bytes. Remove node.tags`,
+    )
 }
 
 /** True from the stop of a replaced instance, until its successor is ready or has failed once. */

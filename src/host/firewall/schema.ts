@@ -5,11 +5,13 @@ export const firewall = section({
   enabled: flag
     .optional()
     .describe(
-      'Only the hosts of the cluster can connect to the services, except to their `public_ports`. Needs nftables, and root. Default: only for the services of applications. `muster init` writes `true`.',
+      "Allows only the cluster's hosts to connect to services, except on their `public_ports`. Requires nftables and root. By default, only the services of deployed applications are protected. `muster init` sets this to `true`.",
     ),
   allow: networks
     .prefault([])
-    .describe('Other addresses or networks that can connect, such as those of Prometheus or Traefik.'),
+    .describe(
+      'Additional IP addresses or networks that may connect to services, such as those of Prometheus or Traefik.',
+    ),
 })
 
 export type FirewallSettings = z.output<typeof firewall>

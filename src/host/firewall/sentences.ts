@@ -26,33 +26,33 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
     ...PORTS_OPEN,
     severity: 'warning',
     description: ({ problem, ports }) =>
-      say`the ports of this host's services are open to everybody${ifKnown` (${ports})`}, because Muster cannot load the table of its firewall (${problem})`,
-    next: 'It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false',
+      say`the ports of this host's services are open to everyone${ifKnown` (${ports})`}, because Muster cannot load its firewall rules (${problem})`,
+    next: 'The firewall needs the nftables package, and either root or NET_ADMIN. If another firewall already protects these ports, set firewall.enabled: false',
   },
   'ports-announced': {
     ...PORTS_OPEN,
     severity: 'info',
     description: ({ services }) =>
-      say`the ports of ${services} stay open to everybody, because this host announces them to other systems (register or api.traefik)`,
-    next: 'Close them to strangers with another firewall',
+      say`the ports of ${services} stay open to everyone, because this host announces them to other systems (register or api.traefik)`,
+    next: 'Use another firewall to restrict access to these ports',
   },
   'metadata-refused': {
     topic: 'host',
     severity: 'info', // many libraries only ask to learn where they run
     subject: ({ application }) => application,
     summary: ({ application, node }) =>
-      say`${node} has refused the cloud's metadata service to ${application}`,
+      say`${node} blocked ${application} from reaching the cloud metadata service`,
     description: ({ application, node }) =>
-      say`in the last hour, ${application} or its build has tried to reach the cloud's metadata service, which has the secrets of ${node}. The firewall has refused that`,
-    next: 'If it needs the service, such as for an IAM role, write cloud_metadata: true in its service',
+      say`in the last hour, ${application} or its build tried to reach the cloud metadata service, which holds secrets for ${node}. The firewall blocked the connection`,
+    next: 'If the application needs the metadata service, for example for an IAM role, set cloud_metadata: true on the service that uses it',
   },
   'ports-refused': {
     topic: 'host',
     severity: 'info',
-    summary: ({ node }) => say`The firewall of ${node} has refused neighbours`,
+    summary: ({ node }) => say`The firewall on ${node} blocked connections from the private network`,
     description: ({ addresses }) =>
-      say`${addresses} tried to connect to a service of this host, but only the hosts of the cluster may`,
+      say`${addresses} tried to connect to a service on this host, but only hosts in the cluster are allowed to connect`,
     next: ({ addresses, allow }) =>
-      say`If you trust them, write this line under firewall in muster.yaml, and run muster apply: allow: ${JSON.stringify([allow, addresses].flat())}`,
+      say`If you trust these addresses, add this line under firewall in your application's muster.yaml and deploy, or in the agent's configuration and run muster apply: allow: ${JSON.stringify([allow, addresses].flat())}`,
   },
 }

@@ -57,7 +57,7 @@ test('a sink that hangs is reported, and delays the stop by only a second', asyn
   const { add, pass, stop, ended, failures } = startCopy(hang)
   add('a')
   await pass(16_000)
-  expect([...failures]).toEqual(['the lines were not taken in time'])
+  expect([...failures]).toEqual(['the log lines were not accepted in time'])
   stop.abort()
   await pass(1_000)
   await ended

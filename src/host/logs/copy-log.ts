@@ -172,5 +172,5 @@ class Deadline implements Disposable {
 }
 
 function lateError(): Error {
-  return new Error('the lines were not taken in time')
+  return new Error('the log lines were not accepted in time')
 }

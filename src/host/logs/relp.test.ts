@@ -27,13 +27,13 @@ test('at most 1,024 messages are without a response', () => {
 })
 
 test.each([
-  ['1 rsp 13 500 disk full\n', 'answers "500 disk full"'],
-  ['1 rsp 0\n', 'answers without a status'],
-  ['0 serverclose 0\n', 'has closed the connection'],
-  [confirm(1) + confirm(1), 'confirms a message that was not sent'],
-  ['1 rsp 999999999 ', 'sends a response of 999999999 bytes'],
-  ['1'.repeat(100), 'does not answer in RELP'],
-  ['HTTP/1.1 400 Bad Request\r\n', 'does not answer in RELP, but with "HTTP/1.1 400 Bad Request.."'],
+  ['1 rsp 13 500 disk full\n', 'responded "500 disk full"'],
+  ['1 rsp 0\n', 'responded without a status'],
+  ['0 serverclose 0\n', 'closed the connection'],
+  [confirm(1) + confirm(1), 'acknowledged a message that was never sent'],
+  ['1 rsp 999999999 ', 'sent a response of 999999999 bytes'],
+  ['1'.repeat(100), 'is not RELP'],
+  ['HTTP/1.1 400 Bad Request\r\n', 'is not RELP: "HTTP/1.1 400 Bad Request.."'],
 ])('the response %j ends the session', (response, problem) => {
   const session = new RelpSession()
   session.send(['a', 'b'])

@@ -88,21 +88,21 @@ export class RelpSession {
       if (rest.length <= HEADER_LENGTH_MAX && /^(\d[\w ]*)?$/.test(rest)) return undefined
       throw notRelp(rest)
     }
-    if (Number(length) > RESPONSE_BYTES_MAX) throw new RelpError(`sends a response of ${length} bytes`)
+    if (Number(length) > RESPONSE_BYTES_MAX) throw new RelpError(`sent a response of ${length} bytes`)
     const end = start + header.length + Number(length)
     if (text.length <= end) return undefined
-    if (command === 'serverclose') throw new RelpError('has closed the connection')
+    if (command === 'serverclose') throw new RelpError('closed the connection')
     if (command !== 'rsp' || text[end] !== '\n') throw notRelp(text.slice(start))
     const data = text.slice(start + header.length, end)
     if (!/^200(\s|$)/.test(data))
-      throw new RelpError(`answers ${quoteLine(data) ?? 'without a status'}`)
+      throw new RelpError(`responded ${quoteLine(data) ?? 'without a status'}`)
     if (!this.#unanswered.delete(Number(number)))
-      throw new RelpError('confirms a message that was not sent')
+      throw new RelpError('acknowledged a message that was never sent')
     return end + 1
   }
 }
 
 function notRelp(text: string): RelpError {
   const start = text.slice(0, HEADER_LENGTH_MAX).replace(/[^ -~]/g, '.')
-  return new RelpError(`does not answer in RELP, but with ${quote(start)}`)
+  return new RelpError(`sent a response that is not RELP: ${quote(start)}`)
 }

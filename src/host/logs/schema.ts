@@ -8,30 +8,30 @@ const url = line
   .min(1, 'must not be empty')
   .refine(
     text => !/^[^/]*\/\/[^/]*@/.test(text),
-    'must not have a password in it; use user and password_file',
+    'must not contain a password; use user and password_file',
   )
 
 /** Returns the schema of a sink: a URL, or a map with `url` and more settings. */
 function sink<T extends z.ZodRawShape>(more: T) {
-  const map = settings({ url: url.describe('Where the lines go.'), ...more })
+  const map = settings({ url: url.describe('The URL to send the log lines to.'), ...more })
   return z
-    .union([url.transform(given => map.parse({ url: given })), map], 'takes a URL, or a map with url')
+    .union([url.transform(given => map.parse({ url: given })), map], 'must be a URL, or a map with url')
     .optional()
 }
 
 const httpUrl = url.regex(
   /^https?:\/\/[^\s/?#]+(\/[^\s?#]*)?$/,
-  'takes a URL with http:// or https://, and without a query',
+  'must be an http:// or https:// URL without a query string',
 )
 
 const headerName = line
-  .regex(/^[\w-]{1,100}$/, "a header's name is letters, digits, - and _")
+  .regex(/^[\w-]{1,100}$/, 'a header name can only contain letters, digits, - and _')
   .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets')
 
 /** Returns the schema of a sink that uses HTTP, with a login and TLS. */
 function httpSink<T extends z.ZodRawShape>(more: T) {
   const map = settings({
-    url: httpUrl.describe('Where the lines go.'),
+    url: httpUrl.describe('The URL to send the log lines to.'),
     ...more,
     ...login,
     token_file: tokenFile,
@@ -40,7 +40,7 @@ function httpSink<T extends z.ZodRawShape>(more: T) {
   return z
     .union(
       [httpUrl.transform(given => map.parse({ url: given })), map],
-      'takes a URL, or a map with url',
+      'must be a URL, or a map with url',
     )
     .optional()
 }
@@ -57,12 +57,14 @@ function httpConflicts(given: Readonly<Record<string, unknown>>) {
 }
 
 const fileSettings = settings({
-  path: path.describe('The file.'),
+  path: path.describe('The path of the file.'),
   max_bytes: z
-    .int('takes a number of bytes')
+    .int('must be a number of bytes')
     .min(2 ** 20)
     .default(128 * 2 ** 20)
-    .describe('At this size, the file is renamed to `PATH.old`, and replaces the one before it.'),
+    .describe(
+      'When the file reaches this size in bytes, it is renamed to `PATH.old`, replacing any previous file of that name.',
+    ),
 })
 
 export const ship = section({
@@ -70,28 +72,38 @@ export const ship = section({
     index: line
       .regex(
         /^[a-z0-9]([a-z0-9._-]|%[Ymd]){0,199}$/,
-        'takes small letters, digits, . _ - and %Y, %m, %d, and begins with a letter or digit',
+        'can only contain lowercase letters, digits, . _ - and %Y, %m, %d, and must begin with a letter or digit',
       )
       .default('muster-%Y.%m.%d')
       .describe(
-        'The index, alias or data stream. `%Y`, `%m` and `%d` are the date of the line, in UTC.',
+        'The index, alias or data stream to write to. `%Y`, `%m` and `%d` are replaced with the date of the log line, in UTC.',
       ),
     api_key_file: secret(path)
       .optional()
-      .describe('A file with an API key. It is read for each request.'),
-  }).describe('Elasticsearch or OpenSearch, such as `https://logs.example.org:9200`.'),
+      .describe('A file that contains an API key. Muster rereads it for every request.'),
+  }).describe(
+    'Sends logs to Elasticsearch or OpenSearch, at a URL such as `https://logs.example.org:9200`.',
+  ),
 
   otlp: httpSink({
     headers: z
-      .record(headerName, line.regex(/^[ -~]*$/, 'takes ASCII'), 'takes a map from names to texts')
+      .record(
+        headerName,
+        line.regex(/^[ -~]*$/, 'must be ASCII'),
+        'must be a map of header names to strings',
+      )
       .optional()
-      .describe("More headers, such as Loki's `X-Scope-OrgID`. Put secrets into `token_file`."),
+      .describe(
+        "Additional HTTP headers, such as Loki's `X-Scope-OrgID`. Put secrets in `token_file` instead.",
+      ),
     token_header: headerName
       .optional()
       .describe(
-        'The header for the token, such as `api-key`. Default: `Authorization`, with `Bearer`.',
+        'The header in which to send the token, such as `api-key`. Default: `Authorization: Bearer`.',
       ),
-  }).describe('A receiver of OpenTelemetry over HTTP, such as `http://collector:4318`.'),
+  }).describe(
+    'Sends logs to an OpenTelemetry receiver over HTTP, at a URL such as `http://collector:4318`.',
+  ),
 
   syslog: sink(tlsFiles)
     .check(({ value, issues }) => {
@@ -100,16 +112,16 @@ export const ship = section({
       else issues.push(...missingHalves(value ?? {}))
     })
     .describe(
-      'A syslog server: `relp://HOST:2514`, `relp+tls://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',
+      'Sends logs to a syslog server, at `relp://HOST:2514`, `relp+tls://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',
     ),
 
   file: z
     .union(
       [path.transform(given => fileSettings.parse({ path: given })), fileSettings],
-      'takes a path, or a map with path',
+      'must be a path, or a map with path',
     )
     .optional()
-    .describe('A file of JSON lines, for Filebeat, Logstash or Vector.'),
+    .describe('Writes logs to a file as JSON lines, for Filebeat, Logstash or Vector to read.'),
 })
 
 export type ShipSettings = z.output<typeof ship>

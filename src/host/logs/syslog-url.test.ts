@@ -11,10 +11,10 @@ test('a URL without a port gets the usual one', () => {
 })
 
 test.each([
-  ['udp://logs:514', 'UDP loses lines'],
-  ['logs:514', 'takes relp://'],
-  ['relp://logs:0', 'takes relp://'],
-  [{ url: 'tcp://logs', ca_file: '/ca.pem' }, 'has ca_file, but its URL has no TLS'],
+  ['udp://logs:514', 'UDP can lose lines'],
+  ['logs:514', 'must start with relp://'],
+  ['relp://logs:0', 'must start with relp://'],
+  [{ url: 'tcp://logs', ca_file: '/ca.pem' }, 'has ca_file, but its URL does not use TLS'],
 ])('log.ship.syslog: %j is refused with the reason', (syslog, reason) => {
   expect(ship.safeParse({ syslog }).error?.issues).toMatchObject([
     { message: expect.stringContaining(reason) },

@@ -29,12 +29,12 @@ export function parseSyslogUrl(url: string): SyslogServer | undefined {
  */
 export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
   if (url.startsWith('udp://'))
-    return 'cannot use udp://, because UDP loses lines without a sign; use relp:// or tcp://'
+    return 'cannot use udp://, because UDP can lose lines silently; use relp:// or tcp://'
   const server = parseSyslogUrl(url)
   if (server === undefined)
-    return 'takes relp://, relp+tls://, tcp:// or tls://, then a host and a port'
+    return 'must start with relp://, relp+tls://, tcp:// or tls://, followed by a host and a port'
   const [key] = Object.keys(tls)
   if (key !== undefined && !server.usesTls)
-    return `has ${key}, but its URL has no TLS; use relp+tls:// or tls://`
+    return `has ${key}, but its URL does not use TLS; use relp+tls:// or tls://`
   return undefined
 }

@@ -6,12 +6,12 @@ import { Engine } from '../volumes/schema.ts'
 
 const argv = z.union(
   [line, z.array(text)],
-  'takes a command line, or a list of a program and its arguments',
+  'must be a command line, or a list of a program and its arguments',
 )
 
 /** Matches a published port: `[IP:][PORT:]CONTAINER_PORT[/udp]`. */
 const PORT = /^(?:(?:(\d+(?:\.\d+){3}|\[[\da-f:]+\]):)?(\d{1,5})?:)?(\d{1,5})(?:\/(tcp|udp))?$/i
-const PORT_RULE = 'takes a port of the container, or HOST_PORT:CONTAINER_PORT'
+const PORT_RULE = 'must be a container port, or HOST_PORT:CONTAINER_PORT'
 
 /** A port of a container that is published on the host. */
 export interface PortMapping {
@@ -51,7 +51,7 @@ const portMapping = z
 const volume = line
   .regex(
     /^(?:\w[\w.-]*|\.{0,2}\/[^:]*|\.{1,2}):\/[^:]+(?::[a-zA-Z,]+)?$/,
-    'takes VOLUME:/folder, or /folder/of/host:/folder',
+    'must be VOLUME:/directory, or /host/directory:/directory',
   )
   .register(pathSchemas, { isPath: 'with-dot' })
 
@@ -62,67 +62,65 @@ export const pairs = z
   .union(
     [
       z.record(text, z.union([text, z.number(), z.boolean()]).transform(String)),
-      z.array(text.regex(/^[^=]+=/, 'takes NAME=VALUE')).transform(all => {
+      z.array(text.regex(/^[^=]+=/, 'must be NAME=VALUE')).transform(all => {
         return Object.fromEntries(
           all.map(pair => [pair.replace(/=[^]*/, ''), pair.replace(/^[^=]+=/, '')]),
         )
       }),
     ],
-    'takes a map, or a list of NAME=VALUE',
+    'must be a map, or a list of NAME=VALUE',
   )
   .optional()
 
 const healthcheck = settings({
   test: argv.describe(
-    'A command in the container, as in a Compose file: text, or a list that begins with `CMD`.',
+    'The command to run inside the container. As in a Compose file, it is either a string or a list that starts with `CMD`.',
   ),
   interval: duration
     .optional()
-    .describe('The engine runs the test so often, to show the health in `docker ps`.'),
+    .describe("How often Docker runs the test, to show the container's health in `docker ps`."),
   timeout: duration.optional(),
-  retries: z.int('takes a whole number').optional(),
+  retries: z.int('must be a whole number').optional(),
   start_period: duration.optional(),
 })
 
 export const containerKeys = {
   image: line
-    .regex(/^[\w.:/@-]+$/, 'is not the name of an image')
+    .regex(/^[\w.:/@-]+$/, 'is not a valid image name')
     .optional()
     .describe(
-      'Runs the service in a container of this image, with the Docker engine of this host ([containers.md](../guides/containers.md)). ' +
-        'The following keys are those of a Compose file, and need an image.',
+      'Runs the service as a Docker container from this image (see [Docker containers](../guides/containers.md)). The keys that follow come from Compose files, and require an image.',
     ),
   entrypoint: argv.optional().describe("Replaces the image's entrypoint."),
   ports: z
     .array(portMapping)
     .optional()
     .describe(
-      "More ports to publish, such as `8080:80`: on the host's address in the cluster and on 127.0.0.1, unless they are in `public_ports`. The `port` of a service with a pool is published anyway, on a free port of the host.",
+      "Additional ports to publish, such as `8080:80`. Unless they are in `public_ports`, they are only published on the host's cluster address and on 127.0.0.1. If the service has a pool, its `port` is always published, on a free port of the host.",
     ),
   volumes: z
     .array(volume)
     .optional()
-    .describe('Volumes and folders of the host: `data:/var/lib/app`, `./conf:/etc/app:ro`.'),
+    .describe('Volumes and bind mounts, such as `data:/var/lib/app` or `./conf:/etc/app:ro`.'),
   engine: Engine.optional().describe(
-    'How the volumes of a database are backed up: `postgres` and `mysql` by a dump, `paused` by copying the files while the container is paused, `files` without a pause. ' +
-      'Default: detected from the image, command and paths ([backups.md](../guides/backups.md#what-is-copied)).',
+    "How a database's volumes are backed up. `postgres` and `mysql` make a dump, `paused` copies the files while the container is paused, and `files` copies them without pausing. By default, Muster detects the method from the image, command and paths (see [Backups and restores](../guides/backups.md#what-is-copied)).",
   ),
   networks: z
     .array(
-      line.regex(/^(?!(?:host|none|bridge)$)\w[\w.-]*$/, 'takes the names of networks of your own'),
+      line.regex(/^(?!(?:host|none|bridge)$)\w[\w.-]*$/, 'must be the name of a user-defined network'),
     )
     .optional()
-    .describe('Networks of the engine. They are created if they are missing.'),
+    .describe('The Docker networks to connect the container to. Missing networks are created.'),
   labels: pairs.describe("The container's labels."),
   healthcheck: healthcheck
     .optional()
     .describe(
-      'Without `ready.http` and `ready.tcp`, the service is ready when `test` ends with the status 0.',
+      'A health check, as in a Compose file. Unless `ready.http` or `ready.tcp` is set, the service is ready once `test` exits with status 0.',
     ),
   pull_policy: z
-    .enum(['missing', 'always'], 'takes missing or always')
+    .enum(['missing', 'always'], 'must be missing or always')
     .optional()
     .describe(
-      '`always`: looks for a newer image with this name at each `muster restart` and each change, but not after a crash or a boot. Default `missing`.',
+      'With `always`, Muster checks for a newer image of this name on every `muster restart` and whenever the service changes, but not after a crash or a reboot. Default: `missing`.',
     ),
 }

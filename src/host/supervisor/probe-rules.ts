@@ -60,7 +60,7 @@ export class ProbeExplainer {
       return { problem, advice: { code: 'ready-other-port' } }
     }
     if (before?.ports.includes(port) !== true) return undefined // it may have opened after the probe
-    const problem = `its process listens on port ${port}, but not at ${ip}`
+    const problem = `its process listens on port ${port}, but not on the address ${ip}`
     return { problem, advice: { code: 'ready-other-address' } }
   }
 }

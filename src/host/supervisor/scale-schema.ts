@@ -14,24 +14,24 @@ const scaleSettings = settings({
   ...replicaLimits,
   min: replicaLimits.min
     .optional()
-    .describe(`${replicaLimits.min.description} Needed without \`per_host\`.`),
+    .describe(`${replicaLimits.min.description} Required unless \`per_host\` is set.`),
   max: replicaLimits.max
     .optional()
-    .describe(`${replicaLimits.max.description} Needed without \`per_host\`.`),
+    .describe(`${replicaLimits.max.description} Required unless \`per_host\` is set.`),
   max_per_host: count(HOST_REPLICAS_MAX)
     .min(1)
     .optional()
     .describe(
-      'The highest number of replicas on this host. Default: as many as its memory allows; with a fixed port 1.',
+      "The maximum number of replicas on this host. Default: as many as fit in the host's memory, or 1 if the service has a fixed port.",
     ),
   concurrency: replicaConcurrency.describe(
-    "The requests that a replica works on at once: workers × threads. Only servers with worker slots need it. Further requests then wait in the balancer. Default: the pool's `max_connections`.",
+    "The number of requests that one replica can handle at a time, which is workers × threads. Further requests wait in the load balancer. You only need this for servers that have a fixed number of workers. Default: the pool's `max_connections`.",
   ),
   per_host: count(HOST_REPLICAS_MAX)
     .min(1)
     .optional()
     .describe(
-      'Exactly this many replicas on each host that has the service, instead of the other keys of `scale`. They are called `web`, `web.2`, `web.3` … More than one need an image, or `port: auto`.',
+      'Runs exactly this many replicas on every host that has the service, named `web`, `web.2`, `web.3` and so on. Use it instead of the other `scale` keys. More than one replica per host requires an image or `port: auto`.',
     ),
 })
 
@@ -49,7 +49,7 @@ interface PerHost {
 export const serviceScale = z
   .union(
     [count(REPLICAS_MAX), scaleSettings],
-    'takes a number, or a map with min and max, or with per_host',
+    'must be a number, a map with min and max, or a map with per_host',
   )
   .transform((given, context): ServiceScale | PerHost => {
     const { per_host, ...limits }: z.output<typeof scaleSettings> =
@@ -59,13 +59,16 @@ export const serviceScale = z
       for (const key of Object.keys(limits))
         report(
           key,
-          'is for replicas that the hosts share, and "per_host" is a fixed number on each host. Write only one of them',
+          'applies to replicas that are spread across hosts, while "per_host" sets a fixed number on every host. Use only one of them',
         )
       return { per_host }
     }
     const { min, max } = limits
     if (min === undefined || max === undefined) {
-      report(min === undefined ? 'min' : 'max', 'is missing. Write "min" and "max", or only "per_host"')
+      report(
+        min === undefined ? 'min' : 'max',
+        'is missing. Set both "min" and "max", or only "per_host"',
+      )
       return z.NEVER
     }
     const scale = { ...limits, min, max, down_after: limits.down_after ?? DOWN_AFTER_MS }

@@ -39,101 +39,106 @@ const textWithoutNul = text.regex(/^[^\0]*$/, 'must not contain a NUL character'
 
 const ready = settings({
   tcp: z
-    .union([z.literal(true), port], 'takes true or a port')
+    .union([z.literal(true), port], 'must be true or a port')
     .optional()
-    .describe('Ready when the port opens.'),
+    .describe('The service is ready as soon as its port accepts connections.'),
   http: text
-    .regex(/^\/[!-~\xa1-\xff]*$/, 'takes a path such as /health')
+    .regex(/^\/[!-~\xa1-\xff]*$/, 'must be a path such as /health')
     .optional()
     .describe(
-      'Ready when a GET request for this path returns a status from 200 to 399. After a redirect to the same path with HTTPS, the check asks again with `X-Forwarded-Proto: https`. A server that speaks only HTTP/2 is ready when it answers.',
+      'The service is ready once a GET request for this path returns a status from 200 to 399. If the service redirects to the same path with HTTPS, the check is repeated with `X-Forwarded-Proto: https`. A server that speaks only HTTP/2 is ready as soon as it answers.',
     ),
   fd: z
-    .int('takes a number')
-    .min(3, 'takes 3 to 63')
-    .max(63, 'takes 3 to 63')
+    .int('must be a number')
+    .min(3, 'must be between 3 and 63')
+    .max(63, 'must be between 3 and 63')
     .optional()
     .describe(
-      'Ready when the service has written a line to this file descriptor, as with S6. Without effect beside `tcp` or `http`.',
+      'The service is ready once it writes a line to this file descriptor, as with S6. Ignored if `tcp` or `http` is set.',
     ),
   port: port.optional().describe("The port to check. Default: the service's port."),
-  host: line.optional().describe('The `Host` header of the HTTP check.'),
+  host: line.optional().describe('The `Host` header that the HTTP readiness check sends.'),
   timeout: duration
     .optional()
     .describe(
-      'A service that is not ready within this time is restarted. Default `60s`. Without this setting, commands wait only 3 s while the check gets a response such as 400, 401 or 404.',
+      "The service is restarted if it isn't ready within this time. Default: `60s`. Unless you set a timeout, commands wait only 3 seconds for a service that answers the check with a status such as 400, 401 or 404.",
     ),
 })
 
 const stop = section({
   signal: z
-    .enum(SIGNALS, `takes one of ${SIGNALS.join(', ')}`)
+    .enum(SIGNALS, `must be one of ${SIGNALS.join(', ')}`)
     .default('SIGTERM')
     .describe('The signal that asks the service to stop.'),
   to: z
-    .enum(['main', 'all'], 'takes main or all')
+    .enum(['main', 'all'], 'must be main or all')
     .optional()
     .describe(
-      'Who gets the signal. `main`: the program, also behind a shell, but not its workers. A shell with a `trap` must pass it on. `all`: its whole process group. Default `main`.',
+      'Which processes get the stop signal. `main` signals the program itself, even if a shell started it, but not its workers. A shell that has a `trap` must forward the signal itself. `all` signals the whole process group. Default: `main`.',
     ),
   first: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .optional()
     .describe(
-      'An instance has ended before its successor starts, also with `port: auto`. Requests wait meanwhile. Default: `false`, unless it writes to `volumes`.',
+      'Stops the old instance before starting the new one, even with `port: auto`. Requests wait in the meantime. Default: `false`, unless the service writes to `volumes`.',
     ),
   timeout: duration
     .prefault('10s')
-    .describe('The service is killed if it still runs this long after the signal.'),
+    .describe('The service is killed if it is still running this long after the stop signal.'),
   drain: duration
     .prefault('30s')
-    .describe('Maximum wait, before the signal, for balancers to drain the service.'),
+    .describe(
+      'How long to wait for the load balancers to drain the service before sending the stop signal.',
+    ),
   transfers: duration
     .optional()
     .describe(
-      'When an instance is replaced, uploads and downloads that are still moving get this long to finish, even after `drain`. Default `5m`.',
+      'When an instance is replaced, uploads and downloads that are still making progress get this long to finish, even after `drain` has expired. Default: `5m`.',
     ),
   delay: duration
     .optional()
     .describe(
-      "The service runs on for this time after it has left the registries of `register`, or Traefik's document. " +
-        'Their readers must learn that and finish their requests meanwhile. Default `3s`, at most `drain`.',
+      "How long the service keeps running after it was removed from the registries in `register`, or from the list that Traefik polls. This gives other load balancers time to notice the change and finish their requests. It can't be longer than `drain`. Default: `3s`.",
     ),
   silent: z // for balancers that do not answer
-    .enum(['proceed', 'wait'], 'takes proceed or wait')
+    .enum(['proceed', 'wait'], 'must be proceed or wait')
     .default('proceed')
     .describe(
-      'If a balancer does not answer within `drain`: stop anyway, or wait until it answers or has failed.',
+      "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer either answers or has failed.",
     ),
 })
 
-const ENDS_RULE = 'takes a list of exit statuses and signals, such as [3, SIGUSR1]'
+const ENDS_RULE = 'must be a list of exit statuses and signals, such as [3, SIGUSR1]'
 const ends = z
   .array(z.union([z.int().min(0).max(255), text.regex(/^SIG[A-Z0-9]+$/)], ENDS_RULE), ENDS_RULE)
   .optional()
 
 const restart = section({
   when: z
-    .enum(['always', 'on-failure', 'never'], 'takes always, on-failure or never')
+    .enum(['always', 'on-failure', 'never'], 'must be always, on-failure or never')
     .optional()
     .describe(
-      'When a service that has ended by itself is started again. Default `always`. If not, it stays `ended` until `muster restart`, a change of its settings, or a boot.',
+      "When to restart a service that exited on its own. Default: `always`. A service that isn't restarted stays in the state `ended` until you run `muster restart`, change its settings, or reboot the host.",
     ),
   success: ends.describe(
-    'Exit statuses and signals that are no failure, besides 0, SIGHUP, SIGINT and SIGTERM. For a process with `on-failure` or `stop_on`, these signals count only if they are listed.',
+    'Additional exit statuses and signals that count as success, besides 0, SIGHUP, SIGINT and SIGTERM. For a process with `on-failure` or `stop_on`, these three signals only count as success if you list them.',
   ),
   stop_on: ends.describe(
-    'Exit statuses and signals after which the service is not started again, whatever `when` says.',
+    'Exit statuses and signals after which the service is never restarted, regardless of `when`.',
   ),
-  min: duration.prefault('100ms').describe('The first pause before a restart. It doubles each time.'),
-  max: duration.optional().describe('The longest pause. Default 5s, or `min` if that is longer.'),
+  min: duration
+    .prefault('100ms')
+    .describe('The delay before the first restart. The delay doubles with every further restart.'),
+  max: duration
+    .optional()
+    .describe('The maximum delay before a restart. Default: `5s`, or `min` if that is longer.'),
   stable: duration
     .prefault('10s')
-    .describe('After a run of this length, the next pause is `min` again.'),
+    .describe('Once the service has run for this long, the restart delay is reset to `min`.'),
   quarantine_after: count(1e6)
     .default(0) // an app that waits for its database must come back by itself
     .describe(
-      'After this many runs in a row shorter than `stable`, the service is not restarted any more. 0: it is always restarted.',
+      'Stops restarting the service after this many consecutive runs that were shorter than `stable`. With `0`, the service is always restarted.',
     ),
 }).transform(({ min, max = Math.max(5_000, min), ...others }, context) => {
   if (max < min) context.issues.push(conflict(['max'], `${max} ms is below restart.min: ${min} ms`))
@@ -151,27 +156,29 @@ const place = (pattern: RegExp, rule: string) =>
   z.union([z.literal(true), text.regex(pattern, rule)], `${rule}, or true`).optional()
 
 const registries = settings({
-  consul: place(/^[A-Za-z0-9][\w.-]{0,127}$/, 'takes a name such as web').describe(
-    "The name of the service in Consul. `true`: the service's own name.",
+  consul: place(/^[A-Za-z0-9][\w.-]{0,127}$/, 'must be a name such as web').describe(
+    "The name under which the service is registered in Consul. `true` uses the service's own name.",
   ),
-  etcd: place(/^[!-~]{1,256}$/, 'takes a prefix such as /services/web/').describe(
-    'The prefix of the keys in etcd. `true`: `/services/NAME/`.',
+  etcd: place(/^[!-~]{1,256}$/, 'must be a prefix such as /services/web/').describe(
+    "The prefix of the service's keys in etcd. `true` uses `/services/NAME/`.",
   ),
   zookeeper: place(
     /^(?=.{2,256}$)(\/(?!\.\.?(\/|$))[\w.:@-]+)+$/,
-    'takes a path such as /services/web',
-  ).describe('The path in ZooKeeper. `true`: `/services/NAME`.'),
+    'must be a path such as /services/web',
+  ).describe("The service's path in ZooKeeper. `true` uses `/services/NAME`."),
   tags: z
-    .array(line.min(1).max(1024), 'takes a list of texts')
-    .max(64, 'takes at most 64 tags')
+    .array(line.min(1).max(1024), 'must be a list of strings')
+    .max(64, 'must have at most 64 tags')
     .optional()
-    .describe("The tags of its entries, such as Traefik's or Fabio's in Consul."),
+    .describe(
+      'Tags to add to the registry entries, such as the Consul tags that Traefik or Fabio read.',
+    ),
 })
 
 const register = z
   .union(
     [registry, z.array(registry), registries],
-    'takes consul, etcd or zookeeper, a list of them, or a map',
+    'must be consul, etcd or zookeeper, a list of them, or a map',
   )
   .transform((given, context): z.output<typeof registries> => {
     const names = typeof given === 'string' ? [given] : given
@@ -179,7 +186,7 @@ const register = z
       ? Object.fromEntries(names.map(name => [name, true]))
       : names
     if (REGISTRIES.every(name => all[name] === undefined))
-      context.issues.push(conflict([], 'names no registry; write for example "consul: true"'))
+      context.issues.push(conflict([], 'must name a registry, for example "consul: true"'))
     return all
   })
 
@@ -187,36 +194,36 @@ const argv = z.array(textWithoutNul).min(1)
 
 const finish = settings({
   command: argv.describe(
-    'A program and its arguments. Runs after each end of the service, also after a stop. Gets three more arguments, ' +
-      "as with S6: the exit status, or 256 after a signal; the signal's number, or 0; the service's name. " +
-      'If it ends with status 125, the service is not restarted.',
+    "A program and its arguments, which run every time the service exits or is stopped. As with S6, the program gets three more arguments: the exit status (256 after a signal), the signal number (or 0), and the service's name. If the program exits with status 125, the service is not restarted.",
   ),
-  timeout: duration.prefault('5s').describe('The command is killed if it still runs after this time.'),
+  timeout: duration
+    .prefault('5s')
+    .describe('The `finish` command is killed if it runs for longer than this.'),
 })
 
 const commandLine = z.union(
   [line.min(1), argv],
-  'takes a command line, or a list of a program and its arguments',
+  'must be a command line, or a list of a program and its arguments',
 )
 
 const step = settings({
-  command: commandLine.describe("Is written like the service's `command`."),
+  command: commandLine.describe("The command of this step, written like the service's `command`."),
   as_root: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .default(false)
     .describe(
-      "Runs with the agent's rights, in `/`, and without the service's variables. Refused if a service's user can change a file that it names.",
+      "Runs the step with the agent's privileges, in `/`, and without the service's environment variables. Muster refuses this if a service's user can modify a file that the command mentions.",
     ),
   may_fail: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .default(false)
-    .describe('The start goes on if the step fails.'),
+    .describe('Starts the service even if this step fails.'),
   timeout: duration
     .prefault('90s')
-    .describe('The step is stopped, and the start has failed, after this time.'),
+    .describe("If the step runs for longer than this, it is stopped and the service's start fails."),
 })
 
-const STEPS_RULE = 'takes a command line, or a list of command lines and of maps with "command"'
+const STEPS_RULE = 'must be a command line, or a list of command lines or maps with "command"'
 const before = z
   .union([line.min(1), z.array(z.union([line.min(1), step], STEPS_RULE)).max(64)], STEPS_RULE)
   .transform(given =>
@@ -229,7 +236,7 @@ export interface HostPort {
   readonly protocol: 'tcp' | 'udp'
 }
 
-const PUBLIC_PORT_RULE = 'takes a port, such as 2222 or 5353/udp'
+const PUBLIC_PORT_RULE = 'must be a port, such as 2222 or 5353/udp'
 const publicPort = z
   .union([port, text.regex(/^[1-9]\d{0,4}(\/(tcp|udp))?$/, PUBLIC_PORT_RULE)], PUBLIC_PORT_RULE)
   .transform((written): HostPort => {
@@ -242,171 +249,169 @@ export const service = settings({
   command: commandLine
     .optional()
     .describe(
-      "The shell runs a command line: `/bin/sh -c 'exec …'`. A list is run without a shell. Standard input is empty. " +
-        "With `image`: replaces the image's command, as in a Compose file.",
+      "The command that runs the service. A string is run by the shell, as `/bin/sh -c 'exec …'`, while a list is run without a shell. Standard input is empty. With `image`, this replaces the image's command, as in a Compose file.",
     ),
   before: before
     .optional()
     .describe(
-      "Steps that run before each start, one after the other, with the service's user, directory and variables. If one fails, the start has failed. " +
-        'A step is a command line, or a map with `command`, `as_root`, `may_fail` and `timeout` ([more](../guides/services.md#a-step-before-each-start)).',
+      "Steps that run in order before every start, with the service's user, working directory and environment variables. If a step fails, the start fails. A step is either a command line or a map with `command`, `as_root`, `may_fail` and `timeout` (see [Services and self-healing](../guides/services.md#run-commands-before-a-service-starts)).",
     ),
   pre_deploy: commandLine
     .optional()
     .describe(
-      "Runs once in each `muster deploy`, before any instance is replaced: for example, a migration. Only in an application's file. " +
-        'Is written like `command`, and gets the same user, directory, variables and image. If it fails, nothing is replaced.',
+      "A command, such as a database migration, that runs once per `muster deploy` before any instance is replaced. If it fails, nothing is replaced. It is written like `command`, and uses the same user, working directory, environment variables and image. Only available in an application's `muster.yaml`.",
     ),
   pre_deploy_timeout: duration
     .optional()
     .describe(
-      '`pre_deploy` is stopped and has failed if it still runs after this time. Default `10m`.',
+      'If `pre_deploy` runs for longer than this, it is stopped and counts as failed. Default: `10m`.',
     ),
   schedule: line
     .max(200)
     .optional()
     .describe(
-      'Runs the command at these times, on one of the hosts that have the service, and not in between ([more](../guides/services.md#run-on-a-schedule)). ' +
-        "Takes cron's five fields, such as `0 3 * * *`, or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`. Of six fields, the first is the second.",
+      "Makes the service a [scheduled job](../guides/scheduled-jobs.md), whose command runs only at these times, on one of the service's hosts. Use cron's five fields, such as `0 3 * * *`, or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`. If you write six fields, the first one gives the seconds.",
     ),
   timezone: line
-    .refine(isTimeZone, 'takes a time zone, such as Europe/Berlin')
+    .refine(isTimeZone, 'must be a time zone, such as Europe/Berlin')
     .optional()
     .describe(
-      "The time zone of `schedule`, such as `Europe/Berlin`. Default `UTC`, whatever the host's is.",
+      "The time zone for `schedule`, such as `Europe/Berlin`. Default: `UTC`, regardless of the host's time zone.",
     ),
   run_timeout: duration
     .optional()
     .describe(
-      'A run of `schedule` is stopped and has failed if it still runs after this time. Default `24h`.',
+      'If a scheduled run takes longer than this, it is stopped and counts as failed. Default: `24h`.',
     ),
   env: z
     .record(
-      text.regex(/^[^\s=\0]+$/, 'is not a variable name'),
+      text.regex(/^[^\s=\0]+$/, 'is not a valid environment variable name'),
       z
-        .union([textWithoutNul, z.number(), z.boolean()], 'takes text, a number or true/false')
+        .union([textWithoutNul, z.number(), z.boolean()], 'must be a string, a number, true or false')
         .transform(String),
-      'takes a map of variables',
+      'must be a map of environment variables',
     )
     .refine(
       ({ PATH = '' }) => !/\$\{?PATH\b/.test(PATH),
-      'Muster does not replace $PATH. Write all directories, such as /opt/node/bin:/usr/local/bin:/usr/bin:/bin',
+      'Muster does not expand $PATH. List every directory, for example /opt/node/bin:/usr/local/bin:/usr/bin:/bin',
     )
     .default({})
     .describe(
-      "Added to the agent's own environment, of which a service gets no `MUSTER_` setting. A container also takes names such as `discovery.type`.",
+      "[Environment variables](../guides/environment-variables.md) for the service. They are added to the agent's own environment, from which the `MUSTER_` settings are removed. For a container, you can also use names such as `discovery.type`.",
     ),
-  environment: pairs.describe('The same as `env`.'),
-  env_file: listOf('takes a path', path)
+  environment: pairs.describe('An alias for `env`.'),
+  env_file: listOf('must be a path', path)
     .optional()
     .describe(
-      'Files with `NAME=value` in each line, with or without quotes. ` #` begins a comment. `env` beats them. `muster restart` and `muster apply` read them again. ' +
-        "If not only root can change a file's path, it is read with the rights of `user`.",
+      "Files of environment variables, with one `NAME=value` per line. Values may be quoted, and ` #` starts a comment. Values in `env` take precedence. `muster restart` and `muster apply` reread the files. If anyone other than root can modify a file's path, the file is read with the permissions of `user`.",
     ),
-  cwd: path.optional().describe("The working directory. Default: the agent's."),
+  cwd: path
+    .optional()
+    .describe("The service's working directory. Default: the agent's working directory."),
   user: text
     .regex(/^[\w.-]+(?::[\w.-]+)?$/, 'is not a user name')
     .optional()
     .describe(
-      "The user that runs the service, with its `HOME`, `USER` and `LOGNAME`. Default: the agent's user.",
+      "The user that the service runs as. `HOME`, `USER` and `LOGNAME` are set to match. Default: the agent's user.",
     ),
   no_new_privileges: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .optional()
     .describe(
-      "A process with a `user`, or a container, cannot get more rights by a setuid program, such as `sudo` or some `sendmail`. `false` allows that. Default `true`, except for a container of a host's own file.",
+      "Prevents a container, or a process that has a `user`, from gaining privileges through setuid programs such as `sudo` or some versions of `sendmail`. Set it to `false` to allow such programs. Default: `true`, except for containers in the agent's own configuration.",
     ),
   ignore_sigpipe: z
-    .boolean('takes true or false')
+    .boolean('must be true or false')
     .optional()
     .describe(
-      'The process ignores SIGPIPE, as under systemd and supervisord. A write to a closed connection then fails, and does not end it. Default `false`.',
+      'Makes the process ignore SIGPIPE, as it would under systemd or supervisord. Writing to a closed connection then returns an error instead of killing the process. Default: `false`.',
     ),
   pool: poolName
     .optional()
-    .describe('The pool that gets the service as a server while it is ready. Needs `port`.'),
+    .describe('The pool in which the service is a server while it is ready. Requires `port`.'),
   register: register
     .optional()
     .describe(
-      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](../guides/service-discovery.md)). ' +
-        'Takes one of them, a list, or a map. Needs `port`.',
+      'Registers the service in `consul`, `etcd` or `zookeeper` while it is ready (see [Announcing services](announcing.md)). Give one registry, a list of registries, or a map of settings. Requires `port`.',
     ),
   port: z
-    .union([port, z.literal('auto')], 'takes a port, or auto')
+    .union([port, z.literal('auto')], 'must be a port, or auto')
     .optional()
     .describe(
-      'The port on which the service listens. The service also gets it as the variable `PORT`. `auto`: ' +
-        'a free port from 20000 to 29999 for each instance, so that a new one is ready before the old one stops.',
+      'The port that the service listens on, which it also gets in the environment variable `PORT`. With `auto`, every instance gets a free port between 20000 and 29999, so that a new instance can become ready before the old one stops.',
     ),
   ip: text
     .refine(value => isIP(value) !== 0, 'is not an IP address')
     .optional()
     .describe(
-      'The address for the readiness check. Default: the address of gossip, or 127.0.0.1. If you write a loopback address, the balancer of this host sends its requests there, and no other one reaches the service.',
+      "The IP address to use for the readiness check. Default: the gossip address, or else 127.0.0.1. If you set a loopback address, the load balancer on this host sends its requests to that address, and other load balancers can't reach the service.",
     ),
   public_ports: z
-    .array(publicPort, 'takes a list of ports')
+    .array(publicPort, 'must be a list of ports')
     .max(64)
     .optional()
     .describe(
-      'Ports of the host that everybody may reach, such as `[2222, 5353/udp]`. A container needs them in `ports`, too. The old instance stops before the new one starts ([more](../guides/services.md#who-can-connect)).',
+      'Ports on the host that anyone may connect to, such as `[2222, 5353/udp]`. A container must also list them in `ports`. With public ports, the old instance stops before the new one starts (see [Services and self-healing](../guides/services.md#firewall)).',
     ),
   weight: z
-    .int('takes 0 to 256')
+    .int('must be a whole number between 0 and 256')
     .min(0)
     .max(256)
     .default(1)
-    .describe("The service's share of the traffic."),
+    .describe("The service's share of the traffic, relative to the other servers in its pool."),
   ready: ready
     .optional()
-    .describe('The readiness check. Default with a port: ready when the port opens.'),
+    .describe(
+      'The [readiness check](../guides/health-checks.md). By default, a service with a port is ready as soon as that port accepts connections.',
+    ),
   stop,
   finish: finish.optional(),
   restart,
   log_max_bytes: z
-    .int('takes a number of bytes')
+    .int('must be a number of bytes')
     .min(4096)
     .default(16 * 2 ** 20)
-    .describe("Maximum disk space for the service's log. The oldest lines are deleted first."),
+    .describe(
+      "The maximum disk space for the service's log, in bytes. The oldest lines are deleted first.",
+    ),
   mem_limit: bytes
     .optional()
     .describe(
-      'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](../guides/services.md#a-limit-for-memory)).',
+      'The memory limit for one instance, including all of its processes, such as `512m`. An instance that gets close to the limit is replaced (see [Services and self-healing](../guides/services.md#limit-memory)).',
     ),
   cpus: z
-    .number('takes a number')
+    .number('must be a number')
     .positive()
     .max(10_000)
     .optional()
     .describe(
-      'Maximum number of CPUs of an instance, such as `1.5`. For a process, it needs systemd ([more](../guides/services.md#what-the-kernel-keeps-apart)).',
+      'The maximum number of CPUs that one instance may use, such as `1.5`. For a process, this requires systemd (see [Services and self-healing](../guides/services.md#cpu-limits-and-isolation-between-applications)).',
     ),
   pids_limit: z
-    .int('takes a whole number')
+    .int('must be a whole number')
     .min(8)
     .max(2 ** 22)
     .optional()
     .describe(
-      "Maximum number of processes and threads of an instance. For a process, it needs systemd. Default in an application: 15 % of the host's, which is about 1,100 for each GB of memory.",
+      "The maximum number of processes and threads in one instance. For a process, this requires systemd. In a deployed application, the default is 15% of the host's limit, which is about 1,100 per GB of memory.",
     ),
   cloud_metadata: z
-    .literal(true, 'takes only true')
+    .literal(true, 'can only be true')
     .optional()
     .describe(
-      "Lets an application's processes, and this service's build, ask the cloud's metadata service, such as for an IAM role. A container, and a service of a host's own file, always can.",
+      "Allows the application's processes, and this service's build, to reach the cloud provider's metadata service, for example to use an IAM role. Containers, and services in the agent's own configuration, can always reach it.",
     ),
   ephemeral: z
-    .array(line.min(1), 'takes a list of paths')
+    .array(line.min(1), 'must be a list of paths')
     .optional()
     .describe(
-      'The files and folders that the service writes, and that a new version does not need. All else that it writes is [data](../guides/data.md), except well-known caches, logs and temporary files.',
+      "Files and directories that the service writes, but that the next release doesn't need. Everything else that the service writes counts as [data](../guides/data.md), except for well-known caches, logs and temporary files.",
     ),
   ...containerKeys,
   scale: serviceScale
     .optional()
     .describe(
-      'The number of replicas in the whole cluster, shared by the hosts that have this service ([scaling.md](../guides/autoscaling.md)). ' +
-        '`3`: exactly three. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one.',
+      'The number of replicas in the whole cluster, which are spread over the hosts that have this service (see [Autoscaling](../guides/autoscaling.md)). A number such as `3` runs exactly that many replicas. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one replica.',
     ),
 }).transform((given, context) => {
   const report = (key: string[], message: string) => context.issues.push(conflict(key, message))
@@ -427,22 +432,24 @@ export const service = settings({
     if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
     // A shell would drop such a variable.
     for (const name of Object.keys(given.env))
-      if (!/^[A-Za-z_]\w*$/.test(name)) report(['env', name], 'is not a variable name')
+      if (!/^[A-Za-z_]\w*$/.test(name))
+        report(['env', name], 'is not a valid environment variable name')
   } else {
     for (const key of ['command', 'entrypoint', 'pre_deploy'] as const)
       if (!hasClosedQuotes(given[key] ?? []))
-        report([key], 'has a quote that is not closed, or ends with a backslash')
+        report([key], 'has an unclosed quote, or ends with a backslash')
     if (port === 'auto')
       report(
         ['port'],
-        'with an "image", write the port in the container. A free port of the host is chosen anyway',
+        'with an "image", this must be the port inside the container. Muster always chooses a free host port',
       )
     for (const key of ['ignore_sigpipe', 'before'] as const)
-      if (given[key] !== undefined) report([key], 'is for a process of this host, not for an "image"')
+      if (given[key] !== undefined)
+        report([key], 'only applies to processes, and cannot be used with an "image"')
     if (given.finish !== undefined || fd !== undefined)
-      report([], '"finish" and "ready.fd" need a "command" of this host')
+      report([], '"finish" and "ready.fd" only work with a "command" that runs directly on the host')
     if (given.stop.to === 'all')
-      report(['stop', 'to'], 'a container takes the signal only in its main process')
+      report(['stop', 'to'], 'only the main process of a container can receive the stop signal')
   }
   checkSchedule(given, report)
   const hasFixedPort =
@@ -455,22 +462,24 @@ export const service = settings({
   if (perHost > 1 && hasFixedPort)
     report(
       ['scale', 'per_host'],
-      image === undefined
-        ? 'needs `port: auto`'
-        : 'several instances cannot have the same port of the host',
+      image === undefined ? 'needs `port: auto`' : 'multiple instances cannot share the same host port',
     )
   if (given.pool !== undefined && given.port === undefined)
-    report([], '"pool" needs a "port": where balancers reach the service')
+    report([], '"pool" needs a "port", so that load balancers can reach the service')
   for (const { port, protocol } of image === undefined ? [] : public_ports)
     if (!ports.some(mapping => mapping.outside === port && mapping.protocol === protocol))
-      report(['public_ports'], `"ports" does not publish the port ${port}/${protocol} of the host`)
+      report(['public_ports'], `"ports" does not publish host port ${port}/${protocol}`)
   if (perHost > 1 && public_ports.length > 0 && !hasFixedPort)
-    report(['public_ports'], 'several instances cannot have the same port of the host')
+    report(['public_ports'], 'multiple instances cannot share the same host port')
   if (given.register !== undefined && given.port === undefined)
-    report([], '"register" needs a "port": where others reach the service')
+    report([], '"register" needs a "port", so that other systems can reach the service')
   if ((given.stop.delay ?? 0) > given.stop.drain)
-    report(['stop', 'delay'], 'is longer than stop.drain, which limits the whole wait; raise that, too')
-  if (tcp !== undefined && http !== undefined) report(['ready'], '"tcp" and "http" exclude each other')
+    report(
+      ['stop', 'delay'],
+      'is longer than stop.drain, which limits the total wait; raise stop.drain as well',
+    )
+  if (tcp !== undefined && http !== undefined)
+    report(['ready'], '"tcp" and "http" cannot be used together')
   const hasPort = typeof tcp === 'number' || (given.ready?.port ?? given.port) !== undefined
   if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)
     report(['ready'], 'needs a "port", here or in the service')
@@ -509,10 +518,14 @@ function checkSchedule(
   if (schedule === undefined) return refuse(['timezone', 'run_timeout'], 'needs a "schedule"')
   const problem = scheduleProblem(schedule)
   if (problem !== undefined) report(['schedule'], problem)
-  refuse(NOT_SCHEDULED, 'is for a service that runs all the time, not for one with a "schedule"')
-  if (given['image'] === undefined) refuse(['mem_limit'], 'with a "schedule", it needs an "image"')
+  refuse(NOT_SCHEDULED, 'only applies to long-running services, and cannot be used with a "schedule"')
+  if (given['image'] === undefined)
+    refuse(['mem_limit'], 'can only be used with a "schedule" if the service has an "image"')
   if ((restart.when ?? restart.success ?? restart.stop_on) !== undefined)
-    report(['restart'], 'a run of a "schedule" is never repeated, and only status 0 is a success')
+    report(
+      ['restart'],
+      'a service with a "schedule" is never restarted, and only exit status 0 counts as success',
+    )
 }
 
 function scaleProblems(given: {
@@ -525,11 +538,11 @@ function scaleProblems(given: {
     .filter(volume => !parseMount(volume).isReadOnly)
     .map(
       volume =>
-        `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or write "scale: { per_host: N }"`,
+        `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or use "scale: { per_host: N }"`,
     )
   if (pool === undefined && scale.min < scale.max)
     problems.push(
-      `a service without a "pool" has no traffic to follow. Write one number, such as "scale: ${scale.max}"`,
+      `a service without a "pool" gets no traffic, so it cannot be autoscaled. Use a fixed number, such as "scale: ${scale.max}"`,
     )
   return problems
 }

@@ -90,18 +90,18 @@ export interface DiskUser {
 /** The reason why services have no limits, and the advice. */
 const WITHOUT_LIMITS = {
   'no-systemd': [
-    "the agent is not root under systemd, or Muster's package has not installed muster.slice",
-    'Give each application a host or a container of its own',
+    "the agent is not running as root under systemd, or Muster's package did not install muster.slice",
+    'Run every application on a separate host or in a separate container',
   ],
   'no-controller': [
-    'systemd cannot use the controllers of cgroups here',
-    'If this host is a container, delegate cpu, memory and pids to it',
+    'systemd cannot use the cgroup controllers on this host',
+    'If this host is a container, delegate the cpu, memory and pids controllers to it',
   ],
   container: [
-    'their containers are in no slice',
-    'Give Docker the cgroup driver systemd, and restart them',
+    'their containers are not in a systemd slice',
+    'Configure Docker to use the systemd cgroup driver, then restart these services',
   ],
-  adopted: ['an earlier agent has started them', 'Restart them'],
+  adopted: ['they were started by a previous agent', 'Restart these services'],
 } as const
 
 /**
@@ -116,7 +116,7 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   134: 'signal 6, SIGABRT',
   135: 'signal 7, SIGBUS',
   136: 'signal 8, SIGFPE',
-  137: 'signal 9, SIGKILL: perhaps for want of memory',
+  137: 'signal 9, SIGKILL: possibly out of memory',
   139: 'signal 11, SIGSEGV',
   141: 'signal 13, SIGPIPE',
   143: 'signal 15, SIGTERM',
@@ -125,62 +125,65 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
 
 /** These signals leave nothing in the service's log, so the reason must help. */
 const SIGNAL_HINTS: Readonly<Record<string, string>> = {
-  SIGKILL: 'if memory ran out, `dmesg` on its host says so',
+  SIGKILL: 'run `dmesg` on its host to see whether memory ran out',
   SIGPIPE:
-    'systemd and supervisord ignore that signal; for a process, `ignore_sigpipe: true` does the same',
+    'systemd and supervisord ignore this signal; to do the same for a process, set `ignore_sigpipe: true`',
 }
 
-const CRLF = '; the script has the line ends of Windows. Convert it, for example with dos2unix'
+const CRLF = '; the script has Windows line endings. Convert it, for example with dos2unix'
 
 export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'asked-to-stop': 'asked to stop',
-  'being-replaced': ({ cause }) => say`is replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
+  'being-replaced': ({ cause }) =>
+    say`is being replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
   exited: ({ status, orSignal, background, line, hasCrlf }) =>
-    ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
-    say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
+    ifKnown`exit status ${status}; the command left process ${background} in the background, so Muster killed it. The command must run in the foreground` ||
+    say`${ifKnown`exit status ${status}` || 'exited with an unknown status'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
   'stop-timeout': ({ timeoutMs }) =>
-    say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
+    say`killed by SIGKILL, because it was still running ${age(timeoutMs)} after its stop signal`,
   killed: ({ signal, line }) =>
     say`killed by ${signal}${ifKnown` (${SIGNAL_HINTS[say`${signal}`]})`}${ifKnown`: ${quoteLine(line)}`}`,
   'out-of-memory': ({ bytes, line }) =>
     bytes === undefined
-      ? say`killed by the kernel: it needed more memory than \`mem_limit\` allows, or than its host had${ifKnown`: ${quoteLine(line)}`}`
-      : say`killed at ${size(bytes)}, because its host was nearly out of memory, and it had grown most. With \`mem_limit\`, a leak is replaced in time`,
+      ? say`killed by the kernel: it needed more memory than \`mem_limit\` allows, or more than its host had available${ifKnown`: ${quoteLine(line)}`}`
+      : say`killed while using ${size(bytes)}, because its host was nearly out of memory and this instance had grown the most. Set \`mem_limit\` so that a leaking instance is replaced before this happens`,
   'not-started': ({ words, line }) => say`${words}${ifKnown`: ${quoteLine(line)}`}`,
-  'probe-failed': ({ problem }) => say`the readiness check fails: ${problem}`,
+  'probe-failed': ({ problem }) => say`the readiness check is failing: ${problem}`,
   'ready-timeout': ({ timeoutMs, problem, line }) =>
     say`stopped, because it was not ready within ${age(timeoutMs)}${ifKnown`: ${problem}`}${ifKnown`; its output: ${quoteLine(line)}`}`,
   'ready-more-time':
-    'if it is only slow, raise `ready.timeout`, or move a migration from its command to `pre_deploy`',
+    'if the service is just slow to start, raise `ready.timeout`, or move any migration from its command to `pre_deploy`',
   'ready-other-host': ({ host }) =>
-    say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, as in ALLOWED_HOSTS`,
+    say`the check sent \`Host: ${host}\`. Set \`ready.host\` to a domain that the application accepts, such as one in ALLOWED_HOSTS`,
   'ready-other-path':
-    'set `ready.http` to a path that answers 200 without a password. If this response ends after the start, set `ready.timeout`',
+    'set `ready.http` to a path that returns 200 without a password. If the application only responds this way while it is starting, set `ready.timeout`',
   'ready-other-request': ({ host }) =>
-    say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, or \`ready.http\` to a path that is open to all`,
+    say`the check sent \`Host: ${host}\`. Set \`ready.host\` to a domain that the application accepts, or set \`ready.http\` to a public path`,
   'ready-other-port':
-    'let it listen on the port in its variable PORT, for example with --port $PORT in its command, or change `port`',
-  'ready-other-address': 'let it listen on 0.0.0.0, so that the balancers reach it',
-  'ready-server-error': 'the application runs, but fails this request. Look for the error in its log',
-  'ready-no-http': 'to check only that its port opens, write `tcp: true` in place of `ready.http`',
+    'make the service listen on the port in the PORT environment variable, for example with --port $PORT in its command, or change `port`',
+  'ready-other-address': 'make the service listen on 0.0.0.0, so that the load balancers can reach it',
+  'ready-server-error':
+    'the application is running, but this request failed. Look for the error in its log',
+  'ready-no-http': 'to check only that the port is open, replace `ready.http` with `tcp: true`',
   'ready-redirect': ({ location }) =>
-    say`its check sees only a redirect to ${location}, so a broken version can pass. Set \`ready.http\` to a page that answers 200`,
+    say`its readiness check only gets a redirect to ${location}, so a broken version could pass. Set \`ready.http\` to a page that returns 200`,
   'ready-http2': ({ pool }) =>
-    say`it speaks only HTTP/2, as gRPC does, so its check sees no page${ifKnown`, and it works only behind balancers with \`balancer.pools.${pool}.protocol: h2\``}`,
-  'port-taken': ({ port, holder }) => say`waits for port ${port}, which ${holder} still has`,
-  'volume-taken': ({ holder }) => say`waits for its volume, to which ${holder} may still write`,
-  'service-adopted': 'kept running while there was no agent',
+    say`it speaks only HTTP/2, as gRPC does, so its readiness check cannot load a page${ifKnown`, and it only works behind load balancers that have \`balancer.pools.${pool}.protocol: h2\``}`,
+  'port-taken': ({ port, holder }) => say`is waiting for port ${port}, which ${holder} is still using`,
+  'volume-taken': ({ holder }) =>
+    say`is waiting for its volume, because ${holder} may still be writing to it`,
+  'service-adopted': 'kept running while the agent was down',
   'service-restarted': ({ agoMs, failure }) =>
-    say`was started again ${age(agoMs)} ago, after: ${failure}`,
+    say`was restarted ${age(agoMs)} ago after this failure: ${failure}`,
   'service-replaced': ({ cause }) => say`was replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
   'service-too-large': ({ bytes, limitBytes, lastedMs }) =>
     lastedMs !== undefined
-      ? say`is replaced again and again. The last instance used ${size(bytes)} of memory after only ${age(lastedMs)}, and \`mem_limit\` is ${size(limitBytes)}. Raise \`mem_limit\`, or look for a leak`
-      : say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced unless it grows, because a new instance would need as much. Raise \`mem_limit\``,
+      ? say`keeps being replaced. The last instance used ${size(bytes)} of memory after only ${age(lastedMs)}, and \`mem_limit\` is ${size(limitBytes)}. Raise \`mem_limit\`, or look for a memory leak`
+      : say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after it started. Muster won't replace it unless its memory use grows, because a new instance would need just as much. Raise \`mem_limit\``,
   'service-changed': 'will be drained and restarted',
-  'service-gone': 'not in the configuration any more; it will be drained and stopped',
+  'service-gone': 'no longer in the configuration; it will be drained and stopped',
   'run-done': 'exit status 0',
-  'run-stopped': 'it was stopped before its end',
+  'run-stopped': 'it was stopped before it finished',
   'run-timeout': ({ timeoutMs, setting }) =>
     say`it was stopped after ${age(timeoutMs)}. If it needs more time, raise \`${setting}\``,
 }
@@ -204,18 +207,18 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     severity: 'info',
     summary: ({ service, node }) => say`${service} did not stop in time on ${node}`,
     description: ({ service, timeoutMs }) =>
-      say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost`,
+      say`${service} was killed because it was still running ${age(timeoutMs)} after its stop signal. Any work in progress may have been lost`,
     next: ({ service }) =>
-      say`If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
+      say`If the service needs more time to stop, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   },
   'foreign-listener': {
     ...OF_SERVICE,
     severity: 'warning',
-    summary: ({ service, node }) => say`Another process has the port of ${service} on ${node}`,
+    summary: ({ service, node }) => say`Another process is using the port of ${service} on ${node}`,
     description: ({ service, port, holder }) =>
-      say`${holder} listens on port ${port}, but does not belong to ${service}`,
+      say`${holder} is listening on port ${port}, but does not belong to ${service}`,
     next: ({ port, node }) => [
-      say`Stop that process. If it belongs to another application, that one may be hacked. To see it, on ${node}`,
+      say`Stop that process. If it belongs to another application, that application may be compromised. To identify the process, run this on ${node}`,
       shell`sudo ss -ltnpe sport = ${port}`,
     ],
   },
@@ -223,18 +226,18 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     topic: 'service',
     severity: 'warning',
     subject: ({ outdated }) => outdated.join(', '),
-    summary: ({ outdated, node }) => say`The change of ${outdated} waits on ${node}`,
+    summary: ({ outdated, node }) => say`A change to ${outdated} is pending on ${node}`,
     description: ({ outdated, unready }) =>
-      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}`,
+      say`the configuration change to ${outdated} won't be applied until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}`,
     next: ({ unready }) => [
-      'Apply another configuration. Or repair it, and restart it',
+      'Either apply a different configuration, or fix the service that is not ready and restart it',
       shell`muster restart ${unready?.[0]?.name}`,
     ],
   },
   'disk-full': {
     ...UNWRITABLE_DISK,
     description: usage =>
-      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but their logs lose older lines, and their own files cannot grow`,
+      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and they cannot write more data to their files`,
     next: findLargeFiles,
   },
   'disk-low': {
@@ -242,27 +245,27 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     severity: 'warning',
     summary: ({ node }) => say`The disk of ${node} is nearly full`,
     description: usage =>
-      say`${usage.percent} % of the ${usage.unit === 'bytes' ? 'space' : 'inodes'} on the disk of ${usage.path} are in use${usersText(usage)}`,
+      say`the disk of ${usage.path} is using ${usage.percent} % of its ${usage.unit === 'bytes' ? 'space' : 'inodes'}${usersText(usage)}`,
     next: findLargeFiles,
   },
   'tasks-limit': {
     ...LIMIT_REACHED,
     summary: ({ application = 'A service', node }) =>
-      say`${application} has reached its limit of tasks on ${node}`,
+      say`${application} reached its process limit on ${node}`,
     description: ({ application = 'a service of muster.yaml', node }) =>
-      say`in the last 10 minutes, the kernel of ${node} has refused ${application} a new process or thread`,
+      say`in the last 10 minutes, the kernel on ${node} refused to create a new process or thread for ${application}`,
     next: ({ node }) => [
-      say`If it leaks them, restart it. If it needs more, raise the service's pids_limit. To see who has them, on ${node}`,
+      say`If the service is leaking processes or threads, restart it. If it needs more of them, raise its pids_limit. To see the current counts, run this on ${node}`,
       'systemd-cgtop --order=tasks muster.slice',
     ],
   },
   'shm-limit': {
     ...LIMIT_REACHED,
-    summary: ({ application, node }) => say`${application} has filled its /dev/shm on ${node}`,
+    summary: ({ application, node }) => say`${application} filled its /dev/shm on ${node}`,
     description: ({ service, node, bytes }) =>
-      say`in the last 10 minutes, ${service} on ${node} had ${size(bytes)} in /dev/shm, which is its limit`,
+      say`in the last 10 minutes, ${service} on ${node} reached its limit of ${size(bytes)} in /dev/shm`,
     next: ({ service }) => [
-      'Let it write large files to /tmp. To empty the folder',
+      'Make the service write large files to /tmp instead. To empty /dev/shm',
       shell`muster restart ${service}`,
     ],
   },
@@ -270,9 +273,9 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     topic: 'host',
     severity: 'info',
     forMs: USUAL_START_MS,
-    summary: ({ node }) => say`Services on ${node} have no limits for CPU and tasks`,
+    summary: ({ node }) => say`Services on ${node} have no CPU or process limits`,
     description: ({ services, node, cause }) =>
-      say`${node} runs ${services} without Muster's limits for CPU and tasks, because ${withoutLimits(cause)?.[0]}. So one application can stop another`,
+      say`${node} runs ${services} without Muster's CPU and process limits, because ${withoutLimits(cause)?.[0]}. As a result, one application can starve the others`,
     next: ({ cause }) => say`${withoutLimits(cause)?.[1]}`,
   },
 }
@@ -286,7 +289,7 @@ function usersText({ users, unit }: DiskUsage): string {
   const all = [users]
     .flat()
     .map(user => say`${user?.name} (${amountText(user?.amount) ?? 'too many files to count'})`)
-  return ifKnown`. The largest users: ${all}`
+  return ifKnown`. The biggest consumers are ${all}`
 }
 
 function findLargeFiles({ path }: DiskUsage): [string, string] {
@@ -300,5 +303,5 @@ function replaceCauseText(cause: ReplaceCause | undefined): string | undefined {
   if (cause?.code === 'memory-limit')
     return say`it used ${size(cause.bytes)} of memory, and \`mem_limit\` is ${size(cause.limitBytes)}`
   if (cause?.code === 'hung') return 'it hung'
-  return cause?.code === 'failing' ? 'it answered with errors' : undefined
+  return cause?.code === 'failing' ? 'it was returning errors' : undefined
 }

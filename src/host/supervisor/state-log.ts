@@ -27,12 +27,12 @@ export function logNewState(
   if (state === 'quarantined')
     log.error(
       { reason, failures },
-      `a service failed and is no longer restarted; when you have repaired it, run ${shell`muster restart ${name}`}`,
+      `a service failed and will not be restarted; once you have fixed it, run ${shell`muster restart ${name}`}`,
     )
   if (state === 'exited')
     log[core.failure === undefined ? 'info' : 'error'](
       { reason },
-      `a service has ended, and is not started again by itself; to start it, run ${shell`muster restart ${name}`}`,
+      `a service exited and will not be restarted automatically; to start it, run ${shell`muster restart ${name}`}`,
     )
   if (state !== 'ready') return
   if (restarts > 0 && isLogged) log.info({ pid, restarts }, 'a service is ready again')

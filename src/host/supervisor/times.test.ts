@@ -76,15 +76,15 @@ test.each([
 })
 
 test.each([
-  [{ schedule: '0 3 * *' }, 'takes five fields'],
-  [{ schedule: '61 3 * * *' }, 'takes five fields'],
-  [{ schedule: '@reboot' }, 'takes five fields'],
-  [{ schedule: '2027-01-01T03:00:00' }, 'takes five fields'],
-  [{ schedule: '0 3 30 2 *' }, 'no time that ever comes'],
-  [{ schedule: '@daily', timezone: 'Berlin' }, 'takes a time zone'],
+  [{ schedule: '0 3 * *' }, 'with five fields'],
+  [{ schedule: '61 3 * * *' }, 'with five fields'],
+  [{ schedule: '@reboot' }, 'with five fields'],
+  [{ schedule: '2027-01-01T03:00:00' }, 'with five fields'],
+  [{ schedule: '0 3 30 2 *' }, 'never matches any date'],
+  [{ schedule: '@daily', timezone: 'Berlin' }, 'must be a time zone'],
   [{ timezone: 'UTC' }, 'needs a "schedule"'],
-  [{ schedule: '@daily', scale: 2 }, 'runs all the time'],
-  [{ schedule: '@daily', restart: { when: 'on-failure' } }, 'never repeated'],
+  [{ schedule: '@daily', scale: 2 }, 'long-running services'],
+  [{ schedule: '@daily', restart: { when: 'on-failure' } }, 'never restarted'],
 ])('a service with %j is refused', (settings, message) => {
   expect(service.safeParse({ command: 'true', ...settings }).error?.issues[0]?.message).toContain(
     message,

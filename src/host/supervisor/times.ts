@@ -2,7 +2,7 @@
 import { Cron } from 'croner'
 import { messageOf } from '../../base/tools/index.ts'
 
-const SCHEDULE_RULE = 'takes five fields, such as "0 3 * * *", or @daily'
+const SCHEDULE_RULE = 'must be a cron expression with five fields, such as "0 3 * * *", or @daily'
 const HOUR_MS = 3_600_000
 /** No time zone changes its offset twice within this time. */
 const DAY_MS = 86_400_000
@@ -12,13 +12,12 @@ const ANY_DAY_MS = Date.UTC(2026, 0, 1)
 const zoneFormats = new Map<string, Intl.DateTimeFormat>()
 
 export function scheduleProblem(schedule: string): string | undefined {
-  if (/^(CRON_)?TZ=/.test(schedule)) return 'takes no time zone. Write that as timezone, beside it'
+  if (/^(CRON_)?TZ=/.test(schedule))
+    return 'must not include a time zone. Use the timezone setting instead'
   // The library would also take a date, and a field for the year.
   if (!/^(@[a-z]+|[\w*,/#-]+( +[\w*,/#-]+){4,5})$/.test(schedule)) return SCHEDULE_RULE
   try {
-    return nextTimeOf(schedule, 'UTC', ANY_DAY_MS) === undefined
-      ? 'has no time that ever comes'
-      : undefined
+    return nextTimeOf(schedule, 'UTC', ANY_DAY_MS) === undefined ? 'never matches any date' : undefined
   } catch (failure) {
     return `${SCHEDULE_RULE}: ${messageOf(failure).replace(/^CronPattern: /, '')}`
   }

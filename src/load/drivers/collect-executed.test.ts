@@ -70,7 +70,7 @@ test('a result is not proved if a URL has no ledger identity and the lines of an
   const { ids, objections } = await collectExecuted([file('one', 'a\n'), server.url])
   expect({ ids, objections }).toEqual({
     ids: ['a'],
-    objections: [expect.stringContaining('name it only once')],
+    objections: [expect.stringContaining('pass each ledger only once')],
   })
 })
 

@@ -63,23 +63,25 @@ export async function collectExecuted(
         ...(isUrl ? await fetchLedger(source, insecure) : await readLedgerFile(source)),
       }
     } catch (failure) {
-      const advice = "If its server has stopped, give the ledger's file instead"
+      const advice = "If its server has stopped, pass the ledger's file instead of its URL"
       objections.push(`the ledger ${source} cannot be read: ${messageOf(failure)}. ${advice}`)
       continue
     }
     if (ledger.lines.split('\n').includes(FULL))
-      objections.push(`the ledger ${source} is full; later requests are not in it`)
+      objections.push(`the ledger ${source} is full, so later requests are missing from it`)
     const index = ledgers.findIndex(known => isSameLedger(known, ledger))
     const known = ledgers[index]
     if (known === undefined) {
       const copy = ledgers.find(({ lines }) => lines === ledger.lines && lines !== '')
       if (copy !== undefined)
-        notes.push(`${sameLinesText(copy, ledger)}; if they are one ledger, name it only once`)
+        notes.push(`${sameLinesText(copy, ledger)}; if they are the same ledger, pass it only once`)
       ledgers.push(ledger)
       continue
     }
     if (known.identity === undefined || ledger.identity === undefined)
-      objections.push(`${sameLinesText(known, ledger)} and counted as one; name it only once`)
+      objections.push(
+        `${sameLinesText(known, ledger)} and were counted as one ledger; pass each ledger only once`,
+      )
     else notes.push(`${known.source} and ${source} are the same ledger, so it counts once`)
     if (ledger.lines.length > known.lines.length) ledgers[index] = ledger // the server was still writing to it
   }

@@ -91,8 +91,8 @@ export function inTrafficText(pools: readonly ReportPool[]): string {
   const isScaled = report.value?.scale?.some(({ pool }) => pools.some(({ name }) => name === pool))
   if (servers.length === 0) return 'no server'
   return isScaled && ready < servers.length
-    ? `${ready} in traffic, ${servers.length - ready} out`
-    : `${ready} of ${servers.length} in traffic`
+    ? `${ready} in rotation, ${servers.length - ready} out`
+    : `${ready} of ${servers.length} in rotation`
 }
 
 export function titleOf(pool: string): string {

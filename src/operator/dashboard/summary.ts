@@ -28,11 +28,11 @@ export const liveSummary = computed((): Shown => {
   if (refusal.value !== undefined) return unknown('This page needs a key.', refusal.value)
   const last = live && summaryOf({ ...live, recent: liveTraffic.value?.recent })
   if (contact.value === 'live' && last) return last
-  const [headline, advice] = lossOf(contact.value, live?.node ?? 'the balancer')
+  const [headline, advice] = lossOf(contact.value, live?.node ?? 'the load balancer')
   if (last === undefined) return unknown(headline, advice)
   return unknown(
-    `${headline} What this page shows is old.`,
-    `At ${clock(nowMs.value)} it said: “${last.headline}” ${advice}`,
+    `${headline} This page is out of date.`,
+    `At ${clock(nowMs.value)} the status was: “${last.headline}” ${advice}`,
   )
 })
 
@@ -41,7 +41,7 @@ export const summary = computed((): Shown => {
   const then = past.value
   if (refusal.value !== undefined || (!then && contact.value !== 'live')) return liveSummary.value
   if (report.value === undefined)
-    return unknown(`Nothing is known of ${clock(then?.atMs ?? 0, nowMs.peek())}.`, then?.error ?? '')
+    return unknown(`There is no data for ${clock(then?.atMs ?? 0, nowMs.peek())}.`, then?.error ?? '')
   return summaryOf({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
 })
 
@@ -51,7 +51,7 @@ export const runState = computed((): string | undefined => {
   if (application === undefined || past.value || contact.value !== 'live') return undefined
   const { name, active, newer } = application
   if (active === undefined)
-    return `${name} does not run${newer?.outcome === 'failed' ? ': its deploy has failed' : ' yet'}.`
+    return `${name} is not running${newer?.outcome === 'failed' ? ': its deploy failed' : ' yet'}.`
   if (status === 'outage') return `${name} has an outage.`
   if (alerts.some(({ code }) => code === 'maintenance')) return `${name} is in maintenance.`
   const { services = [], asleep = [] } = details.value.response ?? {}
@@ -60,11 +60,11 @@ export const runState = computed((): string | undefined => {
   const down = placed.filter(({ replicas }) => replicas.every(({ state }) => state !== 'ready'))
   if (lasting.length > 0 && down.length === placed.length)
     return asleep.length > 0 && down.length === 0
-      ? `${name} sleeps until the next request.`
-      : `${name} has no replica that is ready.`
+      ? `${name} is scaled to zero until the next request.`
+      : `${name} has no ready replicas.`
   return down.length === 0
-    ? `${name} runs.`
-    : `${name} runs, but without ${down.map(service => service.name).join(', ')}.`
+    ? `${name} is running.`
+    : `${name} is running, but without ${down.map(service => service.name).join(', ')}.`
 })
 
 /** The CSS class for the numbers of failed or waiting requests. */
@@ -80,14 +80,20 @@ function lossOf(contact: Contact, node: string): [title: string, advice: string]
       return ['Connecting…', '']
     case 'handover':
       return [
-        `The agent of ${node} restarts.`,
-        'HAProxy keeps running. The page waits for the new agent.',
+        `The agent on ${node} is restarting.`,
+        'HAProxy keeps running. This page is waiting for the new agent.',
       ]
     case 'stop':
-      return [`The agent of ${node} has stopped.`, 'Look from another balancer, or start the agent.']
+      return [
+        `The agent on ${node} stopped.`,
+        'Open the dashboard on another load balancer, or start the agent.',
+      ]
     case 'busy':
-      return [`Too many pages are open on ${node}.`, 'Close one of them. This page keeps trying.']
+      return [
+        `Too many dashboard tabs are open on ${node}.`,
+        'Close one of them. This page keeps trying.',
+      ]
     default:
-      return [`No contact with ${node}.`, 'The site itself may still work. The page keeps trying.']
+      return [`No contact with ${node}.`, 'The site itself may still work. This page keeps trying.']
   }
 }

@@ -26,8 +26,8 @@ export interface ImportDifference {
  */
 const HEADINGS: Readonly<Record<ImportEffect, string>> = {
   none: 'Good to know:',
-  behaviour: 'This changes what happens:',
-  refused: 'Muster cannot take this over:',
+  behaviour: 'This will behave differently:',
+  refused: 'Muster cannot import this:',
 }
 
 const TEXT_CHARS_MAX = 100
@@ -56,7 +56,7 @@ export function obstacleIn(
 ): string | undefined {
   const has = (wanted: ImportEffect) => differences.some(({ effect }) => effect === wanted)
   if (has('refused'))
-    return 'Nothing was written. Correct what Muster cannot take over, then import it again'
+    return 'Nothing was written. Fix the lines that Muster cannot import, then run the import again'
   if (has('behaviour') && !isAccepted)
     return 'Nothing was written, because of the differences above. If you can live with them, add --accept-differences'
   return undefined

@@ -89,7 +89,7 @@ export function yamlWithoutSecrets(text: string, imported: readonly Imported[]):
 const FLOW_CHARS_MAX = 80
 
 function newFile({ join, newKey }: YamlOptions): string {
-  const example = join === undefined ? '\n  # join: 10.0.0.1 # a host that runs Muster already' : ''
+  const example = join === undefined ? '\n  # join: 10.0.0.1 # a host that already runs Muster' : ''
   return `# What Muster does on this host. After a change: muster plan, then muster apply
 cluster:${example}
   encrypt: ${newKey} # the cluster key: a secret, the same on all hosts
@@ -101,8 +101,11 @@ function commentFor(settings: ImportedSettings, differences: readonly ImportDiff
   return [
     ...differences
       .filter(({ effect }) => effect === 'behaviour')
-      .map(difference => ` not as before: ${toOneLine(`${placeOf(difference)}: ${difference.text}`)}`),
-    ...(hasNoPool ? [' pool: web # remove the first "#", and balancers send it requests'] : []),
+      .map(
+        difference =>
+          ` changed by the import: ${toOneLine(`${placeOf(difference)}: ${difference.text}`)}`,
+      ),
+    ...(hasNoPool ? [' pool: web # uncomment this line so that load balancers send it requests'] : []),
   ].join('\n')
 }
 

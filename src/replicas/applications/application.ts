@@ -153,10 +153,12 @@ export class Application {
       const isRival = ({ number, release }: Deploy) =>
         number === deploy.number && release !== deploy.release
       if (deploy.number <= (complete[0]?.number ?? 0) || offers.some(isRival))
-        throw new RefusedError(`another deploy of ${this.name} has come first`)
+        throw new RefusedError(`another deploy of ${this.name} got there first`)
       // The number comes from the clocks and the states of all hosts, and one of them may lie.
       if (!isPlausibleTime(deploy.number * 1_000, this.#deps.clock.wallMs()))
-        throw new RefusedError(`the number of deploy ${deploy.number} is too far ahead of the clock`)
+        throw new RefusedError(
+          `the number of deploy ${deploy.number} is a timestamp too far ahead of this host's clock`,
+        )
       const others = offers.filter(({ number }) => number !== deploy.number)
       await this.#save({ offers: [deploy, ...others].slice(0, OFFERS_MAX) })
       await this.#pass()
@@ -212,7 +214,7 @@ export class Application {
     const offer = this.#offerOf({ number, release })
     if (stage === 'closed') await this.#withdraw(offer)
     else if (this.#saved.complete[0]?.number !== number) {
-      if (offer === undefined) throw new RefusedError(`deploy ${number} is not offered here`)
+      if (offer === undefined) throw new RefusedError(`deploy ${number} was not offered to this host`)
       if (stage === 'complete') await this.#complete(offer)
       else this.#try(offer, stage, request)
     }
@@ -250,7 +252,7 @@ export class Application {
     const { clock } = this.#deps
     const open = this.#lease
     if (open !== undefined && open.deploy.number !== deploy.number)
-      throw new RefusedError(`the deploy of ${open.deploy.user} is open here`)
+      throw new RefusedError(`a deploy by ${open.deploy.user} is in progress on this host`)
     if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
       throw new RefusedError(`the offer of deploy ${deploy.number} is older than an hour`)
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted

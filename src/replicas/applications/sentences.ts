@@ -13,27 +13,27 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-outdated': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node, application }) => say`${node} has missed a deploy of ${application}`,
+    summary: ({ node, application }) => say`${node} missed a deploy of ${application}`,
     description: ({ node, application, release }) =>
-      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait`,
+      say`${node} missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other server is available, and its workers are on hold`,
     next: ({ application }) => deployAgain(application),
   },
   fenced: {
     topic: 'host',
     severity: 'warning',
     subject: ({ application }) => application,
-    summary: ({ node, application }) => say`A restore has stopped ${application} on ${node}`,
+    summary: ({ node, application }) => say`A restore stopped ${application} on ${node}`,
     description: ({ node, application }) =>
-      say`a restore has stopped ${application} on ${node}, which keeps its files`,
-    next: ({ application }) => say`Deploy ${application} from its folder`,
+      say`a restore stopped ${application} on ${node}. The files on that host are kept`,
+    next: ({ application }) => say`Deploy ${application} from its directory`,
   },
   'copies-differ': {
     topic: 'host',
     severity: 'warning',
     subject: ({ application }) => application,
-    summary: ({ node, application }) => say`${node} has another copy of the data of ${application}`,
+    summary: ({ node, application }) => say`${node} has a diverged copy of the data of ${application}`,
     description: ({ node, application }) =>
-      say`the data of ${application} went on elsewhere while ${node} was away, so the copies differ. ${node} has stopped that application. It keeps its files, which may have writes that the other copy lacks`,
+      say`${application} continued with its data on another host while ${node} was unreachable, so the copies differ. ${node} stopped the application but keeps its files, which may have writes that the other copy lacks`,
     next: ({ application }) => [
       say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has decided that. Nothing merges the copies. To find those files`,
       shell`muster volumes ${application}`,
@@ -46,7 +46,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     summary: ({ node, application }) => say`${node} cannot switch ${application} to its release`,
     description: ({ application, problem }) =>
       say`this host cannot switch ${application} to the release that should run, so its services stay as they are. The reason: ${problem}`,
-    next: 'Remove that reason. The agent tries again each second',
+    next: 'Fix the cause. The agent retries every second',
   },
 }
 

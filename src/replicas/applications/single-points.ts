@@ -18,8 +18,8 @@ interface Copies {
 
 const EFFECTS = {
   down: 'down',
-  entry: 'down, because no other host is a balancer',
-  dns: 'down until you change DNS, unless a balancer in front steps in. balancer.failover.hook does that for you',
+  entry: 'down, because no other host is a load balancer',
+  dns: 'down until you change DNS, unless another load balancer in front of the hosts redirects the traffic. balancer.failover.hook can change DNS for you',
 }
 
 /**
@@ -81,7 +81,7 @@ function lossesOf(
   const entry: Loss =
     entries.length === 1
       ? { host: entries[0] ?? '', what, effect: EFFECTS.entry }
-      : { host: 'the balancer that DNS leads to', what, effect: EFFECTS.dns }
+      : { host: 'the load balancer that DNS points to', what, effect: EFFECTS.dns }
   return [entry, ...alone]
 }
 
@@ -98,5 +98,5 @@ function costOf(
   if (times.length === 0) return EFFECTS.down
   if (times.includes(0)) return 'down, and no other host has confirmed a backup of its current data yet'
   const minutes = Math.max(1, Math.ceil((nowMs - Math.min(...times)) / 60_000))
-  return `down until you restore a backup, which lacks the last ${formatCount(minutes, 'minute')} now`
+  return `down until you restore a backup, which would currently lose the last ${formatCount(minutes, 'minute')} of writes`
 }

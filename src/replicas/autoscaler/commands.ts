@@ -57,14 +57,14 @@ export function requireReplicas(
   const found = findReplicas(all, name)
   if (found !== undefined) return found
   const names = all.map(replicas => replicas.name)
-  const others = names.length === 0 ? '' : say`. These have it: ${names}`
+  const others = names.length === 0 ? '' : say`. These can be scaled: ${names}`
   const exists =
     supervisor.services().some(service => service.name === name) ||
     serf.members().some(member => poolsIn(member).includes(name))
   throw new NotFoundError(
     exists
-      ? say`${name} has no \`scale\` for the cluster, so each host runs its own number of it. To share one number, write \`scale: 3\` in the service on its hosts, and run ${shell`muster apply`} there${others}`
-      : say`no host or balancer in the cluster has \`scale\` for ${quote(name)}${hintFor(name, names) || others}`,
+      ? say`${name} has no cluster-wide \`scale\` setting, so every host decides how many replicas it runs. To scale it across the cluster, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
+      : say`no host or load balancer in the cluster has a \`scale\` setting for ${quote(name)}${hintFor(name, names) || others}`,
   )
 }
 
@@ -95,11 +95,11 @@ function assertAllowed(
 ): void {
   if (number === 0 && pool !== undefined && force !== true)
     throw new RefusedError(
-      say`with 0 replicas, pool ${pool} answers no request, and no request starts one; nothing is changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
+      say`with 0 replicas, pool ${pool} cannot answer requests, and a request will not start a replica; nothing was changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
     )
   // Each member can set a number, but only a balancer's own file may decide what its command costs.
   if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)
     throw new RefusedError(
-      say`${number} is above balancer.pools.${name}.scale.max, which is ${max}; nothing is changed. Raise that setting on the balancers first`,
+      say`${number} is above balancer.pools.${name}.scale.max, which is ${max}; nothing was changed. Raise that setting on the load balancers first`,
     )
 }

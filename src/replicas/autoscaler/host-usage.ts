@@ -62,7 +62,7 @@ export class HostUsage {
     const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
     const scale = scaleOf(request.service)
     if (scale === undefined)
-      throw new NotFoundError(`this host has no \`scale\` for ${request.service}`)
+      throw new NotFoundError(`this host has no \`scale\` setting for ${request.service}`)
     for (const known of [this.#shared, this.#samples])
       for (const service of known.keys()) if (scaleOf(service) === undefined) known.delete(service)
     let shared = this.#shared.get(request.service)

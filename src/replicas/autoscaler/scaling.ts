@@ -73,7 +73,7 @@ export class Scaling {
   static start(deps: ScalingDeps, scope: Scope): Scaling {
     const scaling = new Scaling(deps)
     const logFailure = (failure: unknown) =>
-      deps.log.error({ reason: messageOf(failure) }, 'cannot scale with the traffic')
+      deps.log.error({ reason: messageOf(failure) }, 'autoscaling failed')
     scope.defer(() => scaling.#scalers.clear())
     scope.defer(deps.metrics.onSample(sample => void scaling.#runSecond(sample).catch(logFailure)))
     scope.defer(deps.serf.onChange(() => scaling.#findPools()))

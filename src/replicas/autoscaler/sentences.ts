@@ -86,91 +86,94 @@ const NOT_SCALED = {
   ...OF_POOL,
   code: 'not-scaled',
   severity: 'warning',
-  summary: ({ pool }: { readonly pool: string }) => say`Pool ${pool} is not scaled`,
+  summary: ({ pool }: { readonly pool: string }) => say`Pool ${pool} is not being scaled`,
 } as const
 
 export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-conflict': {
     ...OF_POOL,
     severity: 'info',
-    summary: ({ pool }) => say`Pool ${pool} has more than one scale`,
+    summary: ({ pool }) => say`Pool ${pool} has more than one scale setting`,
     description: ({ pool, first, services }) =>
       first === undefined
-        ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it`
-        : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}`,
+        ? say`pool ${pool} has a scale setting both in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each setting starts replicas for it`
+        : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number of replicas as ${first}`,
     next: ({ first }) =>
-      first === undefined ? 'Remove one of them' : 'Give each service its own pool, or a fixed number',
+      first === undefined
+        ? 'Remove one of the settings'
+        : 'Give each service its own pool, or a fixed number of replicas',
   },
   'cannot-hold': {
     ...OF_POOL,
     severity: 'info',
-    summary: ({ pool }) => say`Requests for pool ${pool} cannot wait for a start`,
+    summary: ({ pool }) => say`Requests for pool ${pool} cannot wait for a replica to start`,
     description: ({ pool }) =>
       say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started`,
-    next: ({ pool }) => say`Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
+    next: ({ pool }) => say`Set min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   },
   'scale-command-failed': {
     ...NOT_SCALED,
     description: ({ pool, replicas, problem, caller }) =>
-      say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
-    next: 'Repair the command',
+      say`balancer.pools.${pool}.scale.command failed to scale to ${count(replicas, 'replica')} (${problem}); the running servers stay in rotation, and ${caller} will run the command again`,
+    next: 'Fix the command',
   },
   'scale-servers-missing': {
     ...NOT_SCALED,
     description: ({ pool, replicas, servers, forMs, caller }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command`,
-    next: 'See whether the new servers start, and whether they join the pool',
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} runs its scale.command`,
+    next: 'Check whether the new servers start and join the pool',
   },
   'scale-orchestrator-fails': {
     ...NOT_SCALED,
     description: ({ pool, problem }) =>
-      say`this balancer cannot scale pool ${pool}: ${problem}. The servers that run stay in traffic`,
-    next: ({ pool }) => say`Check the orchestrator, and balancer.pools.${pool}.from`,
+      say`this load balancer cannot scale pool ${pool}: ${problem}. The running servers stay in rotation`,
+    next: ({ pool }) => say`Check the orchestrator and the setting balancer.pools.${pool}.from`,
   },
   'scale-orchestrator-taken': {
     ...NOT_SCALED,
     description: ({ pool, workload, by }) =>
-      say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}`,
-    next: ({ pool }) => say`Remove that, or balancer.pools.${pool}.scale`,
+      say`Muster does not scale pool ${pool}, because ${by} controls the replica count of ${workload}`,
+    next: ({ pool }) => say`Remove either the other autoscaler or balancer.pools.${pool}.scale`,
   },
   'scale-orchestrator-undone': {
     ...NOT_SCALED,
     description: ({ workload, replicas }) =>
-      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls`,
+      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because something else changed the replica count after each of Muster's last three changes`,
     next: ({ pool }) =>
-      say`Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
+      say`Remove the replica count from the configuration of the tool that changes it, or remove balancer.pools.${pool}.scale`,
   },
   'scale-orchestrator-missing': {
     ...NOT_SCALED,
     description: ({ pool, replicas, servers, forMs }) =>
       say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}`,
-    next: ({ workload }) => say`Ask the orchestrator why the replicas of ${workload} do not get ready`,
+    next: ({ workload }) =>
+      say`Ask the orchestrator why the replicas of ${workload} are not becoming ready`,
   },
   'scale-orchestrator-waits': {
     ...NOT_SCALED,
     severity: 'info',
     description: ({ pool, workload, replicas, wanted, by }) =>
-      say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} keeps ${replicas} until ${by} is over`,
-    next: 'Wait for its end',
+      say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} stays at ${replicas} until ${by} has finished`,
+    next: 'Wait for it to finish',
   },
 }
 
 export const SCALE_REASONS: Sentences<ScaleReason> = {
   // These are sentences of their own, after the number.
-  'scale-by-hand': ({ name }) => say`Set by hand, until: ${shell`muster scale ${name} --auto`}`,
-  'scale-fixed': 'The number is fixed',
-  'scale-woken': 'A request waits for the first replica',
-  'scale-asleep': 'No request has come lately; the next one starts a replica',
-  'scale-unwatched': 'No balancer counts its requests, so the number stays',
-  'scale-wanted': ({ balancers }) => say`The number follows the traffic on ${balancers}`,
+  'scale-by-hand': ({ name }) => say`Set manually. To undo: ${shell`muster scale ${name} --auto`}`,
+  'scale-fixed': 'The replica count is fixed',
+  'scale-woken': 'A request is waiting for the first replica',
+  'scale-asleep': 'There were no recent requests; the next request starts a replica',
+  'scale-unwatched': 'No load balancer is measuring its traffic, so the replica count stays the same',
+  'scale-wanted': ({ balancers }) => say`The replica count follows the traffic on ${balancers}`,
   'scale-traffic': needText,
-  'scale-min': traffic => say`${needText(traffic)}, so the minimum holds`,
+  'scale-min': traffic => say`${needText(traffic)}; keeping the minimum`,
   'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
   'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
-    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
-  'scale-failing': 'Most requests fail, so the number does not fall',
-  'scale-deploy': 'A deploy runs, so the number does not fall',
-  'scale-no-help': 'More replicas have not answered more requests, so the number rises no further',
+    say`${needText(traffic)}. More replicas were needed ${age(agoMs)} ago; scaling down ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
+  'scale-failing': 'Not scaling down, because most requests are failing',
+  'scale-deploy': 'Not scaling down, because a deploy is in progress',
+  'scale-no-help': 'Not scaling up any further, because adding replicas did not increase throughput',
 }
 
 export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS } })
@@ -180,8 +183,8 @@ export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS 
  * replicas.
  */
 function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
-  if (rate === 0) return 'No requests come'
+  if (rate === 0) return 'There are no requests'
   if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The traffic is not known'
   const rounded = rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate)
-  return say`${count(rounded, 'request')}/s ${rounded === 1 ? 'needs' : 'need'} ${Math.ceil(need * 10) / 10}`
+  return say`${count(rounded, 'request')}/s would need ${count(Math.ceil(need * 10) / 10, 'replica')}`
 }

@@ -4,35 +4,43 @@ import { duration, line, listOf, section, text } from '../../base/tools/schema.t
 import { Engine, Reason } from '../../host/volumes/schema.ts'
 import { pathsOf } from '../applications/schema.ts'
 
-const volumes = listOf('takes a volume', line).prefault([])
+const volumes = listOf('must be a volume', line).prefault([])
 
 export const backup = section({
   host: line
     .optional()
     .describe(
-      "The host that keeps a copy of the backups, and takes over in a restore. Default: the first host other than the data's own.",
+      "The backup host, which keeps a copy of the backups and takes over in a restore if the data's host is lost. Default: the first host other than the one that has the data.",
     ),
   interval: duration
-    .refine(ms => ms >= 60_000, 'takes at least 1m')
+    .refine(ms => ms >= 60_000, 'must be at least 1m')
     .optional()
     .describe(
-      'The time between two snapshots. Default: 15m, but each night for a database that must pause.',
+      'The time between two snapshots. Default: `15m`, or once a night for a database that has to be paused.',
     ),
-  exclude: volumes.describe('The volumes without a backup. That of the processes is `DATA_DIR`.'),
+  exclude: volumes.describe(
+    "The volumes that should not be backed up. The volume that the application's processes use is called `DATA_DIR`.",
+  ),
   include: volumes.describe(
-    'The paths of a host in `volumes` that are backed up, and that move with their service.',
+    'The bind mounts in `volumes` that should be backed up, and that should move with their service.',
   ),
   repository: line
     .optional()
-    .describe('A place outside of the hosts, as restic takes it, such as `s3:s3.example.com/shop`.'),
+    .describe('A restic repository for off-site backups, such as `s3:s3.example.com/shop`.'),
   password: line
     .optional()
-    .describe('The password of that repository. Without it, nobody can read a backup there.'),
+    .describe(
+      'The password of the off-site repository. If you lose it, nobody can read the backups in that repository.',
+    ),
   env: z
     .record(text.regex(/^\w+$/), line)
     .default({})
-    .describe('The variables that restic needs there, such as `AWS_ACCESS_KEY_ID`.'),
-}).describe('Changes the backups, which need no setting.')
+    .describe(
+      'The environment variables that restic needs for the off-site repository, such as `AWS_ACCESS_KEY_ID`.',
+    ),
+}).describe(
+  'Adjusts how [backups](../guides/backups.md) are made. Backups also work without any of these settings.',
+)
 export type Backup = z.output<typeof backup>
 
 const Password = z.hex().length(32)

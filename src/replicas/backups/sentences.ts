@@ -26,7 +26,7 @@ export type BackupAlert = { readonly application: string } & (
 )
 
 export const NO_ROOM =
-  'there is no room. A backup takes at most half of the free space, and leaves 5% of the disk or 1 GiB free'
+  'there is not enough disk space. A backup uses at most half of the free space, and leaves 5% of the disk or 1 GiB free'
 
 const OF_BACKUP = {
   topic: 'host',
@@ -41,30 +41,31 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     summary: ({ application }) => say`The backup of ${application} is late`,
     description: ({ application, volume, place, atMs }) =>
-      say`the volume ${volume} of ${application} has no copy on ${place}${atMs ? say` since ${timeText(atMs)}` : ''}`,
+      say`the volume ${volume} of ${application} has not been backed up to ${place}${atMs ? say` since ${timeText(atMs)}` : ''}`,
     next: tryNow,
   },
   'backup-failed': {
     ...OF_BACKUP,
-    summary: ({ application }) => say`The backup of ${application} fails`,
+    summary: ({ application }) => say`The backup of ${application} is failing`,
     description: ({ application, task, node, problem }) =>
       say`${application}: the ${task} on ${node} keeps failing: ${problem}`,
     next: tryNow,
   },
   'backup-no-room': {
     ...OF_BACKUP,
-    summary: ({ application, node }) => say`${node} has no room for the backup of ${application}`,
+    summary: ({ application, node }) =>
+      say`${node} has too little disk space for the backup of ${application}`,
     description: ({ application, node }) =>
       say`${node} skips the backup of ${application}, because ${NO_ROOM}`,
-    next: 'Free some space, or name a large volume in backup.exclude',
+    next: 'Free some space, or add a large volume to backup.exclude',
   },
   'backup-damaged': {
     ...OF_BACKUP,
     summary: ({ application, node }) => say`The backups of ${application} on ${node} are damaged`,
     description: ({ application, node, problem }) =>
-      say`the check of the backups of ${application} on ${node} has failed: ${problem}`,
+      say`the check of the backups of ${application} on ${node} failed: ${problem}`,
     next: ({ application, node }) => [
-      say`If the application's data is well, let ${node} begin anew. Type there`,
+      say`If the application's data is intact, delete the damaged backups so that ${node} starts over. Run this on that host`,
       shell`muster volumes delete ${application}/backups/restic`,
     ],
   },
@@ -72,7 +73,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     summary: ({ application }) => say`Snapshots of ${application} are missing from backup.repository`,
     description: ({ application, node }) =>
-      say`snapshots of ${application} that ${node} uploaded have disappeared from backup.repository within the last day. The latest one is uploaded again`,
+      say`snapshots of ${application} that ${node} uploaded have disappeared from backup.repository within the last day. The latest one will be uploaded again`,
     next: ({ application }) => [
       'Find out who deleted them, and check the lifecycle rules and keys of the bucket. To see what is left',
       shell`muster backup ${application} --list`,
@@ -82,7 +83,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     summary: ({ application }) => say`A snapshot of ${application} is dated in the future`,
     description: ({ application, node, id, atMs }) =>
-      say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future for ${node}. Restores still take the right snapshot, but the ages of backups may be wrong`,
+      say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future for ${node}. Restores still choose the right snapshot, but the ages of backups may be wrong`,
     next: ({ id }) => [
       "Correct the clocks of the application's hosts. Once there is a newer snapshot, run this in the application's directory",
       shell`muster volumes delete --snapshot ${id}`,
@@ -93,7 +94,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     summary: ({ application, node }) =>
       say`Pinned snapshots of ${application} fill the disk of ${node}`,
     description: ({ application, node, bytes }) =>
-      say`the pinned snapshots and replaced contents of ${application} take ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may have the only copy of a write`,
+      say`the pinned snapshots and replaced contents of ${application} use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may have the only copy of a write`,
     next: ({ application }) => [
       'Delete those that you no longer need with muster volumes delete --snapshot. To list them',
       shell`muster backup ${application} --list`,
@@ -125,11 +126,11 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     forMs: USUAL_START_MS,
     summary: ({ application, host }) =>
-      say`${host} has the data of ${application}, and does not answer`,
+      say`${host} stores the data of ${application}, but does not answer`,
     description: ({ application, host, node, atMs }) =>
-      say`${host} has the data of ${application}, and does not answer. ${node} has ${atMs ? say`a copy from ${timeText(atMs)}` : 'no complete copy'}`,
+      say`${host} stores the data of ${application}, but does not answer. ${node} has ${atMs ? say`a copy from ${timeText(atMs)}` : 'no complete copy'}`,
     next: ({ application, host }) => [
-      "If it does not come back soon, type this in the application's folder",
+      "If it does not come back soon, run this in the application's directory",
       shell`muster restore ${application} --from ${host}`,
     ],
   },

@@ -12,7 +12,7 @@ const LATE = { alertMs: 60_000, maxMs: 3_600_000 }
 const SKEW_MS = 60_000
 /** If the own clock steps back by more than this, its former times were wrong. Vixie's cron has the same limit. */
 const CORRECTION_MS = 3 * 3_600_000
-export const UNKNOWN_RESULT = 'its end is not known; its host may have gone down'
+export const UNKNOWN_RESULT = 'its result is unknown; its host may have gone down'
 
 /** A run that has failed, or a time without a run. */
 export interface Fault {

@@ -15,7 +15,7 @@ import type { Fault } from './rule.ts'
 export type ScheduleAlert = Fault & { readonly code: 'run-failed'; readonly service: string }
 
 const MISSES = {
-  overlap: 'the run before it had not ended',
+  overlap: 'the previous run had not finished',
   missed: 'no host could start it. Its hosts were down or drained, or had missed a deploy',
 }
 
@@ -25,16 +25,16 @@ export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
     severity: 'warning',
     forMs: USUAL_START_MS, // a host seems lost while its agent restarts
     summary: ({ service, kind }) =>
-      say`A run of ${service} ${kind === 'failed' ? 'has failed' : 'did not come'}`,
+      say`A run of ${service} ${kind === 'failed' ? 'failed' : 'was missed'}`,
     description: ({ service, kind, atMs, host, result, line }) =>
       kind === 'failed'
-        ? say`a run of ${service} on ${host} has failed at ${timeText(atMs)}: ${result}${ifKnown`. Its output: ${quoteLine(line)}`}`
+        ? say`a run of ${service} on ${host} failed at ${timeText(atMs)}: ${result}${ifKnown`. Its output: ${quoteLine(line)}`}`
         : say`${service} did not run at ${timeText(atMs)}, because ${MISSES[kind === 'overlap' ? kind : 'missed']}`,
     next: ({ service, kind }) =>
       kind === 'missed'
-        ? ['When one of its hosts is back, run it now', shell`muster run ${service}`]
+        ? ['Once one of its hosts is back, run the job manually', shell`muster run ${service}`]
         : [
-            'The next run that succeeds ends this alert. Read the log',
+            'This alert clears after the next successful run. To read the log',
             shell`muster logs ${service} --all-hosts`,
           ],
   },

@@ -54,15 +54,13 @@ export class AutomaticRollback {
     const failure = await this.#failure
     if (failure === undefined) return report
     const cause =
-      failure.service === service
-        ? failure.sentence
-        : `${failure.service} has failed: ${failure.sentence}`
+      failure.service === service ? failure.sentence : `${failure.service} failed: ${failure.sentence}`
     return { ...failure, service, sentence: `${cause}. The previous configuration is active again` }
   }
 
   async #undo(report: RolloutReport): Promise<RolloutReport> {
     this.end()
-    await this.#deps.undo(`${report.service} has failed with it: ${report.sentence}`)
+    await this.#deps.undo(`${report.service} failed with the new configuration: ${report.sentence}`)
     return report
   }
 

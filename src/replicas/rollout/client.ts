@@ -126,7 +126,7 @@ export async function runPreDeploy(
     onEvent({ code: 'pre-deploy-ended', service, state, sentence: report.sentence ?? '' })
     return state
   } catch (failure) {
-    const sentence = `${messageOf(failure)}. It may still run; to see its output: ${shell`muster logs ${service}`}`
+    const sentence = `${messageOf(failure)}. It may still be running; to see its output: ${shell`muster logs ${service}`}`
     onEvent({ code: 'pre-deploy-ended', service, state: 'unknown', sentence })
     return 'unknown'
   }

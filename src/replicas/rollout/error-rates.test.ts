@@ -30,7 +30,7 @@ test('errors for several addresses make a release bad, and the text names no sec
     new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
   }).verdict()
   expect(state).toBe('bad')
-  expect(errorsText(errors)).toBe('30 errors for 3 addresses: POST /pay/*/__ (502)')
+  expect(errorsText(errors)).toBe('30 errors for 3 client addresses: POST /pay/*/__ (502)')
 })
 
 test('one address cannot make a release bad, also with a whole IPv6 network', () => {

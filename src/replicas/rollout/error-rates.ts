@@ -96,7 +96,7 @@ export function errorsText(errors: readonly Visit[]): string {
     .map(([text]) => text)
   const named = [...pages.slice(0, NAMED_PAGES_MAX), ...(pages.length > NAMED_PAGES_MAX ? ['…'] : [])]
   const visitors = visitorsIn(errors)
-  const addresses = `${visitors} ${visitors === 1 ? 'address' : 'addresses'}`
+  const addresses = `${visitors} ${visitors === 1 ? 'client address' : 'client addresses'}`
   return `${formatCount(sumOf(errors, 'count'), 'error')} for ${addresses}: ${named.join(', ')}`
 }
 

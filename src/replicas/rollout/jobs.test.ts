@@ -121,7 +121,7 @@ test('a first host that fails its few requests is watched until it has five erro
     },
   })
   const startMs = clock.nowMs()
-  expect((await run({ watchFor: 2_000 })).error?.message).toContain('5 errors for 5 addresses')
+  expect((await run({ watchFor: 2_000 })).error?.message).toContain('5 errors for 5 client addresses')
   expect(steps).toEqual(['migration', 'a'])
 })
 

@@ -52,7 +52,7 @@ export class DeployJobs {
     const read = await file.read().catch((failure: unknown) => {
       log.warn(
         { reason: messageOf(failure) },
-        'cannot read how far the last deploy came; all else works',
+        'cannot read the saved progress of the last deploy; everything else works',
       )
       return undefined
     })
@@ -78,7 +78,8 @@ export class DeployJobs {
     if (running !== undefined) return running.begun
     if (this.#agentStop.signal.aborted)
       throw new RefusedError('this agent is stopping, or has left the cluster')
-    if (this.#jobs.size >= RUNNING_MAX) throw new RefusedError(`${RUNNING_MAX} deploys run already`)
+    if (this.#jobs.size >= RUNNING_MAX)
+      throw new RefusedError(`${RUNNING_MAX} deploys are already running`)
     if (this.#records.has(id)) throw new RefusedError(`id: another deploy has the id ${id}`)
     const interrupt = new AbortController()
     const begun = this.#start(request, deploy, interrupt.signal)
@@ -95,7 +96,9 @@ export class DeployJobs {
       ({ state }) => state.service === service && (id === undefined || state.id === id),
     )
     if (record === undefined)
-      throw new NotFoundError(`the agent of ${this.#deps.node} knows no such deploy of ${service}`)
+      throw new NotFoundError(
+        `the agent of ${this.#deps.node} has no record of that deploy of ${service}`,
+      )
     if (after !== undefined && wait !== undefined)
       await record.waitForNews(after, wait, this.#deps.clock)
     return record.report(after)
@@ -170,7 +173,10 @@ export class DeployJobs {
     await file
       .write([...this.#records.values()].map(({ state }) => state))
       .catch((failure: unknown) => {
-        log.warn({ reason: messageOf(failure) }, 'cannot save how far the deploy is; it goes on')
+        log.warn(
+          { reason: messageOf(failure) },
+          'cannot save the progress of the deploy; the deploy continues',
+        )
         return file.deleteIfStale()
       })
   }

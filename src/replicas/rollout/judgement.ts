@@ -120,8 +120,7 @@ export class Judgement {
         if (rates.verdict().state !== 'bad') continue
         await Promise.all(this.#repeating) // they may show that a page fails in both versions
         const { state, errors } = rates.verdict()
-        if (state === 'bad')
-          this.#fail(pool, `the new servers have answered with ${errorsText(errors)}`)
+        if (state === 'bad') this.#fail(pool, `the new servers answered with ${errorsText(errors)}`)
       }
       return hasAnswer
     })
@@ -258,7 +257,7 @@ export class Judgement {
       // After a 404, the page is new. One visitor's bad request for it must not fail the release.
       else if (oldStatus < 400) {
         const errors = errorsText(rates.errors())
-        this.#fail(pool, `${differenceText(visit.page, comparison)}. Visitors have had ${errors}`)
+        this.#fail(pool, `${differenceText(visit.page, comparison)}. Live traffic had ${errors}`)
       }
     })
     this.#repeating.add(repeating)
@@ -298,7 +297,7 @@ export class Judgement {
 
   #fail(pool: string, problem: string): void {
     const name = shortNameOf(pool)
-    this.#deps.fail(`${name}: ${problem}. To switch in spite of errors, add --ignore-errors`)
+    this.#deps.fail(`${name}: ${problem}. To switch despite the errors, add --ignore-errors`)
   }
 }
 

@@ -46,7 +46,7 @@ export class PreDeploys {
     const run = supervisor.runPreDeploy(withCurrentEnvFiles(spec))
     if (run === undefined)
       throw new RefusedError(
-        `the pre_deploy of ${service} still runs on ${node}. To see its output: ${shell`muster logs ${service}`}`,
+        `the pre_deploy command of ${service} is still running on ${node}. To see its output: ${shell`muster logs ${service}`}`,
       )
     const preDeploy: PreDeploy = { id: random.float().toString(36).slice(2), run }
     this.#last.set(service, preDeploy)
@@ -77,6 +77,6 @@ export class PreDeploys {
   #find(id: string): PreDeploy {
     const preDeploy = [...this.#last.values()].find(last => last.id === id)
     if (preDeploy !== undefined) return preDeploy
-    throw new NotFoundError(`the agent of ${this.#deps.node} has restarted, so the result is not known`)
+    throw new NotFoundError(`the agent of ${this.#deps.node} restarted, so the result is unknown`)
   }
 }

@@ -88,7 +88,7 @@ export class ProgressReporter implements Disposable {
     } catch (failure) {
       log.debug(
         { node, reason: messageOf(failure) },
-        'cannot tell a balancer how far the deploy is; it goes on',
+        'cannot report the progress of the deploy to a load balancer; the deploy continues',
       )
     }
   }

@@ -156,7 +156,9 @@ export class ReleaseDeploy {
     for (const host of this.#hosts)
       for (const { name } of this.#trialsOn(host))
         if (!this.#seenRunning.has(name))
-          throw new Error(`${shortNameOf(name)} has not run: ${host.node} was lost`)
+          throw new Error(
+            `${shortNameOf(name)} could not be tested, because contact with ${host.node} was lost`,
+          )
     this.#isProved = true
     await this.#advance(this.#hosts, 'all')
     await this.#judgement?.askDomains()
@@ -396,7 +398,7 @@ export class ReleaseDeploy {
       const report = await this.#tell(host, wish, signal)
       if (report?.isWorking !== true) return report
       if (++slowResponses === 2)
-        record.add({ code: 'host-progress', node: host.node, sentence: 'is slow, but works on it' })
+        record.add({ code: 'host-progress', node: host.node, sentence: 'is slow, but still working' })
       return undefined
     }
     const report = await poll(attempt, {
@@ -409,7 +411,7 @@ export class ReleaseDeploy {
     throw new Error(
       signal?.aborted
         ? silenceOf(host)
-        : `its agent has worked on one step for ${formatAge(timeoutMs)}`,
+        : `its agent did not finish one step within ${formatAge(timeoutMs)}`,
     )
   }
 
@@ -446,7 +448,8 @@ export class ReleaseDeploy {
   /** Tells the other hosts that the deploy is complete. A host that is silent now learns it from the shared state. */
   async #spread(): Promise<void> {
     const tell = async (host: Host) => {
-      if (host.loss.signal.aborted) this.#noteMissed(host.node, 'it was lost during the deploy')
+      if (host.loss.signal.aborted)
+        this.#noteMissed(host.node, 'contact with this host was lost during the deploy')
       else
         await this.#finish(host, 'complete').catch(failure =>
           this.#noteMissed(host.node, messageOf(failure)),

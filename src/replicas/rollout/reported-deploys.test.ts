@@ -27,7 +27,7 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   expect(deploys.jobs()).toMatchObject([
     { note: '1 of 4 hosts done, now web-2', progress: 0.25, stop: { path: '/v1/deploy?service=web' } },
   ])
-  expect(() => deploys.stop('api')).toThrow('no deploy of api runs')
+  expect(() => deploys.stop('api')).toThrow('no deploy of api is running')
   deploys.stop('web', 'ben')
   expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
   deploys.report({ ...PROGRESS, done: 2, now: '', stoppedBy: 'ben', end: 'stopped' })
@@ -53,7 +53,7 @@ test('the job of a silent agent goes, but its stop still holds if the agent wake
 test('a balancer keeps at most 32 deploys, and those that are over make room', () => {
   const { deploys } = setUp()
   for (let id = 0; id < 32; id++) deploys.report({ ...PROGRESS, id: String(id) })
-  expect(() => deploys.report(PROGRESS)).toThrow('32 deploys run already')
+  expect(() => deploys.report(PROGRESS)).toThrow('32 deploys are already running')
   deploys.report({ ...PROGRESS, id: '7', end: 'failed' })
   deploys.report(PROGRESS)
   expect(deploys.jobs()).toHaveLength(32)

@@ -88,7 +88,7 @@ export class ReportedDeploys implements Disposable {
    */
   stop(service: string, user = 'operator'): void {
     const running = this.#running().filter(({ progress }) => progress.service === service)
-    if (running.length === 0) throw new NotFoundError(`no deploy of ${service} runs`)
+    if (running.length === 0) throw new NotFoundError(`no deploy of ${service} is running`)
     for (const deploy of running) this.#markStopped(deploy, user)
     this.#changes.notify()
   }
@@ -111,7 +111,7 @@ export class ReportedDeploys implements Disposable {
   #add(progress: DeployProgress): Deploy {
     if (this.#deploys.size >= DEPLOYS_MAX) {
       const over = [...this.#deploys.values()].find(({ expiry }) => expiry === undefined)
-      if (over === undefined) throw new RefusedError(`${DEPLOYS_MAX} deploys run already`)
+      if (over === undefined) throw new RefusedError(`${DEPLOYS_MAX} deploys are already running`)
       this.#deploys.delete(over.progress.id)
     }
     const deploy = { progress: { ...progress, stoppedBy: undefined, end: undefined } }
@@ -157,7 +157,7 @@ function jobOf(progress: DeployProgress): ReportJob {
   const job = { title: `Deploying ${service}`, note, progress: done / total }
   if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
   const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
-  return { ...job, stop: { label: 'Stop and go back', method: 'DELETE', path } }
+  return { ...job, stop: { label: 'Stop and roll back', method: 'DELETE', path } }
 }
 
 function outcomeOf(progress: DeployProgress): string {
@@ -167,8 +167,8 @@ function outcomeOf(progress: DeployProgress): string {
   const howFar = `${countText(progress)}${place}`
   if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
   const how =
-    end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
-  return `its agent ${how}; ${howFar}. The hosts agree on one release by themselves`
+    end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'stopped' : 'was killed'
+  return `its agent ${how}; ${howFar}. The hosts agree on one release automatically`
 }
 
 function endOf({
@@ -180,9 +180,11 @@ function endOf({
   if (end === 'done') return { outcome: 'complete' }
   if (end === 'failed') return { outcome: 'failed', reason: problem }
   if (end === undefined || end === 'agent-killed')
-    return { outcome: 'unknown', reason: 'the agent that ran it has not reported its end' }
+    return { outcome: 'unknown', reason: 'the agent that was running it did not report a result' }
   const reason =
-    end === 'agent-stopped' ? 'the agent that ran it has stopped' : `stopped by ${stoppedBy ?? user}`
+    end === 'agent-stopped'
+      ? 'the agent that was running it stopped'
+      : `stopped by ${stoppedBy ?? user}`
   return { outcome: 'failed', reason }
 }
 

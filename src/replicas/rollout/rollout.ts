@@ -55,7 +55,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     return {
       service: name,
       state: spec.port === undefined ? 'done' : 'failed', // a server must go on running
-      sentence: `has ended: ${toSentence(reason)}`,
+      sentence: `is no longer running: ${toSentence(reason)}`,
       why: reason,
       output: lastLines,
     }

@@ -79,33 +79,32 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-waits': 'waiting until the old instance may stop',
   'rollout-no-image': ({ problem }) => say`the old instance keeps running: ${problem}`,
   'rollout-no-replica':
-    'no replica runs on this host now, which is no fault; the next one here starts with the new version',
-  'rollout-placing': 'waiting until the hosts have started the missing replicas',
+    'no replica runs on this host now, which is normal; the next replica that starts here will use the new version',
+  'rollout-placing': 'waiting for the hosts to start the missing replicas',
   'rollout-waking': ({ unschedulable }) =>
-    say`waiting until this host starts a replica${ifKnown`; now it cannot (${unschedulable})`}`,
+    say`waiting until this host starts a replica${ifKnown`; it currently cannot (${unschedulable})`}`,
   'rollout-scaled-to-zero': 'stays scaled to 0, so its new version has not run',
   'rollout-running': ({ forMs }) => say`has run for ${age(forMs)}`,
-  'rollout-outdated': ({ application }) =>
-    say`this host has missed a deploy. ${deployAgain(application)}`,
-  'rollout-pulling': 'getting the image',
-  'rollout-pull-failed': ({ problem }) => say`this host cannot get the image: ${problem}`,
+  'rollout-outdated': ({ application }) => say`this host missed a deploy. ${deployAgain(application)}`,
+  'rollout-pulling': 'pulling the image',
+  'rollout-pull-failed': ({ problem }) => say`this host cannot pull the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
   'rollout-long-requests': ({ atMostMs, open }) =>
-    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance takes new requests meanwhile, because its pool has no other server. With \`port: auto\`, the new one would start now`,
+    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance still accepts new requests, because its pool has no other server. With \`port: auto\`, the new one would start now`,
   'rollout-transfers': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.transfers) for ${describeTransfers(open)} of the old instance`,
-  'rollout-stopping': 'the old instance finishes its open requests, and stops',
+  'rollout-stopping': 'the old instance is finishing its open requests and stopping',
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
-  'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
+  'rollout-entering': ({ balancers }) => say`ready; waiting until it is in rotation on ${balancers}`,
   'rollout-done': ({ pool, unfinished, cutTransfers, failed, hasFixedPort }) =>
-    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+    say`ready${ifKnown`, and in rotation in pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} to the pool failed during the switch, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
-    say`an instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
+    say`an instance hangs or answers with errors, while other servers work normally. It was ejected on ${balancers}`,
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: ${shell`muster drain --undo ${member}`}`,
   'rollout-no-pool': ({ pool }) =>
-    say`ready, but gets no requests: no balancer has a pool ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the balancers`,
+    say`ready, but gets no requests: no load balancer has a pool ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the load balancers`,
 }
 
 export const toSentence = sentenceMaker<Rollout | ServiceMessage>({

@@ -158,7 +158,7 @@ export class Scheduler {
     const saved = await file.read().catch((failure: unknown) => {
       log.warn(
         { path, reason: messageOf(failure) },
-        'cannot read what the last agent knew about replicas; learning it again',
+        'cannot read the replica state that the previous agent saved; rebuilding it',
       )
       return undefined
     })
@@ -242,7 +242,7 @@ export class Scheduler {
     stopChecking()
     const left = services.filter(name => (this.#locals.get(name)?.serving ?? 0) > 0)
     if (left.length > 0)
-      log.warn({ services: left }, 'some replicas stop before another host has replaced them')
+      log.warn({ services: left }, 'stopping some replicas before another host has replaced them')
   }
 
   /** Stops the scheduler. The replicas keep running. Can be called twice. */
@@ -531,7 +531,7 @@ export class Scheduler {
       .catch((failure: unknown) =>
         log.warn(
           { path, reason: messageOf(failure) },
-          'cannot save what this host knows about replicas; they keep running',
+          'cannot save the replica state of this host; the replicas keep running',
         ),
       )
   }

@@ -1,5 +1,5 @@
 /** Says why a replica starts, stops or is given up. */
-import { ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import { count, ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
 import type { ReplicaCause } from '../placement/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
@@ -16,11 +16,11 @@ export type ReplicaMessage =
 
 export const REPLICA_SENTENCES: Sentences<ReplicaMessage> = {
   'replica-starts': ({ replica, cause }) =>
-    say`replica ${replica} starts${ifKnown`, because ${placementCause(cause)}`}`,
+    say`starting replica ${replica}${ifKnown` because ${placementCause(cause)}`}`,
   'replica-stops': ({ replica, cause }) =>
-    say`replica ${replica} stops${ifKnown`, because ${placementCause(cause)}`}`,
+    say`stopping replica ${replica}${ifKnown` because ${placementCause(cause)}`}`,
   'replica-unreachable':
-    'it was ready on its host, but the balancers got no good response from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
+    'it was ready on its host, but the load balancers did not get a successful response from it. It may be hanging, or a firewall may be blocking its port (`port: auto` uses ports 20000 to 29999)',
 }
 
 export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
@@ -31,23 +31,23 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
 function placementCause(cause: ReplicaCause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':
-      return say`the cluster has fewer than ${cause.desired}`
+      return say`the cluster has fewer than ${count(cause.desired, 'replica')}`
     case 'too-many':
-      return say`the cluster has more than ${cause.desired}`
+      return say`the cluster has more than ${count(cause.desired, 'replica')}`
     case 'host-lost':
-      return say`${cause.host} is lost`
+      return say`${cause.host} was lost`
     case 'host-drained':
       return say`${cause.host} is being drained`
     case 'host-outdated':
-      return say`${cause.host} has missed a deploy`
+      return say`${cause.host} missed a deploy`
     case 'rebalance':
-      return 'the hosts even out their replicas'
+      return 'replicas are being rebalanced across hosts'
     case 'starts-fail':
-      return 'a replica fails again and again'
+      return 'a replica keeps failing'
     case 'not-needed':
-      return 'the cluster has enough without it'
+      return 'the cluster has enough replicas without it'
     case 'deploy':
-      return 'a deploy tries its release'
+      return 'a deploy is testing its release'
     default:
       return undefined
   }

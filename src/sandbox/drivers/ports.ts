@@ -43,7 +43,7 @@ export async function freePort(
     if (used.includes(port)) continue
     const free = await Promise.all(ips.map(ip => canListen(ip, port)))
     if (!free.every(Boolean)) continue
-    if (port !== wanted) say(`port ${wanted} for ${purpose} is taken; using ${port}`)
+    if (port !== wanted) say(`port ${wanted} for ${purpose} is in use; using ${port}`)
     return port
   }
   throw new Error(`no free port for ${purpose} from ${wanted} to ${wanted + TRIES_MAX - 1}`)

@@ -116,7 +116,7 @@ export class Sandbox implements AsyncDisposable {
   }
 
   get balancerAgent(): SandboxAgent {
-    if (this.#balancer === undefined) throw new Error('the balancer has not been started')
+    if (this.#balancer === undefined) throw new Error('the load balancer has not been started')
     return this.#balancer
   }
 
@@ -219,7 +219,7 @@ export class Sandbox implements AsyncDisposable {
   async haproxy(): Promise<ProcessIdentity> {
     const pid = (await this.balancerAgent.status()).balancer?.haproxy.pid
     const identity = pid === undefined ? undefined : identify(pid)
-    if (identity === undefined) throw new Error('HAProxy does not run')
+    if (identity === undefined) throw new Error('HAProxy is not running')
     return identity
   }
 

@@ -129,7 +129,7 @@ const crashing: HealthReport = {
       note: '3 requests left',
       progress: 0.8,
       stop: {
-        label: 'Take it back',
+        label: 'Undo drain',
         command: 'muster drain --undo api-2',
         method: 'DELETE',
         path: '/v1/drain?server=api-2',
@@ -395,17 +395,17 @@ export const REPORTS = {
     ...well,
     pools: [pool('web', 5), pool('wiki', 0)],
     scale: [
-      scaled('web', 'web', '5 replicas (3 to 12). 140 requests/s need 4.6.', [3, 2, 0]),
+      scaled('web', 'web', '5 replicas (3 to 12). 140 requests/s would need 4.6 replicas.', [3, 2, 0]),
       scaled(
         'wiki',
         'wiki',
-        '0 replicas (0 to 4). No request has come lately; the next one starts a replica.',
+        '0 replicas (0 to 4). There were no recent requests; the next request starts a replica.',
         [0, 0],
       ),
       scaled(
         'jobs',
         undefined,
-        '12 replicas. The number is fixed.',
+        '12 replicas. The replica count is fixed.',
         Array.from({ length: 12 }, () => 1),
       ),
     ],

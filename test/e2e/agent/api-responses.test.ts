@@ -115,7 +115,7 @@ async function configure(lb: string): Promise<void> {
 }
 
 async function drain(lb: string): Promise<void> {
-  await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow(/must keep|no other place/)
+  await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow(/must keep|any other host/)
   await ask(lb, 'POST /v1/drain', { server, force: true, reason: 'new disk', wait: 1_000 })
   await ask(lb, 'GET /v1/drains')
   await ask(lb, 'GET /internal/own-drain', { server })

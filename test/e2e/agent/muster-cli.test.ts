@@ -47,7 +47,7 @@ test('muster prints data to standard output and messages to standard error, and 
   })
   expect(await muster('join', `${IP}:7946`)).toEqual({
     stdout: '',
-    stderr: 'The agent has joined the cluster through 1 member\n',
+    stderr: 'The agent joined the cluster through 1 member\n',
     exit: 0,
   })
   const documents = [
@@ -107,7 +107,7 @@ test('without an agent, commands name the log of the unit and the error in the c
     /no agent answers[^]*systemctl status muster, and journalctl -u muster\n/,
   )
   expect(broken.stderr).toContain('muster.yaml:1:9: unknown key "nme" in node; did you mean "name"?')
-  expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up: .*muster init here\n$/)
+  expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up, .*muster init here\n$/)
   expect(absent.stderr).toMatch(/no agent answers[^]*To start an agent: muster up\n$/)
 })
 

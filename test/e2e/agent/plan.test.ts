@@ -52,7 +52,7 @@ test('plan shows what apply then does', async () => {
   const id = /^plan (\S+):/.exec(plan.stdout)?.[1] as string
   expect((await muster(balancer, 'apply', '--plan', '0123456789ab')).code).toBe(1)
   expect((await muster(balancer, 'apply', '--plan', id)).stdout).toMatch(
-    /^applied by a hitless reload in \d+ ms, receipt /,
+    /^applied with a hitless reload in \d+ ms, receipt /,
   )
   expect(file()).toContain('timeout server 12000ms')
 

@@ -153,7 +153,7 @@ test('muster prove fails when its command fails, and does not run it when the si
   expect(failing.output).toMatch('COMMAND failed: exit code 7')
   expect(failing.code).toBe(1)
   const nowhere = await prove('--url', `http://${IP}:3999/`, ...LOAD, '--', 'echo', 'was started')
-  expect(nowhere.output).toMatch(/no good response \(ECONNREFUSED\)/)
+  expect(nowhere.output).toMatch(/did not return a good response \(ECONNREFUSED\)/)
   expect(nowhere.output).not.toMatch(/^was started/m)
   expect(nowhere.code).toBe(1)
 })

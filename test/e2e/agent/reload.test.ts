@@ -81,7 +81,7 @@ test('a balancer serves the loopback port of its own host, and drains it before 
   const restart = tier.ask(host, 'restart', 'web').finally(() => (isRestarted = true))
   do expect(await ask(tier.site)).toBe('status 200')
   while (!isRestarted)
-  expect(await restart).toContain('web: ready, and gets requests of pool web')
+  expect(await restart).toContain('web: ready, and in rotation in pool web')
 })
 
 test('after a failed apply, all old settings are active, and a crash starts the old version', async () => {
@@ -114,7 +114,9 @@ test('after a failed apply, all old settings are active, and a crash starts the 
   )
   await expect(tier.ask(host, 'apply')).rejects.toThrow('The previous configuration is active again')
   expect(await readyPid()).toBe(before)
-  expect(await tier.ask(host, 'status').catch(String)).toContain('web has failed with it')
+  expect(await tier.ask(host, 'status').catch(String)).toContain(
+    'web failed with the new configuration',
+  )
 
   await tier.exec('kill', '-9', String(before))
   await readyPid(before)

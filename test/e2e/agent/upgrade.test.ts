@@ -133,14 +133,14 @@ test("HAProxy's program is replaced under load by the same master process, and a
     lb.socket,
   ])
   expect(await refused.exited).toBe(2)
-  expect(refused.output).toMatch(/HAProxy refused .*still serves/)
+  expect(refused.output).toMatch(/HAProxy refused .*still in use/)
   expect(await pidsOf(agents)).toEqual(pids)
 
   copyFileSync(good, `${program}.new`)
   appendFileSync(`${program}.new`, 'a newer one')
   renameSync(`${program}.new`, program)
   await eventually(fileOf, file => file === statSync(program).ino) // the agent reloads by itself
-  expect(await tier.ask(lb, 'apply', '--reload')).toMatch(/^applied by a hitless reload in \d+ ms/m)
+  expect(await tier.ask(lb, 'apply', '--reload')).toMatch(/^applied with a hitless reload in \d+ ms/m)
   expect(await pidsOf(agents)).toEqual(pids)
   await load.untilServed('web-2')
   await eventually(
@@ -166,7 +166,7 @@ test('new certificates are served after an apply without a reload', async () => 
   for (let time = 0; time < 3; time++) {
     const shown = await servedBy(tier)
     makeCertificate(pem)
-    expect(await tier.ask(lb, 'apply')).toMatch(/^applied (?!by a hitless reload)/m)
+    expect(await tier.ask(lb, 'apply')).toMatch(/^applied (?!with a hitless reload)/m)
     expect(await servedBy(tier)).not.toBe(shown)
     await load.untilServed('web-3')
   }

@@ -100,19 +100,22 @@ test.concurrent('doctor names timeouts.server, an unlisted proxy, and the addres
   await untilDoctorSays(lb, /^GET \/login got a 502.*tune\.bufsize/)
   await untilDoctorSays(
     lb,
-    /^POST \/hang got no response in 2 s.*balancer\.pools\.web\.timeouts\.server$/,
+    /^POST \/hang got no response within 2 s.*balancer\.pools\.web\.timeouts\.server$/,
   )
   // HAProxy 3.0 logs a cut stream just as one whose client has left.
   if (!(await findHaproxy()).version.startsWith('3.0'))
-    await untilDoctorSays(lb, /^GET \/stream was cut after .*balancer\.pools\.web\.timeouts\.server$/)
+    await untilDoctorSays(
+      lb,
+      /^GET \/stream was aborted after .*balancer\.pools\.web\.timeouts\.server$/,
+    )
 
   const proxied = () =>
     curl('--interface', '127.0.9.1', '-H', 'X-Forwarded-For: 203.0.113.1', tier.site)
-  await untilDoctorSays(lb, /X-Forwarded-For, from 127\.0\.9\.1\..*balancer\.trusted_proxies$/, proxied)
+  await untilDoctorSays(lb, /from 127\.0\.9\.1 .*X-Forwarded-For.*balancer\.trusted_proxies$/, proxied)
 
   const target = { host: tier.ip(1), port: tier.ports.site, localAddress: '127.0.8.1' }
   const sockets = Array.from({ length: 100 }, () => connect(target).on('error', () => undefined))
-  await untilDoctorSays(lb, /of its 100 connections, and 127\.0\.8\.1 has [78]\d of them/)
+  await untilDoctorSays(lb, /of its 100 connections, and 127\.0\.8\.1 holds [78]\d of them/)
   for (const socket of sockets) socket.destroy()
 })
 
@@ -121,7 +124,7 @@ test.concurrent('a GET crashes two of three servers, the same GET again crashes 
   const lb = await siteOf(tier, 3)
   const crash = async () => [await curl(...STATUS, `${tier.site}export`), tier.executed().length]
   expect(await crash()).toEqual(['502 ', 2])
-  await untilDoctorSays(lb, /^GET \/export may crash the servers of pool web/)
+  await untilDoctorSays(lb, /^GET \/export may be crashing the servers of pool web/)
   expect(await crash()).toEqual(['502 ', 3])
 })
 
@@ -142,7 +145,7 @@ test.concurrent('a response that the server breaks off is named', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
   const alert = await untilStatus(lb, 'degraded', () => curl(`${tier.site}report`))
-  expect(alert?.description).toContain('broke off its response to GET /report')
+  expect(alert?.description).toContain('aborted its response to GET /report')
 })
 
 test.concurrent('gRPC calls that fail by the fault of the server are an outage, although their HTTP status is 200', async () => {

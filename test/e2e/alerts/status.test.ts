@@ -46,7 +46,7 @@ test('every host has the same status, and notify tells the start and the end of 
       () => tier.ask(agent, 'status'),
       text => wanted.test(text),
     )
-  const detail = String.raw`\ncritical, for \d+ [sm](, as lb-2 reports)?: Pool api has no server\.\n.*in traffic.*\n  Next: .*muster why api`
+  const detail = String.raw`\ncritical, for \d+ [sm](, reported by lb-2)?: Pool api has no server\.\n.*in rotation.*\n  Next: .*muster why api`
   for (const agent of [lb, other, web])
     await untilStatus(agent, new RegExp(String.raw`^${summary} \(status: outage\)\n${detail}`))
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/«pool api has no server.*» \(says lb-2\)/)
@@ -64,7 +64,7 @@ test('every host has the same status, and notify tells the start and the end of 
   const { report } = await apiRequest(lb.socket, 'GET /v1/report', { at: duringMs })
   expect(report).toMatchObject({ status: 'outage', pools: [{ servers: [{ name: 'web-1' }] }] })
   expect(report.alerts.map(({ code }) => code)).toContain('pool-empty')
-  expect(await tier.ask(lb, 'notify', '--test')).toContain('has run its command')
+  expect(await tier.ask(lb, 'notify', '--test')).toContain('ran its notify command')
   expect(linesOf(told).at(-1)).toBe('ok > ok: This is a test of muster notify.')
   await expect(tier.ask(web, 'notify', '--test')).rejects.toThrow('balancer')
 

@@ -148,7 +148,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     plain(tier, 'm16', 37, ['role=backend', 'pool=solo']),
   ])
   await untilReady(lb, ['m9', ...names].sort())
-  expect(await says(lb, 'm1', /^m1 takes traffic in pool web: .*its last check passed/)).toBe(0)
+  expect(await says(lb, 'm1', /^m1 is in rotation in pool web: .*its last check passed/)).toBe(0)
   expect(await says(lb, undefined, /^m3 is not in pool web yet/m)).toBe(1)
 
   mode(tier, 'm1', '500 database gone')
@@ -170,7 +170,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm1',
-      /^m1 has been out of pool web for \d+ [sm]: GET \/up answered 500, \d+ checks failed; last body "database gone"/,
+      /^m1 has been out of pool web for \d+ [sm]: GET \/up answered 500 \(\d+ checks failed\); last body "database gone"/,
     ),
   ).toBe(1)
   expect(await says(lb, `${tier.ip(11)}:3000`, /GET \/up answered 500/)).toBe(1)
@@ -188,20 +188,20 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(lb, 'm4', /^m4 (is|has been) out of .*nothing listens on .*connection refused/),
   ).toBe(1)
   expect(
-    await says(lb, 'm5', /^m5 answers none of its requests: it gets no new requests in pool web/),
+    await says(lb, 'm5', /^m5 is not answering any requests: it gets no new requests in pool web/),
   ).toBe(1)
   expect(
     await says(
       lb,
       'm6',
-      /^m6 takes traffic in pool web: its member failed, .*; its agent has not responded for \d+ [sm]/,
+      /^m6 is in rotation in pool web: its member failed, .*; its agent has not responded for \d+ [sm]/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'm7',
-      /^m7 (is|has been) out of .*: its member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
+      /^m7 (is|has been) out of .*: its cluster member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
     ),
   ).toBe(1)
   expect(await says(lb, 'm8', /^m8 .*left the cluster \d+ [sm] ago/)).toBe(0)
@@ -210,25 +210,27 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm10',
-      /^m10 gets no requests for pool api, because lb does not have it; its pools are /,
+      /^m10 gets no requests for pool api, because lb does not have that pool; its pools are /,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'm11',
-      /^m11 is in no pool: balancers refuse its announcement: tag port="99999" is not a port/,
+      /^m11 is not in any pool, because the load balancers refuse its announcement: tag port="99999" is not a port/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'm12;x',
-      /^m12;x is in no pool: balancers refuse its announcement: its name cannot be a server name/,
+      /^m12;x is not in any pool, because the load balancers refuse its announcement: its name is not a valid server name/,
     ),
   ).toBe(1)
-  expect(await says(lb, 'm14', /^m14 is alive .*serves no pool: it has no tag for a pool/)).toBe(0)
-  expect(await says(lb, 'm17', /^m17 is not in pool web: its member withdrew it \d+ [sm] ago/)).toBe(0)
+  expect(
+    await says(lb, 'm14', /^m14 is alive, but does not serve a pool, because none of its tags/),
+  ).toBe(0)
+  expect(await says(lb, 'm17', /^m17 is not in pool web: its agent withdrew it \d+ [sm] ago/)).toBe(0)
 
   await eventually(
     () => muster(lb, 'drain', 'm20', '--reason', 'new disk'),
@@ -240,28 +242,32 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
   const more = ['-tag', 'role=backend', `-encrypt=${CLUSTER_KEY}`, ...tier.joinQuickly()]
   tier.run('m13', [programPath('serf'), 'agent', ...twin, ...more], {}, 19)
-  expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already has \S+\.19:3000;/)).toBe(1)
+  expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already uses \S+\.19:3000,/)).toBe(1)
   for (let at = 0; at < 3; at++) {
     mode(tier, 'm2', '200 fine')
-    await says(lb, 'm2', /^m2 (takes traffic|is kept out)/)
+    await says(lb, 'm2', /^m2 (is in rotation|is kept out)/)
     mode(tier, 'm2', '500 again')
     await says(lb, 'm2', /^m2 (is|has been|is kept) out of/)
   }
   mode(tier, 'm2', '200 fine')
   expect(
-    await says(lb, 'm2', /^m2 (is kept out of pool web: |takes traffic in pool web, but it flaps: )/),
+    await says(
+      lb,
+      'm2',
+      /^m2 (is kept out of pool web: |is in rotation in pool web, but it is flapping: )/,
+    ),
   ).toBe(1)
   for (let at = 0; at < 100; at++) await ask(`${tier.site}users`)
   expect(
     await says(
       lb,
       'm18',
-      /^m18 takes traffic in pool web and its checks pass, but \d+ of \d+ requests .* were answered with 5xx/,
+      /^m18 is in rotation in pool web and its health checks pass, but it answered \d+ of \d+ requests with 5xx/,
     ),
   ).toBe(1)
   await tier.signal('m16-app', 'KILL')
   const empty =
-    /^pool solo has no server in traffic, requests wait up to 10 s\..*\nm16 (is|has been) out of pool solo .*nothing listens on/
+    /^pool solo has no server in rotation, so requests wait for up to 10 s\..*\nm16 (is|has been) out of pool solo .*nothing listens on/
   expect(await says(lb, 'solo', empty)).toBe(1)
   await eventually(
     () => serf(members.get('m1') as never, 'force-leave', '-prune', 'm7'),
@@ -271,12 +277,12 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 is not in the cluster any more; .* \d+ [sm] ago; to see it: muster history m7/,
+      /^m7 is no longer in the cluster; .* \d+ [sm] ago; to see it: muster history m7/,
     ),
   ).toBe(1)
   expect(await why(lb, 'm77')).toMatchObject({
     exit: 1,
-    first: expect.stringMatching(/nobody knows "m77".*did you mean "m\d/),
+    first: expect.stringMatching(/nothing is called "m77".*did you mean "m\d/),
   })
 })
 
@@ -289,7 +295,7 @@ test.concurrent('muster why says that somebody has changed a server in HAProxy b
   )
   await poke(lb, 'set server web/slot1 state maint')
   const restored =
-    /^lb takes traffic in pool web: somebody changed it in HAProxy by hand, \d+ [sm] ago, restored/m
+    /^lb is in rotation in pool web: someone manually changed it in HAProxy \d+ [sm] ago \(restored/m
   expect(await says(lb, 'web/lb', restored)).toBe(0)
 })
 
@@ -335,10 +341,10 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   mode(tier, 'a7', '404 no such page')
   await untilReady(lb, ['a1', 'a10', 'a6', 'a8', 'a9'])
   for (const what of ['a1:3000', 'web/a1', 'web/a1:3000', `${tier.ip(11)}:3000`])
-    expect(await says(lb, what, /^a1 takes traffic in pool web: /)).toBe(0)
+    expect(await says(lb, what, /^a1 is in rotation in pool web: /)).toBe(0)
 
   const quarantined =
-    /^a2 is not in pool web: its service app was given up after \d+ restarts?: «?exit status 3: "Error: no database"(» \(says a2\))?/
+    /^a2 is not in pool web: its service app was quarantined after \d+ restarts?: «?exit status 3: "Error: no database"(» \(says a2\))?/
   expect(await says(lb, 'a2', quarantined)).toBe(1)
   expect(await says(a['a2'] as TierAgent, undefined, quarantined)).toBe(1)
   expect((await poolOf(lb)).filter(({ name }) => name === 'a2')).toEqual([
@@ -353,21 +359,21 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a3',
-      /^service app on a3 ended \d+ [sm] ago and will be started again: «exit status 3: "Error: no database"» \(says a3\).*: muster logs app/,
+      /^service app on a3 exited \d+ [sm] ago and will be restarted: «exit status 3: "Error: no database"» \(says a3\).*: muster logs app/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'a4',
-      /^a4 is not in pool web: its service app has run for \d+ [sm] and is not ready: GET \/up answered 503, body "still warming up"/,
+      /^a4 is not in pool web: its service app has been running for \d+ [sm], but is not ready: GET \/up answered 503, body "still warming up"/,
     ),
   ).toBe(1)
   expect(
     await says(
       lb,
       'a5',
-      /^a5 is not in pool web: its service app is configured for port 3001, and its process \(pid \d+\) listens on port 3000/,
+      /^a5 is not in pool web: its service app is configured for port 3001, but its process \(pid \d+\) listens on port 3000/,
     ),
   ).toBe(1)
   expect(
@@ -385,12 +391,12 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a6',
-      /^a6 (is|has been) out of pool web .*the process of its service app \(pid \d+\) is stopped by a signal or a debugger/,
+      /^a6 (is|has been) out of pool web .*the process of its service app \(pid \d+\) was suspended by a signal or a debugger/,
     ),
   ).toBe(1)
   await tier.signal(await pidOf('a10'), 'KILL')
   const restarted =
-    /^service app on a10 ended and was started again \d+ [sm] ago: «killed by SIGKILL \(.*dmesg.*\)» \(says a10\), 1 restart so far/m
+    /^service app on a10 exited and was restarted \d+ [sm] ago: «killed by SIGKILL \(.*dmesg.*\)» \(says a10\), 1 restart so far/m
   // A crash stays a warning until the new process has run for some seconds.
   await eventually(
     () => says(lb, 'a10', restarted),
@@ -400,16 +406,16 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       a['a10'] as TierAgent,
       'app',
-      /^a10 takes traffic .* on lb: [^]*started again \d+ [sm] ago: killed by SIGKILL \(.*\), 1 restart/,
+      /^a10 is in rotation .* on lb: [^]*restarted \d+ [sm] ago: killed by SIGKILL \(.*\), 1 restart/,
     ),
   ).toBe(0)
 
   expect(await tier.ask(a['a10'] as TierAgent, 'status')).toMatch(
-    /^app +ready +\d+ +\S+ +was started again \d+ [sm] ago, after: killed by SIGKILL/m,
+    /^app +ready +\d+ +\S+ +was restarted \d+ [sm] ago after this failure: killed by SIGKILL/m,
   )
 
   expect(
-    await says(lb, 'web', /^a\d+ (is|has been) [^]*^pool web has \d of 10 servers in traffic/m),
+    await says(lb, 'web', /^a\d+ (is|has been) [^]*^pool web has \d of 10 servers in rotation/m),
   ).toBe(1)
   const json = JSON.parse((await why(lb, 'a2', '-o', 'json')).text) as WhyReport
   expect(json).toMatchObject({
@@ -436,12 +442,12 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a8',
-      /^a8 takes no new clients in pool web: its service app is being drained and stopped \(.*\), [1-9] sessions? left/,
+      /^a8 gets no new clients in pool web: its service app is being drained and stopped \(.*\), [1-9] sessions? left/,
     ),
   ).toBe(0)
   await tier.signal('a9', 'STOP')
   expect(
-    await says(lb, 'a9', /^a9 takes traffic in pool web, but the agent of a9 does not answer/),
+    await says(lb, 'a9', /^a9 is in rotation in pool web, but the agent on a9 does not answer/),
   ).toBe(1)
   expect(new Set(await slow)).toEqual(new Set(['at last']))
 })
@@ -473,7 +479,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     await says(
       lb,
       undefined,
-      /^lb has no warning: pool web has 1 of 1 server in traffic, HAProxy 2\.\S+ is ready/,
+      /^lb has no warnings: pool web has 1 of 1 server in rotation, HAProxy 2\.\S+ is ready/,
     ),
   ).toBe(0)
 
@@ -490,7 +496,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     await says(
       lb,
       undefined,
-      /^HAProxy refuses the newest configuration; the previous one stays active: .*balance only supports/,
+      /^HAProxy rejected the new configuration; the previous one stays active: .*balance only supports/,
     ),
   ).toBe(1)
   writeFileSync(path, soundTemplate(tier, 'balance leastconn'))
@@ -499,7 +505,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
 
   await onHost(tier, `echo '# by hand' >> ${state}/haproxy.cfg`)
   expect(
-    await says(lb, undefined, /^somebody changed HAProxy's file by hand \d+ [sm] ago: restored/m),
+    await says(lb, undefined, /^someone manually changed HAProxy's file \d+ [sm] ago: restored/m),
   ).toBe(0)
 
   await onHost(tier, `cat /dev/zero > ${state}/full; true`)
@@ -524,11 +530,11 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   await tier.signal(pid, 'STOP')
   const worker = Number((await poke(lb, 'show info')).match(/^Pid: (\d+)/m)?.[1])
   await tier.signal(worker, 'STOP')
-  expect(await says(lb, undefined, /^the process of HAProxy on lb has ended, or is frozen/)).toBe(1)
-  expect(await says(lb, 'm1', /^the process of HAProxy on lb has ended, or is frozen/)).toBe(1)
+  expect(await says(lb, undefined, /^the HAProxy process on lb exited or is frozen/)).toBe(1)
+  expect(await says(lb, 'm1', /^the HAProxy process on lb exited or is frozen/)).toBe(1)
   expect((await muster(lb, 'apply', '--reload')).exit).toBe(1)
   for (const frozen of [pid, worker]) await tier.signal(frozen, 'CONT')
-  expect(await says(lb, 'm1', /^m1 takes traffic in pool web: /)).toBe(0)
+  expect(await says(lb, 'm1', /^m1 is in rotation in pool web: /)).toBe(0)
   const thawed = await eventually(
     () => why(lb),
     ({ exit }) => exit === 0,
@@ -541,16 +547,26 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
 }, async () => {
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
-  expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered/)).toBe(1)
-  expect(await says(alone, 'app', /^app gets no traffic: a1 has found no member to join/)).toBe(1)
+  expect(
+    await says(alone, undefined, /^a1 is alone, because none of the addresses in its join list/),
+  ).toBe(1)
+  expect(
+    await says(alone, 'app', /^app gets no traffic: a1 has not found a cluster member to join/),
+  ).toBe(1)
   await tier.serf('m1', 1, ['-profile', 'local'])
-  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the cluster/)).toBe(1)
+  expect(
+    await says(alone, 'app', /^app gets no traffic: no load balancer is alive in the cluster/),
+  ).toBe(1)
   await tier.serf('m2', 2, tier.joinQuickly())
   const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } } // so a1 is sure to hear the second twin
   await tier.serf('twin', 3, tier.joinQuickly())
   const loser = tier.muster('twin-2', 4, { ...join1, node: { name: 'twin' } })
   expect(
-    await says(loser, undefined, /^twin has lost its name: another host \(\S+\) is also called twin/),
+    await says(
+      loser,
+      undefined,
+      /^twin lost a name conflict: another host \(\S+\) is also called twin/,
+    ),
   ).toBe(1)
   expect(
     await says(alone, undefined, /^two hosts are called twin: \S+ and (\S+); \1 gets no traffic/m),
@@ -579,7 +595,7 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     await says(
       lb,
       'local',
-      /^local is in no pool: balancers refuse its announcement: other hosts cannot reach its address 127\.0\.0\.5/,
+      /^local is not in any pool, because the load balancers refuse its announcement: other hosts cannot reach its address 127\.0\.0\.5/,
     ),
   ).toBe(1)
   await tier.signal('local', 'INT')
@@ -590,9 +606,9 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
   }
   await eventually(forceLeave, left => left === 1, 1_000)
   await hosts.network.cutLink(1, ['gossip'])
-  const cutOff = /^lb is likely cut off by the network: 2 members failed together/
+  const cutOff = /^lb is probably isolated by a network partition: 2 members failed together/
   expect(await says(lb, undefined, cutOff)).toBe(1)
   expect(
-    await says(lb, 'm2', /^lb is likely cut off.*\(m2 and m3\).*\nm2 takes traffic in pool web/),
+    await says(lb, 'm2', /^lb is probably isolated.*\(m2 and m3\).*\nm2 is in rotation in pool web/),
   ).toBe(1)
 })

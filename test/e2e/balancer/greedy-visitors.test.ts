@@ -70,9 +70,7 @@ test.concurrent.each([
     using _first = attack()
     await until(() => tier.executed().length >= 3)
     await until(async () => (await curl(...STATUS, tier.site)) === '200 ')
-    await until(async () =>
-      (await tier.ask(lb, 'status')).includes(`downloads of ${named} have blocked`),
-    )
+    await until(async () => (await tier.ask(lb, 'status')).includes(`downloads by ${named} blocked`))
 
     using _second = attack()
     expect(await curl(...STATUS, `${tier.site}?[1-20]`)).toBe('200 '.repeat(20))

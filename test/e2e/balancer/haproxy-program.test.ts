@@ -54,14 +54,14 @@ test.concurrent('a new program of HAProxy takes over without a lost request, and
   await lb.process.exited
   install(haproxy, `#!/bin/sh\necho HAProxy version ${versionWith('c')}\ntest "$1" = -v`)
   lb = tier.startAgain('lb', 1)
-  await untilStatusHas(lb, /HAProxy refuses the newest configuration/)
+  await untilStatusHas(lb, /HAProxy rejected the new configuration/)
   expect(await running()).toMatchObject({ version: versionWith('b') })
 
   install(haproxy, programWith('d'))
   expect(await untilRuns('d')).toMatchObject({ reloads: 1 })
   await eventually(
     () => lb.status(),
-    status => !JSON.stringify(status).includes('HAProxy refuses'),
+    status => !JSON.stringify(status).includes('HAProxy rejected'),
   )
   expect((await lb.status()).balancer?.drifts ?? []).toEqual([])
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0 })

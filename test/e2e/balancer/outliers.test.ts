@@ -58,8 +58,8 @@ async function untilReplaced(lb: TierAgent, url: string, count: number): Promise
 const detectionsOf = async (lb: TierAgent) => (await lb.status()).balancer?.detections?.join() ?? ''
 
 test.concurrent.each([
-  ['block', 'answers none of its requests', 'hung', {}],
-  ['break', 'answers with errors', 'failing', { scale: 2 }],
+  ['block', 'is not answering any requests', 'hung', {}],
+  ['break', 'is returning errors', 'failing', { scale: 2 }],
 ])('a server that got /%s is ejected, named and replaced', async (path, fault, cause, more) => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier)

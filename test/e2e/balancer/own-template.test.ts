@@ -140,7 +140,7 @@ test('a server that only the template lists is a fault while it is down, and mus
     () => tier.ask(lb, 'status'),
     text => /^warning.*: gone fails its health check\.$/m.test(text),
   )
-  await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
+  await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("is failing HAProxy's health check")
 })
 
 test('a pool whose only server the template has disabled is no fault, and drain says where that server is', async () => {
@@ -151,8 +151,8 @@ test('a pool whose only server the template has disabled is no fault, and drain 
   )
   await eventually(
     () => tier.ask(lb, 'why', 'web'),
-    text => text.includes('the template has all its servers disabled'),
+    text => text.includes('its servers are disabled in the template'),
   )
   expect(await tier.ask(lb, 'doctor').catch(String)).not.toContain('has no server')
-  await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is only in the template')
+  await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is hard-coded')
 })

@@ -66,7 +66,7 @@ test('maintenance holds on all balancers, also after a restart, and is no outage
     ({ output }) => output.includes('into maintenance'),
   )
   expect((await muster(web, 'history')).output).toContain('maintenance on')
-  expect((await muster(second, 'history')).output).toContain('maintenance has begun')
+  expect((await muster(second, 'history')).output).toContain('maintenance mode was turned on')
 
   await second.process.end('SIGTERM')
   const again = tier.startAgain('lb-2', 2)

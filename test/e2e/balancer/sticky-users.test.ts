@@ -288,7 +288,7 @@ test('the view counters of 200 sticky users rise by exactly one per request thro
       '--socket',
       changes.socket,
     ])
-    expect(stdout).toContain('applied by a hitless reload')
+    expect(stdout).toContain('applied with a hitless reload')
   }
   await users.untilAsked(2)
   for (let at = 0; at < ROUNDS; at++)

@@ -89,14 +89,12 @@ test('with a fixed address, doctor and the next start name the setting and the p
   await eventually(
     () => tier.ask(agent, 'doctor').catch((failure: Error) => failure.message),
     output =>
-      output.includes(
-        `cluster.bind has the address ${hosts.ip(1)}, but this host now has ${hosts.ip(11)}`,
-      ),
+      output.includes(`cluster.bind is set to ${hosts.ip(1)}, but this host now has ${hosts.ip(11)}`),
   )
   await tier.ask(agent, 'handover')
   await agent.process.exited
   const { process: refused } = tier.startAgain('fixed', 1)
   expect(await refused.exited).toBe(1)
-  expect(refused.output).toMatch(/cluster\.bind \(\S+muster\.yaml:\d+:\d+\) has the address/)
+  expect(refused.output).toMatch(/cluster\.bind \(\S+muster\.yaml:\d+:\d+\) is set to/)
   expect(refused.output).toContain(`${hosts.ip(11)} (data)`)
 })

@@ -34,7 +34,7 @@ test('muster plan shows what HAProxy would refuse and exits like apply, and a te
   writeFileSync(template, siteTemplate(tier).replace('mode http', 'foo bar'))
   const plan = await muster(balancer, 'plan')
   expect(plan.stdout).toMatch(
-    /HAProxy would refuse it[\s\S]*haproxy.cfg \(planned\):5\].*unknown keyword 'foo'/,
+    /HAProxy would reject[\s\S]*haproxy.cfg \(planned\):5\].*unknown keyword 'foo'/,
   )
   expect(plan.code).toBe(2)
   expect((await muster(balancer, 'apply')).code).toBe(plan.code)

@@ -45,7 +45,7 @@ test('an engine that answers garbage gives a sentence, and the agent goes on', {
       () => agent.status(),
       ({ services }) => text.test(`${services[0]?.state} ${services[0]?.reason}`),
     )
-  await untilStatus(/its response to \/version is not that of Docker's API/)
+  await untilStatus(/its response to \/version does not match the Docker API/)
   await eventually(
     () => agent.status(),
     status => String(sentencesIn(status)).includes('its response to /version'),

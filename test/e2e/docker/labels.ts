@@ -164,12 +164,12 @@ test("no container gets another site's requests, or holds up the balancer's othe
   docker.docker(`run -d --init --network host ${loop} ${IMAGE} sleep 600`)
   await untilAlerts(
     balancer,
-    /^container inherits on lb gets no requests: muster.host: has no effect, because the image has it/,
+    /^container inherits on lb gets no requests: muster.host: has no effect, because it comes from the image/,
     /add "web" to balancer.labels.pools/,
-    /^container refused on lb gets no requests for refused.test: HAProxy refuses it: .*overflow/,
-    /^container second on lb .* container red on lb has claimed the name first/,
-    /is the balancer's own address/,
-    /^container private on lb gets no requests for private.test: .* Write traefik.enable=true/,
+    /^container refused on lb gets no requests for refused.test: HAProxy refused it: .*overflow/,
+    /^container second on lb .* container red on lb claimed the domain first/,
+    /is the load balancer's own address/,
+    /^container private on lb gets no requests for private.test: .* Add traefik.enable=true/,
   )
   await untilReady(balancer, ['lb'])
   await untilPage(tier, 'red.test', 'red')
@@ -248,7 +248,7 @@ test('each balancer says why a container gets no requests, and gives its name to
 
   const everywhere = [
     /^container maps on lb .* 3450 is the published port.* Write 80\./,
-    /^container sick on lb .* health check fails: "database is gone"/,
+    /^container sick on lb .* health check is failing: "database is gone"/,
     /^container poll on lb .* health check cannot run: .*pg_isready: not found/,
     /^container vault on lb gets no requests for vault.test: .*sso@file is not supported/,
   ]
@@ -353,13 +353,15 @@ test('a balancer says when weights cannot count, and when it cannot ask a host f
   execFileSync('iptables', ['-I', ...rule])
   try {
     run('late', '-p 80 -l muster.host=late.test')
-    await untilAlerts(far, /^this agent cannot ask lb, so it may miss .* labels/)
-    await expect(whyOf(far, 'late.test')).rejects.toThrow(/could be a new container: .* cannot ask lb/)
+    await untilAlerts(far, /^this agent cannot query lb, so it may not know about .* labels/)
+    await expect(whyOf(far, 'late.test')).rejects.toThrow(
+      /could be a new container: .* cannot query lb/,
+    )
   } finally {
     execFileSync('iptables', ['-D', ...rule])
   }
   await eventually(
     () => whyOf(far, 'late.test'),
-    sentence => sentence.startsWith('pool late.test has 1 of 1 server in traffic'),
+    sentence => sentence.startsWith('pool late.test has 1 of 1 server in rotation'),
   )
 })

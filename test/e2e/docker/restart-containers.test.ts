@@ -76,7 +76,9 @@ test('a host without a replica pulls the new image, and later heals with it alth
   const busy = tier.hosts.find(machine => versionsOn(machine) !== '') as Machine
   const idle = tier.hosts.find(machine => machine !== busy) as Machine
   await tier.signal(`registry-${idle.name}`, 'KILL', idle.host)
-  await expect(tier.ask(idle.agent, 'restart', 'web')).rejects.toThrow('this host cannot get the image')
+  await expect(tier.ask(idle.agent, 'restart', 'web')).rejects.toThrow(
+    'this host cannot pull the image',
+  )
   await tier.cutPower(busy)
   await eventually(
     () => versionsOn(idle),

@@ -225,7 +225,7 @@ test('a health check that hangs ends at its time limit, so that the next one can
   const spec = { ...KINDS.container('sleep 60'), healthcheck }
   const { runtime } = agentFor(spec)
   await runtime.start(spec, NEVER)
-  expect(await runtime.readyProblem()).toBe('its health check did not end within 0.2 s')
+  expect(await runtime.readyProblem()).toBe('its health check did not finish within 0.2 s')
 })
 
 test('a login that has expired gives advice', async () => {

@@ -175,7 +175,7 @@ test('muster plan says whether the old container stops before the new one starts
   writeFileSync(file, readFileSync(file, 'utf8').replaceAll(IMAGE, 'next'))
   const plan = await tier.ask(agent, 'plan')
   expect(plan).toMatch(/free: replaced.*the new instance starts first/)
-  expect(plan).toMatch(/data: replaced.*stops first: two cannot share a volume/)
+  expect(plan).toMatch(/data: replaced.*stops first: two instances cannot share a volume/)
   expect(plan).toMatch(/worker: replaced.*the new instance starts first/)
   expect(plan).toMatch(/second: replaced.*stops first: its port is fixed/)
   expect(plan).toMatch(/fixed: replaced.*stops first: its port is fixed/)

@@ -85,7 +85,7 @@ test("the operator's own keepalived keeps its address, and Muster names both the
   tier.run('own', ['keepalived', '-nP', '-f', file, '-p', `${file}.1`, '-r', `${file}.2`])
   await until(() => tier.hasAddress(1))
   const balancer = tier.addBalancer()
-  await untilSaid(balancer, /another program on this host has/)
+  await untilSaid(balancer, /another program on this host is already using/)
   await untilSaid(balancer, /another keepalived on this host uses virtual_router_id 50/)
   await tier.signal(balancer.name, 'TERM')
   await balancer.agent.process.exited
@@ -129,7 +129,7 @@ test('a new balancer behind a firewall for VRRP takes nothing, but a planned mov
   using socket = await openSocket(tier)
   await tier.cutVrrp([first, { ...first, host: 2 }])
   const second = tier.addBalancer()
-  await untilSaid(first, /lb-2 gets no VRRP packets/)
+  await untilSaid(first, /lb-2 is not receiving VRRP packets/)
   expect(tier.moves.map(({ to }) => to)).toEqual(['lb-1'])
   await tier.untilServing()
   await eventually(() => move(tier, first, second), Boolean)
@@ -156,7 +156,7 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await using tier = await AddressTier.start()
   const first = await tier.untilSteady()
   await tier.kill(first, 'keepalived', 'STOP')
-  await untilSaid(first, /keepalived has failed on this balancer.*frozen/)
+  await untilSaid(first, /keepalived failed on this load balancer.*frozen/)
   const active = await tier.untilSteady()
   // Any user can open this socket. In /proc/net/unix, it looks like that of HAProxy.
   const name = JSON.stringify(`\0\n${active.agent.directory}/r/haproxy-master.sock`)
@@ -324,7 +324,7 @@ test('a backup whose interface is made again can still take over, and removes an
   const backup = tier.addBalancer()
   await tier.untilSteady()
   await on(tier, 2, `ip link del lan; ${makeInterface}; ip address add ${tier.address}/32 dev lan`)
-  await untilSaid(backup, /somebody else has added/)
+  await untilSaid(backup, /something other than Muster added/)
   await tier.untilSteady()
   await tier.cutPower(active)
   await until(async () => (await on(tier, 2, 'ip address show dev lan')).includes(` ${tier.address}/`))
@@ -337,7 +337,7 @@ test('an active balancer that loses its own address gives the shared one up, and
   await until(async () => !(await tier.hasAddress(1)))
   await on(tier, 1, `ip address add ${tier.ip(1)}/24 dev data`)
   await tier.untilSteady()
-  expect(active.agent.process.output).not.toContain('the agent restarts')
+  expect(active.agent.process.output).not.toContain('restarting the agent')
 })
 
 test('an IPv6 address has a backup that hears VRRP, and keeps its connections in a planned move', async () => {

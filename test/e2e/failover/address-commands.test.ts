@@ -65,7 +65,10 @@ test('move-address, drain and leave hand the address over, and wait for the conn
     expect([await refused.exited, refused.output]).toEqual([4, expect.stringContaining('anyway')])
   }
   await beforeDrain.echoAndClose()
-  expect([await drain.exited, drain.output]).toEqual([0, expect.stringContaining('holds no shared')])
+  expect([await drain.exited, drain.output]).toEqual([
+    0,
+    expect.stringContaining('holds no virtual IP'),
+  ])
   await tier.askOn(web, 'drain', '--undo', second.name)
   await eventually(
     () => tier.askOn(first, 'status'),

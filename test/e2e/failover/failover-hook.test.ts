@@ -96,7 +96,7 @@ test('the hook moves DNS after a power loss, but not while only the agent is gon
   await site.machines.cutPower(first)
   const why = await eventually(
     async () => JSON.stringify(await apiRequest(site.agent(second).socket, 'GET /v1/why')),
-    report => report.includes('This balancer is active'),
+    report => report.includes('This load balancer is active'),
   )
   expect(why).toContain('the token has expired')
   rmSync(site.path('broken'))

@@ -34,5 +34,8 @@ test('when the only balancer dies, one of the other hosts sends the alert, and l
     () => linesOf(file),
     lines => lines.length > 1,
   )
-  expect(messages).toEqual(['outage No balancer is left.', 'ok Resolved: No balancer is left.'])
+  expect(messages).toEqual([
+    'outage No load balancer is reachable.',
+    'ok Resolved: No load balancer is reachable.',
+  ])
 })

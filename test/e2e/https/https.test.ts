@@ -220,7 +220,7 @@ test('muster apply replaces a certificate if acme.directory has changed', {
   const path = join(balancer.directory, 'muster.yaml')
   writeFileSync(path, readFileSync(path, 'utf8').replace('/dir"', '/dir#2"'))
   expect(await tier.ask(balancer, 'plan')).toContain(
-    'all certificates of tls.hosts will be ordered again',
+    'all certificates for tls.hosts will be ordered again',
   )
   await tier.ask(balancer, 'apply')
   expect(await served(tier.ip(1), root)).not.toBe(old)
@@ -238,7 +238,7 @@ test('a balancer starts although its certificate is a directory and its account 
     `${NAME}.pem.damaged`,
   ])
   expect(balancer.process.output).toMatch(new RegExp(`is damaged.*${NAME}.pem`))
-  expect(balancer.process.output).toContain('no earlier certificate is saved')
+  expect(balancer.process.output).toContain('found no saved certificate')
 })
 
 test('a balancer whose clock is a year ahead is named, and no certificate is called expired', {
@@ -254,11 +254,11 @@ test('a balancer whose clock is a year ahead is named, and no certificate is cal
   for (const balancer of [right, wrong]) {
     const status = await eventually(
       () => tier.ask(balancer, 'status').catch(String),
-      text => /clock of lb-2/.test(text),
+      text => /clock on lb-2/.test(text),
       500,
       30_000,
     )
-    expect(status).not.toMatch(/has expired|critical.*certificate/)
+    expect(status).not.toMatch(/has expired|expired at|critical.*certificate/)
   }
   expect(authority.orders).toBe(1)
 })
@@ -277,7 +277,7 @@ test('a balancer tells that the last certificate of a frozen one has expired', {
   await tier.signal(frozen.name, 'STOP')
   await eventually(
     () => tier.ask(first, 'status').catch(String),
-    text => /lb-2.*expired.*may still show/.test(text),
+    text => /lb-2.*expired.*may still be serving/.test(text),
   )
 })
 
@@ -297,7 +297,7 @@ test('a firewall between the authority and port 80 is named first', { tags: 'slo
   const balancer = startBalancer(tier, authority, 1)
   await untilProblem(balancer, 'acme-blocked')
   await expect(tier.ask(balancer, 'why', NAME)).rejects.toThrow(
-    `cannot connect to ${tier.ip(1)}, port 80, although this balancer can. Look at the firewall`,
+    `cannot connect to port 80 of ${tier.ip(1)}, although this load balancer can`,
   )
 })
 
@@ -499,7 +499,7 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   )
 
   changeBalancer(balancer, balancerOf(tier, 1, { tls: { certificates: own } }))
-  const sentence = `${NAME} points to ${tier.ip(9)}, not to a balancer of this cluster`
+  const sentence = `${NAME} resolves to ${tier.ip(9)}, which does not appear to be`
   await expect(tier.ask(balancer, 'apply')).rejects.toThrow(sentence)
   await expect(tier.ask(balancer, 'why', NAME)).rejects.toThrow(sentence)
   await served(tier.ip(1), readFileSync(own, 'utf8'))
@@ -590,7 +590,7 @@ test("the authority's limit is respected by the other balancer, by muster apply,
   const again = tier.startAgain('lb-2', 2)
   await untilProblem(again, 'acme-refused')
   expect(await tier.ask(again, 'apply')).toContain(
-    'has refused the order: too many certificates. The next order is in 1 h',
+    'refused the order: too many certificates. The next attempt is in 1 h',
   )
   expect(refusals).toBe(1)
 })

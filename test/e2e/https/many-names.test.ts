@@ -165,7 +165,9 @@ test("the 51st name below a domain waits for Let's Encrypt's limit and says so, 
     async () => (await certificatesOf(again)).find(({ why }) => why.also?.code === 'acme-limit'),
     Boolean,
   )
-  expect(waiting?.reason).toMatch(/shop.co.uk waits until .* UTC, because .* only 50 new names a week/)
+  expect(waiting?.reason).toMatch(
+    /shop.co.uk is postponed until .* UTC, because .* only 50 new certificates per week/,
+  )
   expect(authority.orders).toBe(51)
 })
 

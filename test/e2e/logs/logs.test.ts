@@ -45,7 +45,8 @@ test('logs -f --all-hosts shows each line of three hosts, and after an outage th
     () => first.status(),
     ({ members }) => members.alive === 3,
   )
-  const hint = 'host-1 has no service "api"; its services are: web. It is on host-3; add --all-hosts'
+  const hint =
+    'host-1 has no service "api"; its services are: web. It runs on host-3; to see those logs, add --all-hosts'
   await eventually(
     () => tier.ask(first, 'logs', 'api').then(() => '', String),
     failure => failure.includes(hint),

@@ -81,7 +81,7 @@ test('an agent whose sink is down says at its stop how much is left, and the nex
   )
   await tier.signal('n1', 'TERM')
   await agent.process.exited
-  expect(agent.process.output).toMatch(/some lines are not shipped.* sink=file bytes=[1-9]/)
+  expect(agent.process.output).toMatch(/some log lines were not shipped.* sink=file bytes=[1-9]/)
   tier.muster('n1', 1, {}, sinkAt(file))
   await until(() => textsIn(file, 'service').includes('goodbye'))
   expect(textsIn(file, 'service')[0]).toBe('line 0')

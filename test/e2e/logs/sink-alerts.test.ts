@@ -31,7 +31,7 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
   const web = tier.backend('web-2', 2, { log: { ship: { otlp: { url, token_file } } } })
   await untilReady(lb, ['web-2'])
 
-  const refusal = /log\.ship\.otlp on web-2 has failed for .*no such tenant/
+  const refusal = /log\.ship\.otlp on web-2 has been failing for .*no such tenant/
   for (const agent of [web, lb]) {
     await eventually(
       () => agent.status(),
@@ -39,7 +39,7 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
     )
     await expect(tier.ask(agent, 'doctor')).rejects.toThrow(refusal)
     const status = await tier.ask(agent, 'status')
-    expect(status).toMatch(/^otlp +web-2 .* 0 +\d+ [sm] behind .*has failed for/m)
+    expect(status).toMatch(/^otlp +web-2 .* 0 +\d+ [sm] behind .*has been failing for/m)
     expect(status).not.toContain('the-wrong-token')
   }
   await eventually(

@@ -123,7 +123,7 @@ test('apply changes the name server, and says so if the new one does not answer'
   )
   await untilAlert(
     balancer,
-    /cannot use the DNS name web.test: .*name server [\d.]+ refuses the connection/,
+    /unable to use the DNS name web.test for [^:]+: .*name server [\d.]+ refused the connection/,
   )
   const use = (from: string, to: string) =>
     tier
@@ -148,6 +148,6 @@ test('a pool that gets another list keeps no server of the old one', { tags: 'sl
   await untilServing(balancer, [2, 3, 4].map(address))
   await tier.exec('sed', '-i', 's/blue/green/', join(balancer.directory, 'muster.yaml'))
   expect(await tier.ask(balancer, 'apply')).not.toContain('may have lost its data')
-  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('has lost it')
+  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('disappeared from')
   await untilServing(balancer, [address(5)])
 })

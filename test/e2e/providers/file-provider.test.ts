@@ -70,20 +70,21 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
   expect(status).toMatch(/ready +\d+ +file +listed in \S+servers.json/)
   expect(await tier.ask(balancer, 'why', 'web')).toContain('label "job"')
   expect(await tier.ask(balancer, 'why', address(tier, 2)).catch(String)).toContain(
-    'is not listed any more',
+    'is no longer listed',
   )
   await tier.ask(balancer, 'drain', tier.ip(4))
   expect(await askMany(tier.site)).toEqual(['web-3'])
 
   writeFileSync(path, '[{"targets": ["')
-  const broken = /pool web .*servers.json: it is not JSON, or only half written.* 2 servers/
+  const broken =
+    /pool web .*servers.json for [^:]+: it is not valid JSON, or was only partly written.* 2 servers/
   await untilAlert(balancer, broken)
   await killAgent(tier, balancer)
   balancer = tier.startAgain('lb', 1)
   await untilAlert(balancer, broken)
   await untilReady(balancer, [address(tier, 3)])
   const why = await tier.ask(balancer, 'why', address(tier, 3)).catch(String)
-  expect(why).toMatch(/takes traffic in pool web: listed in \S+servers.json/)
+  expect(why).toMatch(/is in rotation in pool web: listed in \S+servers.json/)
   expect(why).toMatch(broken)
   await expect(tier.ask(balancer, 'doctor')).rejects.toThrow(broken)
   await tier.ask(balancer, 'drain', '--undo', tier.ip(4))
@@ -122,7 +123,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   expect(await askMany(tier.site)).toEqual(['member'])
   writeList(tier, 'a.json', [3])
   await untilPool(tier, balancer, 3)
-  await untilAlert(balancer, /^member is not taken into pool web.* cluster: true/)
+  await untilAlert(balancer, /^member was not added to pool web.* cluster: true/)
 
   writeList(tier, 'b.json', [2, 4]) // host 2 is the member's
   await apply({ file: '../b.json', cluster: true })
@@ -148,12 +149,12 @@ test.concurrent('while the list cannot be read, an untrusted peer at the address
   const balancer = balancerWith(tier, { file: '../servers.json' })
   await untilPool(tier, balancer, 2, 3, 4)
   rmSync(path)
-  await untilAlert(balancer, /cannot use/)
+  await untilAlert(balancer, /unable to use/)
 
   await tier.signal('web-2-web', 'KILL')
   await eventually(
     () => tier.ask(balancer, 'why', address(tier, 2)).catch(String),
-    response => response.includes('another program may have its address'),
+    response => response.includes('another program may now have its address'),
   )
   tier.web('stranger', 2)
   await eventually(() => get(`http://${address(tier, 2)}/`), Boolean)

@@ -56,7 +56,7 @@ test('a restore asks, takes another copy if one is damaged, and can be undone af
   await muster(0, 'backup')
   write(2, 'newer')
   expect(await restore(2)).toMatch(/as it was at .* ago[^]*--accept \w+\nNothing was changed/)
-  expect(await restore(2, '--time', '1h')).toContain('no snapshot')
+  expect(await restore(2, '--time', '1h')).toContain('none of the reachable snapshots')
   const damage = 'find backups/restic/data -type f -exec shred -x -n 1 {} +'
   on(2, damage)
   const output = await restore(0, '--yes')
@@ -72,7 +72,7 @@ test('a restore asks, takes another copy if one is damaged, and can be undone af
 
   await fleet.muster('wiki', ['backup'])
   for (const host of [1, 2]) on(host, damage)
-  expect(await restore(1, '--yes')).toMatch(/If it is damaged[^]*all runs as before/)
+  expect(await restore(1, '--yes')).toMatch(/If it is damaged[^]*everything runs as before/)
   for (const host of [1, 2])
     await muster(0, 'volumes', 'delete', 'backups/restic', '--yes', '--host', fleet.tier.ip(host))
   await muster(0, 'backup')
@@ -143,7 +143,7 @@ test('copies that have diverged raise an alert, and stop a deploy until one is c
   await fleet.boot(1)
   await eventually(
     () => fleet.agent(1).status(),
-    ({ alerts = [] }) => alerts.some(({ summary }) => summary.startsWith('host-1 has another copy')),
+    ({ alerts = [] }) => alerts.some(({ summary }) => summary.startsWith('host-1 has a diverged copy')),
   )
   const refusal = await muster(2, 'deploy')
   const [, token = ''] =

@@ -363,7 +363,7 @@ test('staging shares no bind mount with production unasked, and never replaces i
   await staging.deploy({ web }, 0, ACCEPT)
   const files = folderWith({ row: 'of staging' })
   expect(await staging.muster(2, 'volumes', 'import', path, files, '--yes')).toContain(
-    'bind mount that has files',
+    'bind mount that contains files',
   )
   expect(readFileSync(`${path}/row`, 'utf8')).toBe('of production')
 })
@@ -380,7 +380,7 @@ test('the consent for a lost volume does not let a later deploy leave the new da
   await deploy({ jobs }, 0, ...script)
 
   expect(await deploy({ jobs: { command: jobs.command } }, 2, ...script)).toContain(
-    'To go on WITHOUT that data',
+    'To continue WITHOUT that data',
   )
 })
 

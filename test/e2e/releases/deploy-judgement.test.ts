@@ -130,7 +130,7 @@ test(
     await using _fleet = fleet
     const web = { command: 'sh -c "echo the log of web; exec node app.js"', ready: { http: '/' } }
     const output = await deploy('v1-errors', 1, { web })
-    expect(output).toContain('the readiness check fails: GET / answered 500')
+    expect(output).toContain('the readiness check is failing: GET / answered 500')
     expect(output).toContain('the log of web')
     expect(output).not.toContain('ready.timeout')
   },

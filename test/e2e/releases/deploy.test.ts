@@ -76,12 +76,11 @@ test('a host that has missed a deploy serves and works no more, until the next d
   await eventually(
     () => apiRequest(fleet.agent(1).socket, 'GET /v1/summary'),
     ({ summary }) =>
-      summary?.status === 'degraded' &&
-      summary.headline.endsWith('host-2 has missed a deploy of shop.'),
+      summary?.status === 'degraded' && summary.headline.endsWith('host-2 missed a deploy of shop.'),
   )
   // A restart changes no number of an application, so it does not admit the old release.
   const restart = ['restart', 'shop_web', '--all-hosts']
-  await expect(fleet.tier.ask(fleet.agent(1), ...restart)).rejects.toThrow('host-2 has waited')
+  await expect(fleet.tier.ask(fleet.agent(1), ...restart)).rejects.toThrow('host-2 is still waiting')
   expect(await askMany(fleet.tier.site, 30)).toEqual(['v2'])
   const history = await fleet.tier.ask(fleet.agent(2), 'history', 'shop_jobs', '-o', 'json')
   expect(history.match(/"after": "starting"/g)).toHaveLength(1) // the old worker has not run for a moment
@@ -145,9 +144,9 @@ test('two deploys at once take turns, and two applications neither touch nor rea
   fleet.configure('blog', [1, 2], servicesOf(fleet, { domains: '*' }))
   fleet.commit('blog', 'b1')
   await deploy(fleet)
-  expect(await deploy(fleet, [], 2, 'blog')).toContain('leads to pool')
+  expect(await deploy(fleet, [], 2, 'blog')).toContain('already routed to pool')
   fleet.configure('blog', [1, 2], servicesOf(fleet, { domains: 'http://blog.test' }))
-  expect(await deploy(fleet, [], 1, 'blog')).toContain('does not work from here') // DNS lacks it
+  expect(await deploy(fleet, [], 1, 'blog')).toContain('does not work from your machine') // DNS lacks it
   const pids = await pidsOn(fleet, 1, 'blog_web')
 
   await using load = loadOn(fleet.tier)

@@ -58,8 +58,8 @@ test('the proposed file serves a static site, and an API whose data stays on its
   fleet.commit('shop', 'v1')
   const path = join(folder, 'muster.yaml')
   const place = ['--hosts', `${fleet.destination(2)},${fleet.destination(1)}`, '--domain', 'none']
-  expect(await deploy(2, ...place)).toMatch(/has open points[^]*several parts/)
-  expect(await deploy(2)).toContain('has open points')
+  expect(await deploy(2, ...place)).toMatch(/has unresolved items[^]*several parts/)
+  expect(await deploy(2)).toContain('has unresolved items')
   rmSync(path)
   await answer(2, place, [['several parts', '\x03']])
   expect(existsSync(path)).toBe(false)
@@ -162,7 +162,10 @@ test('a .env.muster that is in git is refused, and gets no secret', () => {
   const cwd = folderWith({ 'index.html': '', '.env.muster': 'KEY=published' })
   execFileSync('sh', ['-c', 'git init -q && git add .'], { cwd })
   const { status, stderr } = spawnSync(process.execPath, [MUSTER, 'deploy', '--dry-run'], { cwd })
-  expect([status, String(stderr)]).toEqual([2, expect.stringContaining('.env.muster is in git')])
+  expect([status, String(stderr)]).toEqual([
+    2,
+    expect.stringContaining('.env.muster is tracked by git'),
+  ])
 })
 
 test('the proposal is based on the files that a deploy sends (P31)', () => {

@@ -34,13 +34,13 @@ test('the status visits each domain, wakes no service, and takes an allow list f
   const isAsleep = async () =>
     (await fleet.agent(1).status()).services.every(({ name }) => !name.startsWith('shop_web'))
   await eventually(isAsleep, Boolean)
-  expect(await muster('shop', 'status')).toMatch(/status: ok.*403 Forbidden.*no service was woken/s)
+  expect(await muster('shop', 'status')).toMatch(/status: ok.*403 Forbidden.*without waking a service/s)
   expect(await muster('shop', 'status')).toMatch(/^web +none/m)
 
   // The balancer is well, but the name leads elsewhere.
   await deploy('blog', { web: { ...web, domains: 'http://127.0.0.9' } }, {}, 1)
   expect(await muster('blog', 'status')).toMatch(/status: outage.*127\.0\.0\.9 +no connection/s)
-  expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: this computer requested/m)
+  expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: your machine requested/m)
 })
 
 test("the hook gets the address from any application's deploy, and move-address runs it", {
@@ -58,11 +58,11 @@ test("the hook gets the address from any application's deploy, and move-address 
     all => all.at(-1) === '198.51.100.2',
   )
 
-  expect(await muster('blog', 'move-address host-1')).toContain('the hook has sent the visitors')
+  expect(await muster('blog', 'move-address host-1')).toContain('the hook sent the clients')
   writeFileSync(`${calls}.error`, 'too many requests')
   expect(await muster('blog', 'move-address host-1', 4)).toContain('too many requests')
   await eventually(
     () => muster('shop', 'status'),
-    output => output.includes('The failover hook of host-1 fails'),
+    output => output.includes('The failover hook on host-1 is failing'),
   )
 })

@@ -58,7 +58,9 @@ test.concurrent('Ctrl-C stops a migration, and a killed agent does not', { tags:
   const interrupted = await beginDeploy([second, first], endless)
   await interrupted.untilEvent('pre-deploy-output')
   await interrupted.interrupt()
-  expect(migrationText(await interrupted.untilEnd())).toMatch(/rolled back[^]*stopped before its end/)
+  expect(migrationText(await interrupted.untilEnd())).toMatch(
+    /rolled back[^]*stopped before it finished/,
+  )
 
   const abandoned = await beginDeploy([second, first], endless)
   await abandoned.untilEvent('pre-deploy-output')
@@ -66,10 +68,10 @@ test.concurrent('Ctrl-C stops a migration, and a killed agent does not', { tags:
   const next = tier.startAgain('web-1', 1)
   const unknown = await abandoned.untilEnd()
   expect(unknown).toMatchObject({ end: 'failed', preDeploy: 'unknown' })
-  expect(migrationText(unknown)).toContain('It may still run')
+  expect(migrationText(unknown)).toContain('It may still be running')
   await until(async () => (await next.status()).members.alive === 2)
   const refused = await runDeploy([second, next], endless)
-  expect(refused.error?.message).toContain('of shop_jobs still runs')
+  expect(refused.error?.message).toContain('of shop_jobs is still running')
   expect(eventsIn(tier)).toEqual([])
   await tier.signal('web-1', 'TERM')
   expect(await next.process.exited).toBe(0)

@@ -80,7 +80,7 @@ test(
     expect(await asApplication(fleet, 3, 'ls -A assets')).toBe('.manifest-v4.json\nv2.js\nv4.js')
 
     expect(await muster(fleet, ['rollback'])).toMatch(
-      /^application shop\ngoing back to release \w{12} /,
+      /^application shop\nrolling back to release \w{12} /,
     )
     await untilServes(fleet, 'v2')
     expect(await asApplication(fleet, 3, 'cat version')).toBe('v2')
@@ -136,7 +136,7 @@ test.for(['an overlay', 'a copy'])(
     await asApplication(fleet, 1, INTRUDER)
     expect(await asApplication(fleet, 1, planted)).toMatch(/^hacked.*npmrc\n.*x\nassets.planted.js$/s)
     const refusal = await muster(fleet, ['deploy'], 2, 'second-secret')
-    expect(refusal).toContain('which no volume')
+    expect(refusal).toContain("outside the application's volumes")
     await muster(fleet, ['deploy', ...acceptOptionsIn(refusal)], 0, 'second-secret')
     expect(await asApplication(fleet, 1, planted)).toBe('v1')
     expect(await asApplication(fleet, 1, 'cat BUILDER')).not.toContain('npmrc')
@@ -180,7 +180,7 @@ test('a failed upload or build leaves nothing, and never takes the last free spa
   for (const version of ['v2', 'v3']) {
     const output = await deploy(fleet, version, 1)
     expect(output).toContain('no such type')
-    expect(output).not.toContain('A repeat')
+    expect(output).not.toContain('to continue where it stopped')
   }
   configure(fleet, [1], {
     build: 'while :; do head -c 1000000 /dev/zero >>large || exit; sleep 0.05; done',

@@ -134,7 +134,7 @@ test(
     expect(migrationText(report)).toContain('migrated v4')
     expect(report.end).toBe('done')
     const history = await tier.ask(hosts[0] as TierAgent, 'history', 'shop_web')
-    expect(history.match(/because a deploy tries its release/g)).toHaveLength(3)
+    expect(history.match(/because a deploy is testing its release/g)).toHaveLength(3)
     await untilServing(lb, hosts, 0)
     await until(async () => (await askMany(tier.site)).join() === 'v4')
   },

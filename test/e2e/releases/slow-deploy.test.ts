@@ -6,7 +6,7 @@ import { eventually, until } from '../../harness/wait.ts'
 import { canLimitCpu, CpuLimits } from '../../support/cpu-limits.ts'
 
 /** The lines that would be false of hosts that are only slow. */
-const FALSE_LINE = /not answer|was lost|failed|going back$|when it is back|warning/m
+const FALSE_LINE = /not answer|was lost|failed|rolling back$|when it is back|warning/m
 
 function servicesOf({ env }: DeployTier) {
   return {
@@ -41,14 +41,14 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
     return status !== undefined
   })
   expect(status, deploy.output).toBe(1)
-  expect(deploy.output).toContain('jobs has failed')
+  expect(deploy.output).toContain('jobs failed')
   expect(deploy.output).not.toMatch(/jobs: (ready|has run)/)
   expect(await pidsOn(2)).toEqual(pids)
 
   // The servers switch meanwhile, so they have to go back.
   fleet.commit('shop', 'v3-latejobs')
   const late = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
-  expect(late).toMatchObject({ status: 1, output: expect.stringContaining('jobs has failed') })
+  expect(late).toMatchObject({ status: 1, output: expect.stringContaining('jobs failed') })
   expect(await askMany(fleet.tier.site, 4)).toEqual(['v1'])
 })
 

@@ -91,7 +91,9 @@ describe('with scale', { tags: 'slow' }, () => {
 
     expect(await tier.ask(balancer, 'drain', 'web-2', '--timeout', '2m')).toContain('web-2 is drained')
     await untilSpread(balancer, [first, second], [0, 2])
-    await expect(tier.ask(balancer, 'drain', 'web-3')).rejects.toThrow('web has no other place')
+    await expect(tier.ask(balancer, 'drain', 'web-3')).rejects.toThrow(
+      'web cannot run on any other host',
+    )
     await tier.signal('web-2', 'TERM')
     await first.process.exited
     const rebooted = tier.startAgain('web-2', 2)
@@ -208,7 +210,7 @@ describe('with scale', { tags: 'slow' }, () => {
     )
     expect(streams.map(({ destroyed }) => destroyed)).toEqual([false, false])
     edit(host, ({ services }) => Object.assign(services['web'] ?? {}, { scale: 3 }))
-    expect(await tier.ask(host, 'apply')).toContain('The number stays 1, because it is set by hand')
+    expect(await tier.ask(host, 'apply')).toContain('stays at 1, because it was set manually')
     await tier.signal('web-2', 'TERM')
     await eventually(
       () => host.process.child.exitCode,

@@ -29,14 +29,14 @@ test('muster scale sets the number for the whole cluster, and status, history an
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: 1 })
-  await untilSaid(lb, 'web: 1 replica. The number is fixed.', 1)
+  await untilSaid(lb, 'web: 1 replica. The replica count is fixed.', 1)
 
-  expect(await tier.ask(lb, 'scale', 'web', '2')).toContain('web: 2 replicas. Set by hand')
+  expect(await tier.ask(lb, 'scale', 'web', '2')).toContain('web: 2 replicas. Set manually')
 
   expect(await readyIn(lb)).toHaveLength(2)
   expect(await tier.ask(host, 'status')).toContain('until: muster scale web --auto.\n  2 on host-2')
   expect(await tier.ask(lb, 'history', 'web')).toMatch(
-    /scale web 2[\s\S]*web: 1 → 2 replicas +Set by hand/,
+    /scale web 2[\s\S]*web: 1 → 2 replicas +Set manually/,
   )
   await eventually(
     () => tier.exec('curl', '-s', '--unix-socket', lb.socket, 'http://localhost/metrics'),
@@ -45,7 +45,7 @@ test('muster scale sets the number for the whole cluster, and status, history an
   await expect(tier.ask(host, 'scale', 'web', '0')).rejects.toThrow(/exit code 4\n.*0 --force/)
   await expect(tier.ask(host, 'scale', 'wbe', '2')).rejects.toThrow(/has `scale` for "wbe".*web/)
   expect(await tier.ask(host, 'scale', 'web', '--auto')).toContain(
-    'web: 1 replica. The number is fixed.',
+    'web: 1 replica. The replica count is fixed.',
   )
 })
 
@@ -68,7 +68,9 @@ test('a host without a replica is well, and a lost host is named', {
   expect(await tier.ask(idle, 'why', 'web')).toMatch(
     /^web: 1 replica\. [\s\S]*1 on host-2, none on host-3/,
   )
-  expect(await tier.ask(lb, 'why', 'host-3')).toMatch(/^host-3 is alive, and has no replica of web/)
+  expect(await tier.ask(lb, 'why', 'host-3')).toMatch(
+    /^host-3 is alive, but currently has no replica of web/,
+  )
   await tier.ask(idle, 'logs', 'web')
   await tier.ask(lb, 'scale', 'web', '4')
   await tier.ask(lb, 'scale', 'web', '2')
@@ -107,7 +109,7 @@ test('a pool that sleeps is well, and so is the request that wakes it', { tags: 
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })
   const untilAsleep = async () => {
-    await untilSaid(host, 'web: 0 replicas (0 to 2). No request has come lately', 1)
+    await untilSaid(host, 'web: 0 replicas (0 to 2). There were no recent requests', 1)
     return await eventually(
       () => tier.ask(lb, 'status'),
       text => text.includes('web: 0 replicas') && text.includes('none on host-2'),

@@ -101,7 +101,7 @@ async function wakeSlowly(tier: Tier) {
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
   const responses = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
   expect(await Promise.race([responses, sleep(7_000, 'waiting')])).toBe('waiting')
-  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('requests wait up to')
+  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('requests wait for up to')
   return { responses, gate }
 }
 

@@ -68,7 +68,7 @@ test.concurrent(
     setFile(tier, 'hold', true)
     await eventually(
       () => alertOn(second),
-      alert => /had not ended/.test(alert?.description ?? ''),
+      alert => /had not finished/.test(alert?.description ?? ''),
     )
     const [count, held] = [runsIn(tier).length, await lastRunOn(second)]
     const [lost, survivor] = held?.host === first.name ? [first, second] : [second, first]
@@ -112,7 +112,7 @@ test.concurrent('a failed run reaches notify, and a run by hand ends the alert',
     () => tier.ask(balancer, 'status'),
     text => /^backup +\d.*no run yet$/m.test(text),
   )
-  expect(await tier.ask(host, 'why', 'backup')).toContain('backup has a schedule')
+  expect(await tier.ask(host, 'why', 'backup')).toContain('backup is a scheduled job')
 
   setFile(tier, 'fail', true)
   await expect(runByHand(tier, balancer)).rejects.toThrow(
@@ -156,7 +156,7 @@ test.concurrent(
     await host.process.exited
     host = tier.startAgain(host.name, 2)
     await untilLastRun(host, 'running')
-    await expect(runByHand(tier, host)).rejects.toThrow('backup still runs on web-2')
+    await expect(runByHand(tier, host)).rejects.toThrow('backup is still running on web-2')
     setFile(tier, 'hold', false)
     await untilLastRun(host, 'done')
 
@@ -174,7 +174,7 @@ test.concurrent(
     await tier.signal(host.name, 'TERM')
     expect(await host.process.exited).toBe(0)
     host = startHost(tier, 2, { schedule: FAR_AWAY, run_timeout: '1s' })
-    expect((await untilLastRun(host, 'failed'))?.result).toContain('stopped before its end')
+    expect((await untilLastRun(host, 'failed'))?.result).toContain('stopped before it finished')
     await expect(runByHand(tier, host)).rejects.toThrow('raise `run_timeout`')
   },
 )

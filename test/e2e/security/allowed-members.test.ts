@@ -151,7 +151,7 @@ test('a refused member does not count for replicas, and takes no part in a resta
 
   const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
   expect(output).toContain('restarting web on shop-1 and shop-2\n')
-  expect(output).toContain('a-blog is left out')
+  expect(output).toContain('a-blog was skipped')
   await untilReady(lb, ['shop-1', 'shop-2'])
 
   await tier.ask(lb, 'scale', 'web', '4')

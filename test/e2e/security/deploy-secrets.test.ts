@@ -17,7 +17,7 @@ test('a build gets no file into its release that only root may read', async () =
   const { output } = await ending
 
   expect(await host('grep -rl MARKER /run/state/apps/shop/trees || :')).toBe('')
-  expect(output).toContain('the user of the build cannot read its result')
+  expect(output).toContain('the build user cannot read the output')
 })
 
 test('a crash is quoted as it was written, and with no part of a secret', async () => {
@@ -31,6 +31,6 @@ test('a crash is quoted as it was written, and with no part of a secret', async 
 
   expect(output + (await fleet.tier.ask(fleet.agent(1), 'history'))).not.toContain('example123')
   expect(output).toContain(
-    'web has failed: exit status 1: "Error: database shop_orders does not exist: ***"',
+    'web failed: exit status 1: "Error: database shop_orders does not exist: ***"',
   )
 })

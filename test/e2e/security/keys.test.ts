@@ -153,7 +153,7 @@ test("each action is in the history once, with the key's person, also if it was 
   expect(await act('POST', 'restart?service=none')).toBe(404)
   expect(await act('POST', 'restart?service=web&node=web-1')).toBe(200)
   expect((await commandsIn(lb)).filter(line => line.includes(', dashboard'))).toEqual([
-    expect.stringMatching(/^wall@lb, dashboard \| drain web-1 \| refused: this key may only read/),
+    expect.stringMatching(/^wall@lb, dashboard \| drain web-1 \| refused: this key is read-only/),
     expect.stringMatching(/^anna@lb, dashboard \| drain web-1 \| .*pool web/),
     'anna@lb, dashboard | drain web-1 --force | done',
     'anna@lb, dashboard | drain --undo web-1 | done',
@@ -221,7 +221,7 @@ test('keys outlast the agent but not their time, and a taken port does not stop 
   expect(await statusOf(`${api}/v1/status`, { key: old })).toBe(401)
   const counts = (await commandsIn(lb)).filter(line => line.includes('without a valid key'))
   expect(counts[0]).toMatch(
-    /^unknown \| requests without a valid key, or without the right \| \d+ refused$/,
+    /^unknown \| requests without a valid key, or without permission \| \d+ refused$/,
   )
 
   const newLink = () => apiRequest(lb.socket, 'POST /v1/keys', { role: 'operator', user: 'anna' })

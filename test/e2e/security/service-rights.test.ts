@@ -201,7 +201,7 @@ asRoot(
     expect(load({ services: { web: { ...web, before } } })).not.toThrow()
     expect(load({ notify: 'ls /tmp >/dev/null' })).not.toThrow()
     expect(load({ services: { job: { command: 'node job.js', cwd: app } } })).toThrow(
-      'write `user: root`',
+      'set `user: root`',
     )
     expect(
       load({ services: { job: { command: 'node job.js', cwd: app, user: 'root' } } }),

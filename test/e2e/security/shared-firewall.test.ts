@@ -27,7 +27,9 @@ async function openHost() {
   const deploy = async (application: string, services: object) => {
     fleet.configure(application, [1], services)
     fleet.commit(application, 'v1')
-    expect(await fleet.muster(application, ['deploy', '--canary-time', '0'])).toMatchObject({ status: 0 })
+    expect(await fleet.muster(application, ['deploy', '--canary-time', '0'])).toMatchObject({
+      status: 0,
+    })
   }
   return {
     fleet,

@@ -82,7 +82,7 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   )
   expect(await askWith(key, tier.ip(2), '/v1/status')).toMatchObject({ status: 200 })
   replaceInFile(again, CLUSTER, NEW_CLUSTER)
-  await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use another cluster key')
+  await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use a different cluster key')
 })
 
 test('a member that fails during a change of the key is not locked out', { tags: 'slow' }, async () => {

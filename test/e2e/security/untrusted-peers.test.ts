@@ -105,7 +105,7 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
       udp.send(Buffer.concat([Buffer.of(1), randomBytes(80)]), 7946, tier.ip(1))
       return await balancer.status()
     },
-    status => sentencesIn(status).join().includes('sends packets that this node cannot read'),
+    status => sentencesIn(status).join().includes('packets that this node cannot read'),
   )
   udp.close()
   expect(alerts).toMatchObject([{ code: 'untrusted-packets', severity: 'info' }])

@@ -113,13 +113,13 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   const refused = await muster(third, 'drain', 'web-12')
   expect(refused.exit).toBe(4)
   expect(refused.stderr).toMatch(
-    /web-12 is not drained: pool web has 1 server in traffic on lb-\d and must keep 1; 0 would remain/,
+    /web-12 was not drained: pool web has 1 server in rotation on lb-\d and must keep at least 1, but 0 would remain/,
   )
 
   const undone = await muster(next, 'drain', '--undo', 'web-11')
   expect(undone).toMatchObject({
     exit: 0,
-    stderr: expect.stringMatching(/^web-11 is not drained any more/),
+    stderr: expect.stringMatching(/^web-11 is no longer drained/),
   })
   expect(undone.stderr).not.toMatch(/^but /m)
   for (const lb of [next, second, third]) await untilReady(lb, ['web-11', 'web-12'])
@@ -141,7 +141,7 @@ test.concurrent('the undo of a drain says so if the server still cannot take tra
 
   const undone = await muster(balancer, 'drain', '--undo', 'web-11')
   expect(undone.exit).toBe(0)
-  expect(undone.stderr).toMatch(/^web-11 is not drained any more\nbut web-11 .*refused/)
+  expect(undone.stderr).toMatch(/^web-11 is no longer drained\nbut web-11 .*refused/)
 })
 
 test.concurrent('muster drain waits for running requests, shows their age and exits with 5 when it times out, and --force needs a reason', async () => {
@@ -170,7 +170,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   )
   expect(late.exit, late.stderr).toBe(5)
   expect(late.stderr).toMatch(/1 session left on lb-1, oldest \d+ s/)
-  expect(late.stderr).toMatch(/web-11 stays drained, but is not empty/)
+  expect(late.stderr).toMatch(/web-11 stays drained, but is not idle yet/)
   expect((await poolOf(balancer))[0]).toMatchObject({ state: 'drain' })
   const watching = new TestProcess(
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],
@@ -186,7 +186,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   await outdone.untilOutput('1 session left on lb-1')
   expect(await muster(balancer, 'drain', '--undo', 'web-11')).toMatchObject({ exit: 0 })
   expect(await outdone.exited, outdone.output).toBe(1)
-  expect(outdone.output).toContain('somebody has undone the drain of web-11')
+  expect(outdone.output).toContain('someone undid the drain of web-11')
   tunnel.destroy()
   const empty = await muster(
     balancer,
@@ -199,7 +199,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
     'test',
   )
   expect(empty.exit, empty.stderr).toBe(0)
-  expect(empty.stderr).toContain('web-11 is drained: no request is open on lb-1')
+  expect(empty.stderr).toContain('web-11 is drained: it has no open requests on lb-1')
   const { drains } = await apiRequest(socketOf(balancer), 'GET /v1/drains')
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
@@ -215,12 +215,12 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   const alone = await muster(balancer, 'leave')
   expect(alone.exit, alone.stderr).toBe(4)
   expect(alone.stderr).toMatch(
-    /lb-1 does not leave: no other balancer is alive in the cluster, and pool web has 1 server;/,
+    /lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 1 server;/,
   )
   const refused = await muster(only, 'leave')
   expect(refused.exit, refused.stderr).toBe(4)
   expect(refused.stderr).toMatch(
-    /web-11 does not leave: pool web has 1 server in traffic on lb-1 and must keep 1/,
+    /web-11 cannot leave: pool web has 1 server in rotation on lb-1 and must keep at least 1/,
   )
   expect(await muster(only, 'leave', '--force')).toMatchObject({ exit: 2 })
   expect((await only.status()).services[0]?.state).toBe('ready')
@@ -235,7 +235,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   await tier.signal('web-11', 'TERM')
   await again.process.exited
   expect(again.process.output).toMatch(
-    /leaves a pool with too few .*pool web has 1 server in traffic on lb-1 and must keep 1; 0 would remain/,
+    /leaves a pool with too few .*pool web has 1 server in rotation on lb-1 and must keep at least 1, but 0 would remain/,
   )
 })
 
@@ -264,7 +264,7 @@ test.concurrent('two balancers confirm a drain, and a balancer confirms the drai
   for (const lb of [first, second]) await untilReady(lb, ['lb-3', 'web-11'])
   const drained = await muster(first, 'drain', 'web-11', '--reason', 'a new disk')
   expect(drained.exit, drained.stderr).toBe(0)
-  expect(drained.stderr).toContain('no request is open on')
+  expect(drained.stderr).toContain('it has no open requests on')
   for (const lb of [first, second])
     expect(await stateOn(lb, 'web-11')).toMatchObject({
       state: 'drain',
@@ -275,7 +275,7 @@ test.concurrent('two balancers confirm a drain, and a balancer confirms the drai
   await tier.signal('lb-3', 'TERM')
   expect(await second.process.exited).toBe(0)
   expect(second.process.output).not.toMatch(
-    /balancers still use it .*phase=drain|cannot ask the balancers/,
+    /balancers still use it .*phase=drain|cannot ask the load balancers/,
   )
   await untilReady(first, ['web-11'])
 })

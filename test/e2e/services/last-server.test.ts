@@ -71,6 +71,6 @@ test.concurrent('a long download on the only server is finished, and the command
   for (const path of ['/error', '/end']) await fetch(new URL(path, tier.site))
   expect(await body).toBe('the beginningthe end')
   expect(await command.exited).toBe(0)
-  expect(command.output).toContain('1 request of the pool failed meanwhile')
+  expect(command.output).toContain('1 request to the pool failed during the switch')
   expect(command.output).not.toContain('was stopped with')
 })

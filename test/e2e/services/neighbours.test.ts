@@ -73,7 +73,7 @@ test.runIf(CAN_LIMIT)(
     }
     const { alerts } = await host.status()
     expect(alerts).toContainEqual(
-      expect.objectContaining({ severity: 'warning', summary: 'shop runs out of memory on host-2' }),
+      expect.objectContaining({ severity: 'warning', summary: 'shop ran out of memory on host-2' }),
     )
     expect(await load.stop()).toMatchObject({ lost: 0 })
   },
@@ -127,7 +127,7 @@ test("a loud service gets a bounded share of the agent's log, which counts the m
   await tier.signal('host-2', 'TERM')
   await host.process.exited
   const { output } = host.process
-  const [, missing] = /service loud: .*left out.* count=(\d+)/.exec(output) ?? []
+  const [, missing] = /service loud: .*omitted.* count=(\d+)/.exec(output) ?? []
   expect(Number(missing)).toBeGreaterThan(10_000)
   expect(output).toContain('service quiet: last words')
 })

@@ -38,7 +38,7 @@ const forcingHttps = (status: number) =>
 test.concurrent('a broken version behind a redirect to HTTPS is refused, and a good one is not', async () => {
   expect(await restartWith(forcingHttps(200))).toMatch(/web: ready$/)
   expect(await restartWith(forcingHttps(404))).toContain(
-    'web failed: the readiness check fails: GET / answered 404',
+    'web failed: the readiness check is failing: GET / answered 404',
   )
 })
 
@@ -46,7 +46,7 @@ test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and s
   tags: 'slow',
 }, async () => {
   expect(await restartWith(serving("302, { location: '/login' }"))).toContain(
-    'web: ready; its check sees only a redirect to /login',
+    'web: ready; its readiness check only gets a redirect to /login',
   )
   expect(await restartWith("require('http2').createServer()")).toMatch(
     /web: ready; it speaks only HTTP\/2.*`balancer\.pools\.api\.protocol: h2`/,
@@ -58,7 +58,7 @@ test.concurrent('a refused Host header is named with its setting, before the tim
 }, async () => {
   const app = serving("q.headers.host === 'club.example' ? 200 : 400")
   expect(await restartWith(app)).toContain(
-    'web failed: the readiness check fails: GET / answered 400; the request had `Host: IP:3000`. Set `ready.host`',
+    'web failed: the readiness check is failing: GET / answered 400; the check sent `Host: IP:3000`. Set `ready.host`',
   )
   expect(await restartWith(app, { host: 'club.example' })).toMatch(/web: ready$/)
 })
@@ -79,7 +79,7 @@ test.concurrent('a slow start names ready.timeout, and does not quote what the s
 
 test.concurrent('an application that listens on another address, such as localhost, is told so, before the time for the start is over', async () => {
   expect(await restartWith(serving('200'), {}, { host: 2 })).toContain(
-    'web failed: the readiness check fails: its process listens on port 3000, but not at IP; let it listen on 0.0.0.0',
+    'web failed: the readiness check is failing: its process listens on port 3000, but not on the address IP; make the service listen on 0.0.0.0',
   )
 })
 
@@ -87,6 +87,8 @@ test.concurrent('an application that ignores PORT is told about the port, and no
   tags: 'slow',
 }, async () => {
   const output = await restartWith(serving('200'), { timeout: '10s' }, { port: '0' })
-  expect(output).toMatch(/not on port 3000; let it listen on the port in its variable PORT/)
+  expect(output).toMatch(
+    /not on port 3000; make the service listen on the port in the PORT environment variable/,
+  )
   expect(output).not.toContain('raise `ready.timeout`')
 })

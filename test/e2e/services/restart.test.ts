@@ -165,7 +165,7 @@ test('a restart replaces all replicas, new ones first, and a host without a repl
   const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await fewestServing()).toBe(2)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
-  expect(output).toMatch(/: ready, and gets requests[^]*: no replica runs on this host now.*$/)
+  expect(output).toMatch(/: ready, and in rotation[^]*: no replica runs on this host now.*$/)
   expect(await fleet.versions()).toEqual(['v2'])
   await fleet.untilServing(2)
 })
@@ -181,7 +181,7 @@ test('with a fixed port the command says that one replica is missing, and no oth
   const load = loadOn(tier)
   const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
-  expect(output.match(/the old one stops first, and one is missing meanwhile/g)).toHaveLength(2)
+  expect(output.match(/the old one stops first, and the service is one replica short/g)).toHaveLength(2)
   expect(await askMany(tier.site)).toEqual(before.map(name => `${name}-v2`))
 })
 
@@ -219,7 +219,7 @@ test('plan and apply tell the truth about a new, a changed and a removed service
 
   for (const host of fleet.hosts)
     edit(host, ({ web }) => ({ web: { ...web, environment: { A: 'b' } } }))
-  expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; the next one')
+  expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; future replicas')
   expect(await tier.ask(idle, 'apply')).toContain('web: no replica runs on this host now')
   expect(await tier.ask(busy, 'apply')).toMatch(/the new instance starts first[^]*web: ready, and gets/)
   await until(async () => !(await pidsOn(busy)).includes(before[0] as number))

@@ -182,11 +182,13 @@ test('a server that stops names a frozen balancer and waits for it until the dea
     async () => sentencesIn(await leaving.status()),
     // On a busy machine, the other balancers can also be late.
     alerts =>
-      alerts.some(alert => /^web is being stopped and waits for a response from .*lb-3\./.test(alert)),
+      alerts.some(alert =>
+        /^web is being stopped and is waiting for a response from .*lb-3\./.test(alert),
+      ),
     20,
   )
   await leaving.process.exited
-  expect(leaving.process.output).toMatch(/although balancers still use it .*lb-3/)
+  expect(leaving.process.output).toMatch(/although load balancers still use it .*lb-3/)
   backends.set(11, backendOn(tier, 11, cluster, stop))
   for (const balancer of [first, second]) await untilReady(balancer, NAMES)
   await load.end()

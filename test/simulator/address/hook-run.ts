@@ -11,9 +11,9 @@ import {
 
 /** The cases in which two hosts cannot know enough. Each begins a row of the table in docs/guides/high-availability.md. */
 export const LIMITS = {
-  cut: 'The whole path is cut',
-  death: 'The path is cut, and then the host with the visitors dies',
-  ports: 'Ports open or close, or a balancer boots, during a cut',
+  cut: "The hosts can't reach each other at all",
+  death: 'During a partition, the host that receives the traffic dies',
+  ports: 'During a partition, ports open or close, or a load balancer boots',
 } as const
 
 export interface HookOutcome {

@@ -40,7 +40,7 @@ test.each([
   ['--seeds=0', 'not a whole number'],
   ['--seed=-1', 'not a whole number'],
   ['--jobs=', 'not a whole number'],
-  ['--core=raft', 'none of serf, memberlist'],
+  ['--core=raft', 'not one of serf, memberlist'],
   ['--job=2', 'unknown option'],
   ['placement stray', 'too many arguments'],
   ['placement -o pdf', 'not a format'],

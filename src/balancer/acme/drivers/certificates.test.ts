@@ -183,7 +183,9 @@ test('a balancer copies no certificate that no known authority has signed, and t
   const hosts = [{ host: HOST, pem: pemOf(good.authority, chain, readFileSync(key, 'utf8')) }]
   const { status, history } = await startBalancer(() => [{ node: 'other', nowMs: 0, hosts }])
   expect(status()?.certificate).toBeUndefined()
-  expect(history).toEqual([expect.stringMatching(/^copy certificate .* refused: no known authority/)])
+  expect(history).toEqual([
+    expect.stringMatching(/^copy certificate .* refused: .*not signed by a known/),
+  ])
 })
 
 test('a member that is a silent balancer at each second question delays an order only once', async () => {

@@ -104,7 +104,7 @@ const SILENCE_MS_MAX = 20_000
 const CA_BYTES_MAX = 2 ** 20
 const RECORDED_MAX = 10_000
 const FIRST_ORDER =
-  "no earlier certificate is saved. If this line comes at each start, state_dir gets lost: put it on a disk or a named volume. Let's Encrypt signs only five certificates a week for one name"
+  "found no saved certificate. If you see this message at every start, state_dir is not persistent: put it on a disk or a named volume, because Let's Encrypt issues only five certificates per week for the same domain"
 
 /**
  * Keeps a valid certificate for each host name, together with the other balancers. There is no leader.
@@ -441,7 +441,8 @@ export class Certificates {
     const { host, certificate: own } = state
     this.#publicRoots ??= authoritiesIn(tls.rootCertificates)
     if (!isSignedBy(newer, [...authoritiesIn([own?.pem ?? '', ownRoots]), ...this.#publicRoots])) {
-      const refusal = 'no known authority has signed it. If it is yours, add its root to acme.ca'
+      const refusal =
+        'it was not signed by a known certificate authority. If you run your own, add its root certificate to acme.ca'
       return this.#recordOnce(from, 'copy', host, newer, refusal)
     }
     state.certificate = newer
@@ -542,7 +543,7 @@ export class Certificates {
     const failed =
       problem.code === 'acme-disk'
         ? 'cannot save the certificates'
-        : 'HAProxy has not taken the new certificates'
+        : 'HAProxy did not load the new certificates'
     this.#changedAtMs = this.#deps.clock.nowMs()
     this.#deps.log.warn({ reason: problem.detail }, `${failed}; trying again`)
   }
@@ -650,7 +651,7 @@ export class Certificates {
         limits.pause(error.scope, applicant, clock.wallMs() + error.retryAfterMs)
       log.warn(
         { host, reason: error.problem.detail },
-        `an order has failed; to see more: ${shell`muster why ${host}`}`,
+        `a certificate order failed; for details, run: ${shell`muster why ${host}`}`,
       )
     }
   }

@@ -227,7 +227,7 @@ async function putAsideUnless(isGood: (path: string) => Promise<boolean>, path: 
     const movedTo = `${path}.damaged`
     await rm(movedTo, { recursive: true, force: true })
     await rename(path, movedTo)
-    log?.warn({ path, movedTo }, 'a file of the certificates is damaged; it is made again')
+    log?.warn({ path, movedTo }, 'a file in the certificate store is damaged; recreating it')
   } catch {}
 }
 

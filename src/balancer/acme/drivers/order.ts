@@ -124,7 +124,7 @@ class Ordering {
       return certificate
     throw new OrderError(
       'acme-bad-response',
-      'the certificate is damaged, too old, or for another name',
+      'the certificate is damaged, too old, or for another domain',
     )
   }
 
@@ -172,7 +172,8 @@ class Ordering {
     if (status === 'valid') return
     const type = this.#request.host.startsWith('*.') ? 'dns-01' : 'http-01'
     const challenge = challenges.find(offered => offered.type === type)
-    if (challenge === undefined) throw new OrderError('acme-refused', `it offers no challenge ${type}`)
+    if (challenge === undefined)
+      throw new OrderError('acme-refused', `it does not offer the ${type} challenge`)
     const response = await this.#client.getChallengeKeyAuthorization(challenge)
     try {
       if (type === 'dns-01') await this.#runHook('present', response)
@@ -271,7 +272,7 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   interceptors.request.use(config => {
     // If a response lacks the account's URL, the library would ask for ever.
     if (++requests > REQUESTS_MAX)
-      throw new OrderError('acme-bad-response', 'the order does not advance')
+      throw new OrderError('acme-bad-response', 'the order is not making progress')
     // The option `timeout` does not end a response that comes byte by byte.
     const timeout = AbortSignal.timeout(RESPONSE_MS_MAX)
     return Object.assign(config, limits, {

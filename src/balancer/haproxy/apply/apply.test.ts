@@ -277,7 +277,7 @@ test('a new certificate needs a reload only if the configuration has no `stats s
   const outlook = await balancer.plan()
   expect(outlook).toMatchObject({ method: 'reload', commands: [] })
   expect(outlook.reasons).toEqual([
-    `${pem}: another certificate (a stats socket in the template would avoid the reload)`,
+    `${pem}: certificate changed (a stats socket in the template would avoid the reload)`,
   ])
   await balancer.apply(undefined, { ...ORDER, expected: outlook.id })
   expect(await nameOf(made.port)).toBe('second.example')
@@ -325,7 +325,7 @@ test('a foreign change over the socket is undone and reported, but stays for a w
     await balancer.whenIdle()
   }
   expect(receipts.at(-1)).toMatchObject({
-    causes: [{ what: 'found changed by somebody else' }],
+    causes: [{ what: 'changed outside Muster' }],
     method: 'runtime',
   })
   expect(balancer.status().drifts.at(-1)).toMatchObject({
@@ -444,7 +444,7 @@ test('a file that was edited by hand is saved and replaced, or kept with `drift:
   balancer.wake()
   await until(async () => (await readFile(made.config.configPath, 'utf8')) === ours)
   expect(await readFile(`${made.config.configPath}.edited`, 'utf8')).toContain('maxconn 77')
-  await until(() => balancer.status().drifts.at(-1)?.what === "HAProxy's file")
+  await until(() => balancer.status().drifts.at(-1)?.what === "HAProxy's configuration file")
   const keeps = { ...made.config, drift: 'adopt' as const }
   await balancer.apply(keeps, ORDER)
   await writeFile(made.config.configPath, `${ours}# mine\n`)

@@ -225,7 +225,10 @@ export class Decisions {
     }
     const decided = this.table.decide(times, pools)
     for (const { wanted, decision } of this.#layout.inOwnPools(decided.removed))
-      log.info({ pool: wanted.pool, server: wanted.name, reason: decision.reason }, 'server taken out')
+      log.info(
+        { pool: wanted.pool, server: wanted.name, reason: decision.reason },
+        'server taken out of rotation',
+      )
     for (const server of decided.removed) {
       this.#layout.releaseSlot(server)
       if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
@@ -362,7 +365,7 @@ export class Decisions {
     this.detections = acting
     for (const change of changes) {
       const { isActing, ...what } = change
-      const sentence = isActing ? 'outlier detection has found a fault' : 'a fault of a pool is over'
+      const sentence = isActing ? 'outlier detection found a fault' : 'a fault in a pool has cleared'
       this.#deps.log.warn({ detector: change.detector, pool: change.pool, what }, sentence)
       this.detectionListeners.notify(change)
     }

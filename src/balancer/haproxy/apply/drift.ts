@@ -38,7 +38,7 @@ interface ReviewedChange {
   readonly recheckAtMs: number
 }
 
-const FILE = "HAProxy's file"
+const FILE = "HAProxy's configuration file"
 /** The `what` of a `DriftReport` if somebody else has loaded another configuration into HAProxy. */
 const CONFIGURATION = "HAProxy's configuration"
 
@@ -59,9 +59,9 @@ const REVIEW_SPACING_MS = 10_000
 const SUBJECTS_MAX = 1024
 const REPORTS_MAX = 32
 const CHANGED =
-  'somebody else has changed HAProxy; change muster.yaml or the template instead, then muster apply'
+  'HAProxy was changed outside Muster; change muster.yaml or the template instead, then run muster apply'
 const SERVER_CHANGED =
-  'somebody else has changed a server in HAProxy; to take it out of traffic, use muster drain'
+  'a server in HAProxy was changed outside Muster; to take a server out of rotation, use muster drain'
 
 type Policy = Layout['config']['drift']
 

@@ -68,8 +68,7 @@ test('if HAProxy accepts no file, the status shows its error message, and the ne
   await rm(page)
   kill(made, balancer)
   await until(
-    () =>
-      balancer.status().problem?.message.includes('HAProxy does not run, nothing is served') === true,
+    () => balancer.status().problem?.message.includes('no requests are being served') === true,
   )
   await until(() => balancer.status().problem?.message.includes(page) === true)
   expect(balancer.status().haproxy.state).toBe('unreachable')
@@ -80,7 +79,7 @@ test('if HAProxy accepts no file, the status shows its error message, and the ne
   expect(outlook).toMatchObject({
     method: 'file',
     commands: [],
-    reasons: [expect.stringMatching('HAProxy does not run') as unknown],
+    reasons: [expect.stringMatching('HAProxy is not running') as unknown],
   })
   expect(outlook.refusal).toBeUndefined()
   const receipt = await balancer.apply(undefined, { ...ORDER, expected: outlook.id })

@@ -63,7 +63,7 @@ export class FileRepair {
     files: readonly (() => string | undefined)[],
     fileOnDisk: string | undefined,
   ) {
-    let lastRefusal = 'HAProxy has no usable file'
+    let lastRefusal = 'HAProxy has no usable configuration file'
     for (const file of files) {
       try {
         const text = file()
@@ -79,7 +79,7 @@ export class FileRepair {
         await this.#control.install(text)
         this.#log.error(
           { refused: lastRefusal },
-          'HAProxy does not run and could not start with its file; replaced the file',
+          'HAProxy is not running and could not start with its configuration file; replaced the file',
         )
         return undefined
       } catch (failure) {

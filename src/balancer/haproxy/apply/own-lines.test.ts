@@ -236,9 +236,9 @@ ${keys.map(key => `  dynamic-cookie-key ${key}\n`).join('')}  server a 127.0.21.
 
 test('the plan warns if the template has no place for members, and the status does when a member joins', async () => {
   const { balancer } = await own('backend web\n  server slot1 127.0.0.2:3000 check\n') // a rendered file that was copied
-  expect((await balancer.plan()).warning).toContain('no place for members')
+  expect((await balancer.plan()).warning).toContain('nowhere to list')
   expect(balancer.status().problem).toBeUndefined()
   const { server } = await web('127.0.21.2')
   balancer.setServers([server])
-  await until(() => balancer.status().problem?.message.includes('no place for members') === true)
+  await until(() => balancer.status().problem?.message.includes('nowhere to list') === true)
 })

@@ -102,7 +102,7 @@ export class PassLoop {
     } catch (failure) {
       if (this.#abort.signal.aborted) return
       if (this.#failureCount === 0)
-        log.warn({ error: messageOf(failure) }, 'updating HAProxy failed; Muster tries again')
+        log.warn({ error: messageOf(failure) }, 'updating HAProxy failed; trying again')
       this.isHaproxyDown = isNotRunning(failure) && this.#failureCount >= FAILURES_UNTIL_DOWN
       this.lastFailure = await this.#repair(failure).catch((repairFailure: unknown) => repairFailure)
       this.#isPassRequested = false // the timer starts the next attempt
@@ -117,15 +117,15 @@ export class PassLoop {
     if (!(failure instanceof RuntimeSocketError)) return failure
     const pid = await control.recreateMasterSocket()
     if (pid !== undefined)
-      log.warn({ pid }, "HAProxy's master socket was deleted; HAProxy is reloaded to make it again")
+      log.warn({ pid }, "HAProxy's master socket was deleted; reloading HAProxy to recreate it")
     if (!isNotRunning(failure)) return failure
     const renderFile = () => reconciler.renderFile()
     const refusal = await this.betweenPasses(() =>
       this.#fileRepair.repair(this.isHaproxyDown, renderFile),
     )
     if (refusal === undefined && !this.isHaproxyDown) return failure // HAProxy may just be restarting
-    const reason = refusal ?? haproxyProcess.status().reason ?? 'it is being started'
-    const message = `HAProxy does not run, nothing is served: ${reason}`
+    const reason = refusal ?? haproxyProcess.status().reason ?? 'it is starting'
+    const message = `HAProxy is not running, so no requests are being served: ${reason}`
     return new RuntimeSocketError(message, { cause: failure })
   }
 

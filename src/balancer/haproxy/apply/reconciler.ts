@@ -99,20 +99,20 @@ const FULL_PASS = { pauseMs: 900, poolsMin: 4 }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
-const NEW_PROGRAM: PassCause = { what: 'another program of HAProxy was installed' }
-const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file has expired' }] }
-const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
+const NEW_PROGRAM: PassCause = { what: 'a different HAProxy binary was installed' }
+const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
+const NOT_RUNNING = 'HAProxy is not running; it will start with this file'
 const OLD_FILE_AT_RESTART =
-  '. HAProxy serves what is wanted; after a restart it would serve the old file'
+  '. HAProxy is running with the current configuration, but a restart would load the old file'
 const OWN_SERVERS_UNKNOWN: HaproxyProblem = {
   code: 'BALANCER_BLIND',
   message:
-    'it is unknown which servers in HAProxy are ours; nothing is changed until the cluster has been joined',
+    'Muster does not know yet which servers in HAProxy it manages, so it will change nothing until this agent has joined the cluster',
 }
 const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
   code: 'BALANCER_NO_PLACE',
   message:
-    'the template has no place for members: a backend needs ' +
+    "the template has nowhere to list the cluster's members: a backend needs " +
     '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}',
 }
 
@@ -453,9 +453,7 @@ export class Reconciler {
     // A new worker does not know earlier commands, so its servers differ even if nobody changed
     // them. But if a reload is needed, somebody else has loaded another configuration.
     const isAltered = isNothingNew && (!hasNewWorker || plan.kind === 'reload')
-    const what = isAltered
-      ? 'found changed by somebody else'
-      : 'HAProxy was started or reloaded by somebody else'
+    const what = isAltered ? 'changed outside Muster' : 'HAProxy was started or reloaded outside Muster'
     const causes = isNothingNew ? [{ what }] : this.#receipts.causesOfDecision
     return { author: { actor: 'muster', causes }, isAltered }
   }
@@ -542,7 +540,7 @@ export class Reconciler {
       if (problem.message !== this.problem?.message)
         log.error(
           { error: problem.message, reasons },
-          'the new configuration is not active; the old one still serves',
+          'the new configuration is not active; the previous one is still in use',
         )
       this.problem = problem
     }
@@ -593,16 +591,23 @@ export class Reconciler {
     if (!this.#isEdited(observed)) return
     const reason = await control.saveEditedFile(observed.file ?? '')
     if (reason !== undefined)
-      log.warn({ reason }, "somebody else's version of HAProxy's file could not be saved")
+      log.warn(
+        { reason },
+        "could not save a copy of HAProxy's configuration file, which was edited outside Muster",
+      )
     await this.#writeFile(control.fileText ?? '')
   }
 
   /** Writes the file for HAProxy's next start. If that fails, the next pass tries again. */
   async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
     const { control, log } = this.#deps
-    const problem = await problemOfWrite(control.write(text), "HAProxy's file", OLD_FILE_AT_RESTART)
+    const problem = await problemOfWrite(
+      control.write(text),
+      "HAProxy's configuration file",
+      OLD_FILE_AT_RESTART,
+    )
     if (problem !== undefined && problem.message !== this.problem?.message)
-      log.error({ error: problem.message }, "HAProxy's file cannot be written")
+      log.error({ error: problem.message }, "HAProxy's configuration file cannot be written")
     return problem
   }
 
@@ -617,7 +622,7 @@ export class Reconciler {
     if (!this.layout.hasUserTemplate) return
     const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')
     const write = this.#deps.control.saveServers(entered.map(toTemplateServer))
-    const problem = await problemOfWrite(write, 'the servers for the next agent')
+    const problem = await problemOfWrite(write, 'the server list for the next agent')
     this.problem ??= problem
   }
 

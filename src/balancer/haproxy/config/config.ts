@@ -260,7 +260,9 @@ export function assertRunDir({ runDir }: BalancerConfig): void {
   if (Buffer.byteLength(peers) > SOCKET_PATH_BYTES_MAX)
     throw new BalancerConfigError(`run_dir: ${peers} is longer than ${SOCKET_PATH_BYTES_MAX} bytes`)
   if (!/^[A-Za-z0-9_./@+:-]+$/.test(runDir))
-    throw new BalancerConfigError('run_dir: takes only A-Z a-z 0-9 _ . / @ + : - on a balancer')
+    throw new BalancerConfigError(
+      'run_dir: may contain only A-Z a-z 0-9 _ . / @ + : - on a load balancer',
+    )
 }
 
 /** Returns the paths of HAProxy's sockets. HAProxy creates `peers` only if a pool has a stick table. */

@@ -73,11 +73,11 @@ export function withDomains<F extends Frontend>(
   for (const { pool, host, path, isHttps } of claims) {
     const owner = owners.get(host + path) ?? pool
     if (owner !== pool)
-      report(['pools', pool, 'domains'], `${host + path} leads to pool ${owner} already`)
+      report(['pools', pool, 'domains'], `${host + path} is already routed to pool ${owner}`)
     else if (schemes.get(host) !== isHttps)
       report(
         ['pools', pool, 'domains'],
-        `${host} is written with and without ${PLAIN}; all its paths need the same`,
+        `${host} is listed both with and without ${PLAIN}; use the same form for all of its paths`,
       )
     owners.set(host + path, owner)
   }

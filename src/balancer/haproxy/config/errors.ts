@@ -42,7 +42,7 @@ export class ConfigRefusedError extends MusterError {
   constructor(refusedPath: string, message: string) {
     super(
       `HAProxy refused the new configuration, saved as ${refusedPath}. ` +
-        `The previous one, if any, still serves. HAProxy's words:\n${message}`,
+        `The previous one, if any, is still in use. HAProxy reported:\n${message}`,
     )
   }
 }
@@ -72,7 +72,7 @@ export class HaproxyStartError extends MusterError {
   readonly code = 'BALANCER_HAPROXY_START'
   constructor(reason: string, options?: { cause: unknown }) {
     super(
-      `HAProxy did not start: ${reason}. Its output in the log says why, for example a port that is in use`,
+      `HAProxy did not start: ${reason}. Its output in the log shows the reason, such as a port that is already in use`,
       options,
     )
   }

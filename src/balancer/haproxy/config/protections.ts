@@ -31,49 +31,58 @@ export const PROTECTION_KEYS = {
   basic_auth: orNull(
     z
       .record(
-        text.regex(/^[\w.@+-]{1,64}$/, 'a user has up to 64 letters, digits and _ . @ + -'),
-        line.min(1, 'must not be empty').max(256, 'takes at most 256 characters'),
-        'takes a map from users to their passwords',
+        text.regex(
+          /^[\w.@+-]{1,64}$/,
+          'a user name must consist of up to 64 letters, digits and _ . @ + -',
+        ),
+        line.min(1, 'must not be empty').max(256, 'must be at most 256 characters'),
+        'must be a map of user names to passwords',
       )
-      .refine(hasOneTo(USERS_MAX), `takes 1 to ${USERS_MAX} users`),
+      .refine(hasOneTo(USERS_MAX), `must have 1 to ${USERS_MAX} users`),
   ).describe(
-    'Users with their passwords. Other visitors get 401. Plain HTTP is redirected first, and servers do not get the header `Authorization`.',
+    "Requires a password, given as a map of user names to passwords. Clients without valid credentials get a 401. Plain HTTP requests are redirected to HTTPS first, and the servers don't receive the `Authorization` header (see [Access control](../guides/access-control.md)).",
   ),
   ip_allow_list: orNull(
-    networks.refine(hasOneTo(NETWORKS_MAX), `takes 1 to ${NETWORKS_MAX} addresses or networks`),
-  ).describe('The addresses or networks of the visitors that may come. Others get 403. Default: all.'),
+    networks.refine(hasOneTo(NETWORKS_MAX), `must have 1 to ${NETWORKS_MAX} addresses or networks`),
+  ).describe(
+    'The IP addresses or networks of the clients that are allowed in. All other clients get a 403. Default: all clients are allowed.',
+  ),
   rate_limit: orNull(
     settings({
-      average: count(1e6).min(1).describe('The requests that one visitor may send in a `period`.'),
+      average: count(1e6)
+        .min(1)
+        .describe('The number of requests that one client may send per `period`.'),
       period: duration
-        .refine(ms => ms >= 1_000 && ms <= DAY_MS, 'takes 1s to 24h')
+        .refine(ms => ms >= 1_000 && ms <= DAY_MS, 'must be between 1s and 24h')
         .prefault('1s')
-        .describe('The time in which they are counted.'),
+        .describe("The period over which a client's requests are counted."),
     }),
   ).describe(
-    'A limit for each address, or /64 network of IPv6, on each balancer. Further requests get 429. Default: none.',
+    'Limits the request rate per IP address (or per /64 network for IPv6). Every load balancer counts separately, and requests over the limit get a 429. Default: no limit.',
   ),
   max_request_body: orNull(
-    size.refine(bytes => bytes > 0 && bytes <= 2 ** 40, 'takes a size from 1b to 1024g'),
+    size.refine(bytes => bytes > 0 && bytes <= 2 ** 40, 'must be a size between 1b and 1024g'),
   ).describe(
-    'The largest body of a request, such as `10MB`. A larger one gets 413. A request without `Content-Length` gets 411 from about 14 kB on. Default: no limit.',
+    'The maximum size of a request body, such as `10MB`. Larger requests get a 413. A request without a `Content-Length` header gets a 411 if its body exceeds about 14 kB. Default: no limit.',
   ),
-  hsts: orNull(text.regex(/^\d{1,4}[dhms]$/, 'takes a time such as 365d or 5m')).describe(
-    'How long browsers refuse plain HTTP after a visit by HTTPS, such as `365d`. Default: no such header.',
+  hsts: orNull(text.regex(/^\d{1,4}[dhms]$/, 'must be a duration such as 365d or 5m')).describe(
+    'Sends the `Strict-Transport-Security` header, so that browsers refuse plain HTTP for this long after an HTTPS visit. For example, `365d`. Default: the header is not sent.',
   ),
-  compress: flag.default(false).describe('Compress text with gzip, except event streams.'),
+  compress: flag
+    .default(false)
+    .describe('Compresses text responses with gzip, except for event streams.'),
   redirect_from: orNull(
     listOf(
-      'takes a name',
+      'must be a domain',
       line
         .toLowerCase()
         .refine(
           name => isDomain(name) && !name.includes('*'),
-          'takes www.example.org, or http://www.example.org for a name without HTTPS',
+          'must be a domain such as www.example.org, or http://www.example.org for a domain without HTTPS',
         ),
     ),
   ).describe(
-    'More host names, each with a route and a certificate. Their requests are redirected (308) to the first of `domains`.',
+    'Additional domains that redirect to the first entry of `domains`, using status 308. Each of them gets a route and a certificate.',
   ),
 }
 
@@ -81,7 +90,7 @@ export const PROTECTION_KEYS = {
 export const visitorLimits = flag
   .default(true)
   .describe(
-    'While the servers have no room, an address with many requests waits, or gets 429. With `false`, one visitor can take all workers.',
+    'While the servers are at capacity, makes an IP address that sends many requests wait, or answers it with a 429. With `false`, a single client can occupy all of your workers.',
   )
 
 type Protections = z.output<z.ZodObject<typeof PROTECTION_KEYS>>
@@ -107,21 +116,25 @@ export function checkProtections(
   report: (path: readonly PropertyKey[], message: string) => void,
 ): void {
   if (pool.mode === 'tcp')
-    for (const key of protectionsOf(pool)) report([key], 'mode tcp cannot see requests')
+    for (const key of protectionsOf(pool))
+      report([key], 'cannot be used in mode tcp, which does not see HTTP requests')
   if (pool.max_request_body !== null && pool.protocol === 'h2')
     report(
       ['max_request_body'],
-      'cannot be used with "protocol: h2", because gRPC calls have no length',
+      'cannot be used with "protocol: h2", because gRPC calls don\'t declare their length',
     )
   const [domains, redirected] = [pool.domains ?? [], pool.redirect_from ?? []]
   if (redirected.length > 0 && /[*/]/.test((domains[0] ?? '*').replace(PLAIN, '')))
-    report(['redirect_from'], 'needs "domains" that begin with the name to redirect to, without a path')
+    report(
+      ['redirect_from'],
+      'requires the first entry of "domains" to be the domain to redirect to, without a path',
+    )
   for (const name of redirected.map(hostOf).filter(name => domains.map(hostOf).includes(name)))
-    report(['redirect_from'], `${name} is also in "domains"; remove it there`)
+    report(['redirect_from'], `${name} is also in "domains"; remove it from that list`)
   const isPlain = domains.some(name => name.startsWith(PLAIN) || !front.hasTls)
   if (pool.basic_auth !== null && isPlain && !front.hasProxy)
     report(
       ['basic_auth'],
-      'needs HTTPS for all "domains", or passwords would cross the network unencrypted. If a proxy in front has the certificate, list it in trusted_proxies',
+      'needs HTTPS for all "domains", or passwords would cross the network unencrypted. If a proxy in front of Muster terminates TLS, list it in trusted_proxies',
     )
 }

@@ -34,55 +34,63 @@ import { SECTIONS } from './sections.ts'
 
 export { PROTECTION_KEYS, visitorLimits }
 
-const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
+const mode = z.enum(['http', 'tcp'], 'must be http or tcp')
 
 const STATUSES = /^[1-5]\d\d(?:-[1-5]\d\d)?(?:,[1-5]\d\d(?:-[1-5]\d\d)?){0,9}$/
-const STATUSES_RULE = 'takes a status such as 200, or 200-299,301'
+const STATUSES_RULE = 'must be an HTTP status such as 200, or several such as 200-299,301'
 
 const check = section({
   tcp: z
-    .literal(true, 'takes true')
+    .literal(true, 'must be true')
     .optional() // no effect: it is the default
-    .describe('Default: a server is up when its port is open.'),
-  http: orNull(text.regex(/^\/[!$-&(-[\]-~\xa1-\xff]*$/, 'takes a path such as /health')).describe(
-    'A path for an HTTP check. A server is up when it answers a GET with 200 to 399.',
+    .describe("Checks only that the server's port is open. This is the default."),
+  http: orNull(text.regex(/^\/[!$-&(-[\]-~\xa1-\xff]*$/, 'must be a path such as /health')).describe(
+    'The path for an HTTP [health check](../guides/health-checks.md). A server is healthy if it answers a GET request for this path with a status from 200 to 399.',
   ),
-  host: orNull(line.regex(/^[A-Za-z0-9.:[\]-]+$/, 'is not a host name')).describe('The `Host` header.'),
+  host: orNull(line.regex(/^[A-Za-z0-9.:[\]-]+$/, 'is not a host name')).describe(
+    'The `Host` header that the HTTP health check sends.',
+  ),
   expect: orNull(
     z
       .union([z.int().min(100).max(599), text], STATUSES_RULE)
       .transform(String)
       .refine(codes => STATUSES.test(codes), STATUSES_RULE),
-  ).describe('The good statuses of an HTTP check: `200`, `200-299`, `200,301-302`. Default 200-399.'),
+  ).describe(
+    'The statuses that pass an HTTP health check, such as `200`, `200-299` or `200,301-302`. Default: `200-399`.',
+  ),
   port: orNull(port).describe("The port to check. Default: the server's own port."),
-  interval: duration.prefault('1s').describe('The pause between two checks.'),
+  interval: duration.prefault('1s').describe('The time between two health checks of a server.'),
   timeout: duration
     .prefault('500ms')
     .describe(
-      'A server that answers nothing for this long, and at least for 1 s, is ejected. In mode tcp, or with `outliers: false`: a check that takes longer has failed.',
+      'A server is ejected if it answers no request at all for this long, or for 1 second if that is longer. In TCP mode, or with `outliers: false`, this is instead the time after which a health check fails.',
     ),
   fall: count(100)
     .min(1)
     .default(2)
-    .describe('This many failures in a row take a server out of traffic.'),
-  rise: count(100).min(1).default(1).describe('This many good checks in a row bring it back.'),
+    .describe('The number of consecutive failed health checks that take a server out of rotation.'),
+  rise: count(100)
+    .min(1)
+    .default(1)
+    .describe('The number of consecutive successful health checks that put a server back in rotation.'),
 })
 
 const retries = section({
   attempts: count(10)
     .default(1)
     .describe(
-      'How often a GET, HEAD or OPTIONS is sent again after its server has died without a response. ' +
-        '0: never. Failed connections do not count.',
+      "How many times a GET, HEAD or OPTIONS request is retried if its server dies without responding. `0` turns these retries off. Failed attempts to connect don't count toward this limit.",
     ),
   unsafe: flag
     .default(false)
-    .describe('Retry POST and all other methods, too. The application must tolerate a request twice.'),
+    .describe(
+      'Also retries POST and all other methods. Only enable this if your application can safely receive the same request twice.',
+    ),
 })
 
-const cookieName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'is not a cookie name')
-const cookieKey = text.regex(/^[A-Za-z0-9_.-]{1,128}$/, 'takes letters, digits, . _ -')
-const headerName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'is not the name of a header')
+const cookieName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'must be a valid cookie name')
+const cookieKey = text.regex(/^[A-Za-z0-9_.-]{1,128}$/, 'must contain only letters, digits and . _ -')
+const headerName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'must be a valid header name')
 /** Identifies a client by its address (`source`), by a header, or else by a cookie. */
 type Sticky = Partial<Record<'cookie' | 'key' | 'header', string | undefined>> & { source?: true }
 const sticky = z
@@ -92,14 +100,20 @@ const sticky = z
         .enum(['cookie', 'source'])
         .transform(kind => (kind === 'source' ? { source: true as const } : {})), // {}: by a cookie
       settings({
-        cookie: cookieName.optional().describe('The name of the cookie. Default SRV.'),
+        cookie: cookieName
+          .optional()
+          .describe('The name of the sticky session cookie. Default: `SRV`.'),
         key: cookieKey
           .optional()
-          .describe("The cookie's key, the same on all balancers. Default: the pool's name."),
-        header: headerName.optional().describe('The name of a header that identifies the client.'),
+          .describe(
+            "The key from which the cookie's value is derived. It must be the same on all load balancers. Default: the pool's name.",
+          ),
+        header: headerName
+          .optional()
+          .describe('The name of a request header that identifies the client.'),
       }),
     ],
-    'takes cookie, source, or a map with cookie and key, or with header',
+    'must be cookie, source, or a map with either cookie and key, or header',
   )
   .transform((given): Sticky => given) // one type for all forms
 
@@ -109,147 +123,151 @@ const BALANCE =
 /** Hosts get the list in one entry of the shared state. That leaves room for about 50 IPv4 addresses. */
 const allowedServers = networks.refine(
   list => list.join().length <= 700,
-  'is too long; write networks, such as 10.0.1.0/24',
+  'is too long; list networks such as 10.0.1.0/24 instead of single addresses',
 )
 
 export const domains = listOf(
-  'takes a name',
+  'must be a domain',
   line
     .overwrite(normalDomain)
     .refine(
       isDomainWithPath,
-      'takes shop.example.org, shop.example.org/api, http://shop.example.org for a name without HTTPS, or "*" for all other names',
+      'must be a domain such as shop.example.org, shop.example.org/api, http://shop.example.org (without HTTPS), or "*" for all other domains',
     ),
 )
 
 /** A pool of servers for the same requests. */
 const pool = settings({
   domains: orNull(domains).describe(
-    'The host names of the pool. Each gets a route in the first frontend, a certificate, and a redirect to HTTPS. ' +
-      '`http://NAME` gets only the route. `"*"` makes it the pool for all other names. `NAME/api` takes only that path and those below it. The servers get the whole path.',
+    'The domains that this pool serves. Every domain gets a route in the first frontend, a certificate, and a redirect to HTTPS. Write `http://NAME` to get only the route, or `"*"` to serve all domains that no other pool has. `NAME/api` matches only that path and the paths below it, and the servers still receive the full path.',
   ),
   ...PROTECTION_KEYS,
   client_limits: visitorLimits,
   from: orNull(from).describe(
-    'Where the servers come from ([providers.md](../guides/service-discovery.md)). Default: the cluster.',
+    "The providers that supply the pool's servers (see [Service discovery](../guides/service-discovery.md)). Default: the cluster.",
   ),
   allow_servers: orNull(allowedServers).describe(
-    'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all.',
+    "The IP addresses or networks that may serve this pool. Members with any other address are also ignored for the pool's replicas and deploys (see [Keys](../guides/keys.md#limit-what-a-member-may-do)). Default: all addresses.",
   ),
   // A member can set another port with the tag `port`.
   port: port
     .default(3000)
     .describe(
-      "The application's port on members that run Serf, not Muster, and of listed servers without one.",
+      "The application's port on members that run Serf instead of Muster, and on servers that a provider lists without a port.",
     ),
   balance: line
     .regex(
       BALANCE,
-      'takes leastconn, roundrobin, static-rr, random, first, source, uri, url_param NAME, hdr(NAME), hash EXPRESSION or rdp-cookie',
+      'must be leastconn, roundrobin, static-rr, random, first, source, uri, url_param NAME, hdr(NAME), hash EXPRESSION or rdp-cookie',
     )
     .default('leastconn') // a server that hangs gets the fewest requests
-    .describe("HAProxy's `balance`."),
+    .describe("The load balancing algorithm, as in HAProxy's `balance` directive."),
   mode: mode
     .optional()
-    .describe('`tcp` if it is not HTTP. Default: the mode of its frontend, else http.'),
+    .describe(
+      "Set this to `tcp` if the servers don't speak HTTP. Default: the mode of the pool's frontend, or else `http`.",
+    ),
   protocol: z
-    .enum(['h1', 'h2'], 'takes h1 or h2')
+    .enum(['h1', 'h2'], 'must be h1 or h2')
     .default('h1')
-    .describe('The HTTP version that the servers speak. `h2` is for gRPC.'),
+    .describe('The HTTP version that the servers speak. Use `h2` for gRPC.'),
   check,
   sticky: orNull(sticky).describe(
-    'Keep a client on its server: by a `cookie`, by its address (`source`), or by a header of its requests.',
+    'Enables [sticky sessions](../guides/sticky-sessions.md), which keep a client on the same server. Clients are identified by a `cookie`, by their IP address (`source`), or by a request header.',
   ),
-  send_proxy: orNull(z.enum(['v1', 'v2'], 'takes v1 or v2')).describe(
-    "Send the client's address to servers by the PROXY protocol. Default: off.",
+  send_proxy: orNull(z.enum(['v1', 'v2'], 'must be v1 or v2')).describe(
+    "Sends the client's IP address to the servers with this version of the PROXY protocol. Default: off.",
   ),
   server_tls: orNull(
     settings({
       verify: z
-        .enum(['none', 'required'], 'takes none or required')
-        .describe('`none`: trust any certificate.'),
+        .enum(['none', 'required'], 'must be none or required')
+        .describe("Whether to verify the servers' certificates. `none` accepts any certificate."),
       ca: unquotedPath
         .optional()
         .describe(
-          "A PEM file with the trusted CA certificates. Default `@system-ca`: this host's own.",
+          'A PEM file with the CA certificates to trust. Default: `@system-ca`, the CA certificates installed on this host.',
         ),
     }),
-  ).describe('TLS to servers. Default: off.'),
+  ).describe('Encrypts the connections from the load balancer to the servers with TLS. Default: off.'),
   reuse_unsafe: flag
     .default(false)
     .describe(
-      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([balancer.md](balancer.md#many-posts)).',
+      'Lets POST requests reuse connections to a busy server, which is cheaper than opening new ones. However, a POST then fails if the server closes the connection at that moment, for example when it recycles a worker (see [Load balancer rules](load-balancer.md#reusing-connections-for-post-requests)).',
     ),
   retries,
   hold: section({
     time: duration
       .optional()
       .describe(
-        'The longest wait, unless a service with data or `min: 0` is starting. `0s`: none. Default 10s, or less if `timeouts.server` is short.',
+        'How long a request may wait for a server. Requests can wait longer while a service with data or with `min: 0` is starting. `0s` turns waiting off. Default: `10s`, or less if `timeouts.server` is short.',
       ),
     requests: count(10_000)
       .min(1)
       .default(10_000)
-      .describe('The maximum number of waiting requests. All pools together use at most 96 MiB.'),
-  }).describe('Requests wait while the pool has no live server.'),
+      .describe(
+        'The maximum number of waiting requests. The waiting requests of all pools together use at most 96 MiB of memory.',
+      ),
+  }).describe('Queues requests while the pool has no live server.'),
   error_page: orNull(unquotedPath).describe(
-    'An HTML file of at most 15 kB. Visitors get it with status 503 if no server is available.',
+    'An HTML file of at most 15 kB, which clients receive with status 503 when no server is available.',
   ),
   slow_start: duration
     .prefault('0s')
     .describe(
-      'The time until a new server gets its full share of traffic. From HAProxy 3.2 on, ' +
-        '`leastconn` then becomes `random(2)`, unless `max_connections` is set, because it could lose a request.',
+      'How long it takes a new server to ramp up to its full share of the traffic. On HAProxy 3.2 and later, `leastconn` could lose a request during a slow start, so Muster uses `random(2)` instead unless `max_connections` is set.',
     ),
   min_servers: count(10_000)
     .default(1)
     .describe(
-      'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
+      "The minimum number of servers to keep in rotation. Muster refuses an operator's drain that would leave fewer. `0` means no minimum.",
     ),
   scale: orNull(poolScale).describe(
-    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](../guides/autoscaling.md)).',
+    "Scales the pool's servers with the traffic, through an orchestrator or a command of your own (see [Autoscaling](../guides/autoscaling.md)).",
   ),
   outliers: flag
     .default(true)
     .describe(
-      'Servers that hang or fail while others answer are ejected, and much slower ones get less traffic ([outliers.md](../internals/outliers.md)).',
+      'Ejects servers that hang or fail while the others work, and sends less traffic to servers that are much slower than the rest (see [Outlier detection](../internals/outliers.md)).',
     ),
   timeouts: section({
-    connect: duration.prefault('250ms').describe('The time limit for a connection to a server.'),
+    connect: duration.prefault('250ms').describe('The timeout for connecting to a server.'),
     server: duration
       .optional()
       .describe(
-        'The longest silence of a server while a request runs. Default 30s, in mode tcp 1h. ' +
-          'WebSockets, event streams and gRPC have 1h.',
+        'How long a server may send nothing during a request. Default: `30s`, or `1h` in TCP mode. WebSockets, event streams and gRPC calls get 1 hour.',
       ),
     queue: duration
       .optional()
       .describe(
-        'How long a request waits for a free server. Default: `timeouts.server`, in mode tcp 5s.',
+        'How long a request may wait for a free server. Default: the same as `timeouts.server`, or `5s` in TCP mode.',
       ),
   }),
   max_connections: orNull(count(1e6).min(1)).describe(
-    "Maximum number of requests that a server works on at one time. Others wait in the queue. WebSockets and responses that have begun do not count. Default: the `scale.concurrency` of the pool's service, else no limit.",
+    "The maximum number of requests that one server handles at a time. Further requests wait in the queue. WebSockets, and responses that have already started, don't count. Default: the `scale.concurrency` of the pool's service, or else no limit.",
   ),
   slots: count(10_000)
     .min(1)
     .default(20)
     .describe(
-      'Places for servers, if the template uses `slots`. If less than a quarter is free (a tenth from 1,000 servers), a reload adds more.',
+      'The number of server slots to reserve in HAProxy, if the template uses `slots`. When less than a quarter of them are free (or a tenth, with 1,000 servers or more), Muster adds slots by reloading HAProxy.',
     ),
 })
 
 /** The text after HAProxy's `bind`: an address and its parameters, without a line end. */
 const BIND = /^(?:\*|[^\s:"'\\#]+|\[[0-9a-fA-F:.]+\])?:\d{1,5}(?: [A-Za-z0-9_.:@/,=+ -]{1,400})?$/
 const binds = listOf(
-  'takes an address such as :80',
-  line.regex(BIND, 'takes an address such as :80, and parameters such as ssl crt /etc/site.pem'),
+  'must be an address such as :80',
+  line.regex(
+    BIND,
+    'must be an address such as :80, optionally followed by parameters such as ssl crt /etc/site.pem',
+  ),
 )
 
 const publicHost = line
   .regex(
     PUBLIC_HOST,
-    'takes a name such as www.example.org or *.example.org, without https:// and in ASCII',
+    'must be a domain in ASCII and without https://, such as www.example.org or *.example.org',
   )
   .transform(name => name.toLowerCase())
 /** The limit of `tls.hosts` and `domains` in one frontend. With so many, a reload takes 3 s, and a worker 45 MB. */
@@ -257,78 +275,85 @@ const HOSTS_MAX = 1_000
 
 const routeSettings = settings({
   host: listOf(
-    'takes a name',
-    line.regex(HOST, 'takes www.example.org or *.example.org').transform(name => name.toLowerCase()),
+    'must be a domain',
+    line
+      .regex(HOST, 'must be a domain such as www.example.org or *.example.org')
+      .transform(name => name.toLowerCase()),
   )
     .prefault([])
     .describe(
-      'One or a list. `*.example.org` is all names below example.org. Port and case are ignored. Default: all.',
+      'The domain or list of domains to match. `*.example.org` matches all subdomains of example.org. The port and letter case are ignored. Default: all domains.',
     ),
   path: orNull(
     line
-      .regex(/^\/[A-Za-z0-9_.~%+:@/-]{0,250}[*$]?$/, 'takes the beginning of a path, such as /api')
+      .regex(/^\/[A-Za-z0-9_.~%+:@/-]{0,250}[*$]?$/, 'must be a path prefix such as /api')
       .transform(prefix => prefix.replace(/\/+$/, '')),
   ).describe(
-    'The beginning of the path, in whole segments: `/api` takes /api and /api/x, not /apis. `/api*` takes /apis, too. `/api$` takes only /api. Default: any.',
+    'The path prefix to match, in whole segments: `/api` matches /api and /api/x, but not /apis. `/api*` also matches /apis, and `/api$` matches only /api. Default: all paths.',
   ),
-  pool: poolName.describe('Where these requests go.'),
+  pool: poolName.describe('The pool that gets the matching requests.'),
 })
 
 const frontend = settings({
   bind: binds
     .prefault([])
     .describe(
-      'The address to listen on; one or a list. `:80` is IPv4 and IPv6, `0.0.0.0:80` only IPv4. Needed without `tls`. With `tls.hosts`, the default is `:80`.',
+      'The address or list of addresses to listen on. `:80` listens on both IPv4 and IPv6, and `0.0.0.0:80` only on IPv4. Required unless `tls` is set. With `tls.hosts`, the default is `:80`.',
     ),
   pool: orNull(poolName).describe(
-    'The pool for requests that fit no route. Without it they get a 503. Needed without `routes` or `tls.hosts`.',
+    'The pool for requests that match no route. If there is none, these requests get a 503. Required unless `routes` or `tls.hosts` is set.',
   ),
-  mode: mode.optional().describe('`tcp` forwards bytes unchanged. Default: the mode of its pool.'),
+  mode: mode
+    .optional()
+    .describe(
+      "With `tcp`, the frontend forwards bytes unchanged. Default: the mode of the frontend's pool.",
+    ),
   routes: z
-    .array(routeSettings, 'takes a list of maps with host, path and pool')
-    .max(500, 'takes at most 500 routes')
+    .array(routeSettings, 'must be a list of maps with host, path and pool')
+    .max(500, 'must have at most 500 routes')
     .default([])
-    .describe('Choose a pool by host and path. The first route that fits is used.'),
+    .describe('Rules that choose a pool by domain and path. The first matching route is used.'),
   tls: orNull(
     settings({
-      hosts: listOf('takes a name', publicHost)
+      hosts: listOf('must be a domain', publicHost)
         .prefault([])
         .describe(
-          'Muster gets a certificate for each of these names, and renews it ([https.md](../guides/https.md)).',
+          'The domains for which Muster obtains and renews certificates (see [HTTPS and certificates](../guides/https.md)).',
         ),
-      bind: binds.prefault(':443').describe('The address to listen on with TLS; one or a list.'),
-      certificates: listOf('takes a path', secret(unquotedPath))
+      bind: binds
+        .prefault(':443')
+        .describe('The address or list of addresses on which to listen for TLS connections.'),
+      certificates: listOf('must be a path', secret(unquotedPath))
         .prefault([])
         .describe(
-          'Your own PEM files with certificate, chain and key, or directories of them. The client gets the certificate ' +
-            'for the host name. The first one is for all other names.',
+          'Your own certificates, as PEM files that contain the certificate, its chain and its key, or as directories of such files. A client gets the certificate that matches the requested domain, or the first certificate if none matches.',
         ),
       min_version: z
-        .union([z.literal([1.2, 1.3]), z.literal(['1.2', '1.3'])], 'takes 1.2 or 1.3')
+        .union([z.literal([1.2, 1.3]), z.literal(['1.2', '1.3'])], 'must be 1.2 or 1.3')
         .transform(String)
         .prefault('1.2')
-        .describe('The oldest TLS version.'),
+        .describe('The oldest TLS version to accept.'),
     }),
-  ).describe('HAProxy accepts TLS connections and decrypts them.'),
+  ).describe('Terminates TLS in HAProxy.'),
   redirect_to_https: flag
     .default(false)
-    .describe('Requests without TLS are redirected (308) to the same URL with TLS.'),
+    .describe('Redirects plain HTTP requests to the same URL with HTTPS, using status 308.'),
   accept_proxy: flag
     .default(false)
     .describe(
-      'Connections begin with the PROXY protocol, version 1 or 2, and come from `trusted_proxies`. Any other connection is closed.',
+      'Requires every connection to come from `trusted_proxies` and to start with the PROXY protocol (version 1 or 2). All other connections are closed.',
     ),
 })
 
-const COUNTER_IS_TAKEN = 'Muster counts with track-sc1 and track-sc2; write track-sc0'
-const LINES_RULE = 'takes a line for HAProxy, a list of lines, or a text of several lines'
+const COUNTER_IS_TAKEN = 'Muster uses track-sc1 and track-sc2 itself; use track-sc0 instead'
+const LINES_RULE = 'must be a line of HAProxy configuration, a list of lines, or a multi-line string'
 /** Lines for a section of HAProxy's file. HAProxy itself checks them. */
 const extraLines = z
   .union([text, z.array(text)], LINES_RULE)
   .transform((given, context) => {
     const lines = [given].flat().flatMap(part => part.split(/[\r\n]+/).map(line => line.trim()))
     const header = lines.find(line => SECTIONS.has(line.split(/\s/, 1)[0] ?? ''))
-    const message = `"${header}" begins another section; that needs a template of your own (muster template)`
+    const message = `"${header}" starts another section, which requires a custom template (see muster template)`
     if (header !== undefined) context.issues.push({ code: 'custom', message, input: given })
     if (lines.some(line => /\btrack-sc[12]\b/.test(line)))
       context.issues.push({ code: 'custom', message: COUNTER_IS_TAKEN, input: given })
@@ -345,38 +370,40 @@ export const BALANCER_KEYS = {
     .union([z.enum(['slots', 'named']), path])
     .default('slots')
     .describe(
-      '`slots`, `named`, or the path of your own Handlebars template. With `slots`, or if your ' +
-        'template lists servers only with `{{#each slots}}`, members join and leave without a reload.',
+      "The template for HAProxy's configuration: `slots`, `named`, or the path of your own Handlebars template. Members can join and leave without a reload if you use `slots`, or if your template lists servers only with `{{#each slots}}`.",
     ),
-  haproxy: line.optional().describe('The program. Default: `haproxy` in PATH, else /usr/sbin/haproxy.'),
+  haproxy: line
+    .optional()
+    .describe('The HAProxy executable. Default: `haproxy` in the `PATH`, or else `/usr/sbin/haproxy`.'),
   config: path
     .optional()
-    .describe('The file that is written for HAProxy. Default `<state_dir>/haproxy.cfg`.'),
+    .describe("Where Muster writes HAProxy's configuration file. Default: `<state_dir>/haproxy.cfg`."),
   stats: z
-    .union([z.literal(false), address(1936)], 'takes an address such as 127.0.0.1:1936, or false')
+    .union([z.literal(false), address(1936)], 'must be false or an address such as 127.0.0.1:1936')
     .prefault('127.0.0.1:1936')
-    .describe('The address of the statistics page. `false` switches it off.'),
+    .describe("The address of HAProxy's statistics page, or `false` to turn the page off."),
   access_log: z
-    .union([z.boolean(), z.literal('syslog'), path], 'takes true, false, syslog or a path')
+    .union([z.boolean(), z.literal('syslog'), path], 'must be true, false, syslog or a path')
     .default(true)
     .describe(
-      '`true`: one line for each HTTP request, for `muster logs access`. `syslog`, or the path of a file: ' +
-        'the agent also writes them there. `false`: none.',
+      'With `true`, Muster logs one line for every HTTP request, which you can read with `muster logs access`. With `syslog` or the path of a file, the agent also writes the lines there. `false` turns the access log off.',
     ),
   max_connections: count(1e8)
     .min(1)
     .optional()
-    .describe("HAProxy's `maxconn`. Default: 10000, or less if the descriptor limit is low."),
+    .describe(
+      "The maximum number of concurrent connections (HAProxy's `maxconn`). Default: 10000, or less if the open file limit is low.",
+    ),
   trusted_proxies: networks
     .prefault([])
     .describe(
-      "The addresses or networks of proxies in front, such as a CDN. Only they can name the visitor's address, the scheme and the request id.",
+      "The IP addresses or networks of proxies in front of the load balancer, such as a CDN. Only these proxies are trusted to pass on the client's IP address, the scheme and the request ID.",
     ),
   trusted_hops: count(5)
     .min(1)
     .default(1)
     .describe(
-      'The number of proxies in a row that a request passes. Each must be in `trusted_proxies`. The sender of the PROXY protocol is one of them.',
+      'The number of proxies that a request passes through before it reaches the load balancer, including one that sends the PROXY protocol. All of them must be in `trusted_proxies`.',
     ),
   frontends: mapOf(frontend).optional(),
   // Without settings, as in `web:`, a pool is null.
@@ -384,57 +411,77 @@ export const BALANCER_KEYS = {
   labels: section({
     hosts: orNull(
       listOf(
-        'takes a name',
+        'must be a domain',
         line
           .refine(
             name => name === '*' || HOST.test(name),
-            'takes www.example.org, *.example.org or "*"',
+            'must be a domain such as www.example.org or *.example.org, or "*"',
           )
           .transform(name => name.toLowerCase()),
       ),
     ).describe(
-      'The host names that containers of all hosts may take, such as `*.apps.example.org`. A name of `tls.hosts` or of a route ' +
-        'must be listed itself. Default: containers of this host take any other name, those of other hosts none.',
+      'The domains that containers on any host may claim with labels, such as `*.apps.example.org`. A domain that is in `tls.hosts` or in a route must be listed explicitly. By default, containers on this host may claim any other domain, and containers on other hosts may claim none.',
     ),
-    pools: listOf('takes a pool', poolName)
+    pools: listOf('must be the name of a pool', poolName)
       .prefault([])
-      .describe('The pools of this file that containers may enter by the label `muster.pool`.'),
-  }).describe('What the labels of containers may ask for ([containers.md](../guides/containers.md)).'),
+      .describe('The pools in this file that containers may join with the label `muster.pool`.'),
+  }).describe(
+    'Limits what containers may claim with their labels (see [Docker containers](../guides/containers.md)).',
+  ),
   extra: section({
-    global: extraLines.describe('Lines for the section `global`.'),
-    defaults: extraLines.describe('Lines for the section `defaults` of HTTP frontends and pools.'),
-    stats: extraLines.describe('Lines for the statistics page, such as `stats auth admin:PASSWORD`.'),
+    global: extraLines.describe("Extra lines for HAProxy's `global` section."),
+    defaults: extraLines.describe(
+      'Extra lines for the `defaults` section that applies to HTTP frontends and pools.',
+    ),
+    stats: extraLines.describe(
+      'Extra lines for the statistics page, such as `stats auth admin:PASSWORD`.',
+    ),
     frontends: mapOf(extraLines)
       .default({})
-      .describe('Lines for frontends, by name: `{ http: "http-request deny if { path /admin }" }`.'),
+      .describe(
+        'Extra lines for frontends, by frontend name. For example: `{ http: "http-request deny if { path /admin }" }`.',
+      ),
     pools: mapOf(extraLines)
       .default({})
-      .describe('Lines for pools, by name. Each line is in both backends of the pool.'),
-  }).describe("Your own lines for HAProxy's file: a line, a list, or a text of several lines."),
+      .describe(
+        "Extra lines for pools, by pool name. Every line is added to both of the pool's HAProxy backends.",
+      ),
+  }).describe(
+    "Your own lines for HAProxy's configuration. Each value is a single line, a list of lines, or a multi-line string.",
+  ),
   plain_pool: poolName
     .optional()
     .describe(
-      'The pool of Serf members with `role=backend` and no `pool` tag. Default: `web`, or the first.',
+      'The pool for Serf members that have the tag `role=backend` but no `pool` tag. Default: `web`, or else the first pool.',
     ),
   old_workers: section({
     max: count(1000)
       .min(1)
       .default(8)
       .describe(
-        'The maximum number of those that stay for long. The one with the fewest connections is ended first.',
+        'The maximum number of long-lived old HAProxy processes. If there are more, the process with the fewest connections is stopped first.',
       ),
     max_age: orNull(duration).describe(
-      'The maximum lifetime. Connections that are still open then are closed. Default: no limit.',
+      'How long an old HAProxy process may keep running. Any connections that are still open after this time are closed. Default: no limit.',
     ),
-  }).describe('HAProxy processes from before a reload. They end when their last connection ends.'),
+  }).describe(
+    'Limits for the old HAProxy processes that remain after a reload. Such a process exits when its last connection closes.',
+  ),
   watch: flag
     .default(false)
-    .describe('Read `muster.yaml` and the template again when they change, as SIGHUP does.'),
+    .describe(
+      "Reloads the agent's configuration and the template whenever they change, as SIGHUP does.",
+    ),
   drift: z
-    .enum(['restore', 'adopt'], 'takes restore or adopt')
+    .enum(['restore', 'adopt'], 'must be restore or adopt')
     .default('restore')
-    .describe('`restore`: undo changes that others make to HAProxy or its file. `adopt`: keep them.'),
-  data: z.record(text, z.json()).default({}).describe('Your own values for the template, as `data`.'),
+    .describe(
+      'What to do when someone else changes HAProxy or its configuration file: `restore` undoes the change, and `adopt` keeps it.',
+    ),
+  data: z
+    .record(text, z.json())
+    .default({})
+    .describe('Your own values, which the template can read as `data`.'),
 }
 const balancerSettings = settings(BALANCER_KEYS)
 
@@ -471,7 +518,7 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   for (const name of given.labels.pools.filter(name => pools[name]?.from?.cluster === false))
     report(
       ['labels', 'pools'],
-      `containers can enter pool ${name} only with "cluster: true" in its "from"`,
+      `containers can only join pool ${name} if its "from" setting includes "cluster: true"`,
     )
   for (const name of Object.keys(given.extra.pools))
     checkName('pool', ['extra', 'pools', name], name, names, report)
@@ -479,11 +526,11 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
     checkName('frontend', ['extra', 'frontends', name], name, Object.keys(frontends), report)
   const frontendEntries = Object.entries(frontends).map(([name, settings]) => {
     if (needsPool && poolsOf(settings).length === 0)
-      report(['frontends', name, 'pool'], 'is needed, or "routes"')
+      report(['frontends', name, 'pool'], 'is required unless the frontend has "routes"')
     if (settings.accept_proxy && given.trusted_proxies.length === 0)
       report(
         ['frontends', name, 'accept_proxy'],
-        'needs the addresses of its senders in balancer.trusted_proxies, or each visitor could choose his address',
+        'requires the addresses of your proxies in balancer.trusted_proxies, because any client could otherwise fake its IP address',
       )
     return [name, completeFrontend(settings, modes, names, reportIn('frontends', name))] as const
   })
@@ -580,7 +627,7 @@ function checkAddresses(
       const [address = ''] = bind.split(' ')
       const other = owners.get(address)
       if (other !== undefined)
-        report(['frontends', name, ...key], `${address} is taken by frontends.${other}`)
+        report(['frontends', name, ...key], `${address} is already used by frontends.${other}`)
       owners.set(address, name)
     }
   }
@@ -606,35 +653,38 @@ function completeFrontend(
   const pools = poolsOf(given)
   const frontendMode = given.mode ?? modes.get(pools[0] ?? '') ?? 'http'
   if (bind.length + (tls?.bind.length ?? 0) === 0)
-    report(['bind'], 'is needed, such as ":80", unless "tls" has one')
+    report(['bind'], 'is required unless "tls" has an address; for example, use ":80"')
   const certificates = (tls?.hosts.length ?? 0) + (tls?.certificates.length ?? 0)
   if (tls !== null && certificates === 0)
-    report(['tls'], 'needs "hosts", such as [example.org], or your own "certificates"')
+    report(['tls'], 'needs either "hosts", such as [example.org], or your own "certificates"')
   if (tls !== null && tls.hosts.length > HOSTS_MAX)
     report(
       ['tls', 'hosts'],
-      `at most ${HOSTS_MAX} names get a certificate, those in "domains" included. Use a wildcard such as *.example.org, which counts as one`,
+      `at most ${HOSTS_MAX} domains can get a certificate, including those in "domains". Use a wildcard such as *.example.org, which counts as one domain`,
     )
   if (redirects && tls === null)
-    report(['redirect_to_https'], 'there is no "tls" in this frontend to redirect to')
+    report(['redirect_to_https'], 'this frontend has no "tls" to redirect to')
   if (redirects && bind.length === 0)
-    report(['redirect_to_https'], 'there is no "bind" without TLS to redirect from')
+    report(['redirect_to_https'], 'this frontend has no plain HTTP "bind" to redirect from')
   if (given.pool !== null) checkName('pool', ['pool'], given.pool, poolNames, report)
   for (const [index, route] of routes.entries()) {
     const isAnyHost = route.host.length === 0
-    if (isAnyHost && route.path === null) report(['routes', index], 'takes a host, a path or both')
+    if (isAnyHost && route.path === null) report(['routes', index], 'needs a host, a path or both')
     if (isAnyHost && route.path === ROOT)
-      report(['routes', index], 'fits every request; write its pool as "pool" of the frontend')
+      report(
+        ['routes', index],
+        'matches every request; remove the route, and set the frontend\'s "pool" instead',
+      )
     checkName('pool', ['routes', index, 'pool'], route.pool, poolNames, report)
   }
   for (const name of new Set(pools)) {
     const poolMode = modes.get(name) ?? 'http'
     if (poolMode !== frontendMode)
-      report(['mode'], `${frontendMode}, but pool "${name}" has mode ${poolMode}`)
+      report(['mode'], `is ${frontendMode}, but pool "${name}" has mode ${poolMode}`)
   }
   if (frontendMode === 'tcp') {
-    if (given.pool === null) report(['pool'], 'is needed in mode tcp')
-    if (routes.length > 0) report(['routes'], 'mode tcp has neither hosts nor paths')
+    if (given.pool === null) report(['pool'], 'is required in mode tcp')
+    if (routes.length > 0) report(['routes'], 'mode tcp cannot route by host or path')
     if (redirects) report(['redirect_to_https'], 'mode tcp cannot redirect')
   }
   const finalRoutes = routes.map(route => ({
@@ -663,21 +713,21 @@ function completePool(
   if (isTcp) checkTcp(given, report)
   checkHealthCheck(given.check, report)
   if (sticky?.header !== undefined && (sticky.cookie ?? sticky.key) !== undefined)
-    report(['sticky'], '"header" and "cookie" exclude each other')
+    report(['sticky'], '"header" and "cookie" cannot be used together')
   if (tls?.verify === 'none' && tls.ca !== undefined)
     report(['server_tls', 'ca'], 'has no effect with "verify: none"')
   const { scale, max_connections } = given
   if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
     report(
       ['scale'],
-      'needs "concurrency", because no agent measures these replicas. Write workers × threads of one replica, or about 3 for an event loop',
+      'needs "concurrency", because no agent measures these replicas. Set it to the number of workers × threads in one replica, or to about 3 for an event loop',
     )
   const orchestrators = orchestratorsIn(given.from)
   if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
     report(
       ['scale'],
       orchestrators.length === 0
-        ? '"command" is missing. Only a pool from swarm, nomad or kubernetes needs none, or one from consul with nomad_job'
+        ? '"command" is missing. You can only omit it if the pool\'s servers come from swarm, nomad or kubernetes, or from consul with nomad_job'
         : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
     )
   // Connections to databases or mail servers are often silent for a long time.
@@ -686,7 +736,7 @@ function completePool(
   if (!isTcp && (hold.time ?? 0) > holdMsMax)
     report(
       ['hold', 'time'],
-      `must be at least ${HOLD_SPARE_MS} ms below timeouts.server, and at most 10m`,
+      `must be at least ${HOLD_SPARE_MS} ms shorter than timeouts.server, and at most 10m`,
     )
   const isCookie = sticky !== null && sticky.header === undefined && sticky.source === undefined
   return {
@@ -705,22 +755,27 @@ function completePool(
 /** Reports settings that need HTTP requests. In mode tcp HAProxy sees only connections. */
 function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   const { sticky, hold, retries, balance } = given
-  if (sticky !== null && sticky.source === undefined) report(['sticky'], 'mode tcp takes source only')
-  if ((hold.time ?? 0) > 0) report(['hold'], 'mode tcp has no requests that could wait')
-  if (given.protocol !== 'h1') report(['protocol'], 'mode tcp forwards bytes unchanged')
-  if (given.error_page !== null) report(['error_page'], 'mode tcp cannot answer with a page')
-  if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot share connections')
-  if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp retries connections only')
-  if (/^(?:uri|url_param|hdr)/.test(balance)) report(['balance'], 'mode tcp cannot see requests')
+  if (sticky !== null && sticky.source === undefined)
+    report(['sticky'], 'mode tcp only supports source')
+  if ((hold.time ?? 0) > 0) report(['hold'], 'mode tcp cannot queue requests')
+  if (given.protocol !== 'h1')
+    report(['protocol'], 'has no effect in mode tcp, which forwards bytes unchanged')
+  if (given.error_page !== null) report(['error_page'], 'mode tcp cannot serve an error page')
+  if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot reuse connections')
+  if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp can only retry connections, not requests')
+  if (/^(?:uri|url_param|hdr)/.test(balance))
+    report(['balance'], 'mode tcp cannot use this algorithm, because it cannot see requests')
 }
 
 function checkHealthCheck(
   { tcp, http, host, expect, interval, timeout }: z.output<typeof check>,
   report: ReportProblem,
 ): void {
-  if (tcp !== undefined && http !== null) report(['check'], '"tcp" and "http" exclude each other')
-  if (http === null && host !== null) report(['check', 'host'], 'is for a check with "http"')
-  if (http === null && expect !== null) report(['check', 'expect'], 'is for a check with "http"')
+  if (tcp !== undefined && http !== null) report(['check'], '"tcp" and "http" cannot be used together')
+  if (http === null && host !== null)
+    report(['check', 'host'], 'only applies to a health check with "http"')
+  if (http === null && expect !== null)
+    report(['check', 'expect'], 'only applies to a health check with "http"')
   if (interval === 0) report(['check', 'interval'], 'must be longer than 0')
   if (timeout === 0) report(['check', 'timeout'], 'must be longer than 0')
 }

@@ -243,7 +243,7 @@ export class HaproxyControl {
     await this.#withSession(session => limit(session, key, 'flooded'))
     this.#log.warn(
       { ...poolVisitorOf(key) },
-      'the requests of a visitor make a pool slow; they now wait in HAProxy',
+      "one client's requests are slowing down a pool; they are now queued in HAProxy",
     )
   }
 
@@ -253,7 +253,7 @@ export class HaproxyControl {
     for (const { address, pool } of freed)
       this.#log.warn(
         { address, pool },
-        'the slow requests of a visitor have blocked a server; ended them',
+        "one client's slow requests were blocking a server; closed them",
       )
   }
 
@@ -297,7 +297,7 @@ export class HaproxyControl {
     for (const { pid, sessions } of workers.ended)
       this.#log.warn(
         { pid, sessions, max },
-        'ended an old worker with its connections, because there were more than balancer.old_workers.max',
+        'stopped an old HAProxy worker and closed its connections, because there were more old workers than balancer.old_workers.max allows',
       )
   }
 

@@ -319,7 +319,7 @@ export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined>
   if (process.getuid?.() === 0)
     log?.warn(
       { reason: output },
-      'HAProxy handles requests as root. It needs a user and a group haproxy',
+      'HAProxy is handling requests as root. Create a user and a group named haproxy',
     )
   return undefined
 }

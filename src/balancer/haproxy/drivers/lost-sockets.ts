@@ -36,8 +36,8 @@ export async function findRunning(
     await sleep(clock, POLL_MS)
   }
   throw new RuntimeSocketError(
-    `HAProxy runs (pid ${pid}) and serves, but its sockets in ${dirname(masterSocket)} are gone, and it does ` +
-      `not create them again. Stop it with ${shell`kill -USR1 ${pid}`}, then start again`,
+    `HAProxy is running (pid ${pid}) and serving requests, but its sockets in ${dirname(masterSocket)} are gone, and it does ` +
+      `not recreate them. Stop it with ${shell`kill -USR1 ${pid}`}, then start again`,
   )
 }
 
@@ -57,7 +57,7 @@ export async function recreateMasterSocket(masterSocket: string): Promise<number
   } catch (failure) {
     const reason = messageOf(failure)
     throw new RuntimeSocketError(
-      `HAProxy runs (pid ${pid}), but its sockets are gone and it cannot be reloaded: ${reason}`,
+      `HAProxy is running (pid ${pid}), but its sockets are gone and it cannot be reloaded: ${reason}`,
     )
   }
   return pid

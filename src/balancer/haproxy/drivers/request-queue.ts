@@ -231,7 +231,10 @@ export class RequestQueue {
     for (const listener of this.#listeners.values())
       await listener.linkToTarpit().catch((failure: unknown) => {
         const fields = { pool: listener.pool.name, error: messageOf(failure) }
-        this.#deps.log.warn(fields, 'requests cannot wait for a server until the next agent runs')
+        this.#deps.log.warn(
+          fields,
+          'requests cannot be queued for a server until the next agent starts',
+        )
       })
     await this.setPools([])
   }
@@ -253,7 +256,7 @@ export class RequestQueue {
       const fields = { pool: pool.name, path: pool.path, error: messageOf(failure) }
       this.#deps.log.error(
         fields,
-        'cannot make the socket where requests wait for a server of this pool',
+        'cannot create the socket that queues requests while this pool has no server',
       )
     }
   }

@@ -175,9 +175,9 @@ function masterSession(path: string, options: SocketOptions): RuntimeSession {
     takesPayload: false,
     async command(line, payload) {
       if (payload !== undefined)
-        throw new UnknownReplyError(`${path}: the master's socket takes no payload`)
+        throw new UnknownReplyError(`${path}: the master socket does not accept a payload`)
       const reply = await askMaster(path, `@1 ${line}`, options)
-      if (reply.startsWith(NO_WORKER)) throw new RuntimeSocketError(`${path}: no worker serves yet`)
+      if (reply.startsWith(NO_WORKER)) throw new RuntimeSocketError(`${path}: no worker is running yet`)
       return reply
     },
   }

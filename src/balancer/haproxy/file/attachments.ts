@@ -251,9 +251,9 @@ function certificateChange(
   const isSame = have.digest === undefined ? isLoadedFrom(have, want) : have.digest === want.digest
   if (isSame) return []
   if (!takesPayload)
-    return `${path}: another certificate (a stats socket in the template would avoid the reload)`
+    return `${path}: certificate changed (a stats socket in the template would avoid the reload)`
   const { pem } = want
-  if (pem === undefined || Buffer.byteLength(pem) > PEM_BYTES_MAX) return `${path}: another certificate`
+  if (pem === undefined || Buffer.byteLength(pem) > PEM_BYTES_MAX) return `${path}: certificate changed`
   // An empty line would end the payload.
   return [
     { kind: 'set ssl cert', path, pem: pem.replace(/\r/g, '').replace(/\n[ \t]*\n/g, '\n') },

@@ -45,10 +45,10 @@ test('an unknown name in a template is an error with file and line, in blocks as
       (e: Error) => e.message,
     )
   expect(await refusal('a\n{{#each adresses}}{{/each}}')).toMatch(
-    /^my\.hbs:2: the data has no adresses here; there is node/,
+    /^my\.hbs:2: the data has no adresses here; available names: node/,
   )
   expect(await refusal('\n\n{{#each addresses}}{{ hots }}{{/each}}')).toMatch(
-    /^my\.hbs:3: .* there is host, ip, port/,
+    /^my\.hbs:3: .* available names: host, ip, port/,
   )
   expect(await refusal('{{#if nodes.name}}{{/if}}')).toMatch(/^my\.hbs:1:/)
   expect(await refusal('{{#each pools}}{{#each servers}}{{../nam}}{{/each}}{{/each}}')).toMatch(

@@ -118,7 +118,7 @@ function refuseGoTemplate(text: string, path: string): void {
   const line = text.slice(0, found.index).split('\n').length
   throw new TemplateError(
     `${path}:${line}: this is a Go template, as for consul-template. Muster's templates are Handlebars: ` +
-      '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}. For all names: muster template --data',
+      '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}. To list the available data: muster template --data',
   )
 }
 
@@ -269,7 +269,7 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
   if (node.path === undefined || (!isHelper && param !== undefined))
     throw errorAt(node, path, `there is no helper ${name}`)
   if (isHelper && (param === undefined || others.length > 0))
-    throw errorAt(node, path, `#${name} takes one name`)
+    throw errorAt(node, path, `#${name} requires exactly one name`)
   const names = findNames(param ?? node.path, scopes, path)
   const isCondition = name === 'if' || name === 'unless'
   const isLoop = name === 'each' || isList(names) // {{#pools}} is a loop, too
@@ -300,7 +300,7 @@ function findNames(node: Node, scopes: readonly Names[], path: string): Names {
 
 function unknownName(node: Node, path: string, names: readonly string[]): TemplateError {
   const known = names.filter(name => name !== ITEM)
-  const hint = known.length > 0 ? `; there is ${known.join(', ')}` : ''
+  const hint = known.length > 0 ? `; available names: ${known.join(', ')}` : ''
   return errorAt(node, path, `the data has no ${node.original ?? 'such name'} here${hint}`)
 }
 

@@ -92,10 +92,7 @@ export function roomLines(pool: string, config: BalancerConfig, maxconn: number)
  * Returns the lines that make a visitor's request wait for its turn. They belong after `wait-for-body`. A server
  * that speaks HTTP/2 needs no worker for a stream, so its pool gets none.
  */
-export function turnLines(
-  pool: string,
-  { protocol, timeouts, client_limits }: PoolSettings,
-): string[] {
+export function turnLines(pool: string, { protocol, timeouts, client_limits }: PoolSettings): string[] {
   if (protocol === 'h2' || !client_limits) return []
   const key = 'var(txn.muster_key)'
   // The size of the buffer would not tell, because rules may have deleted large headers.

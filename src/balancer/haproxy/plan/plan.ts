@@ -102,7 +102,7 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
     else if (live !== undefined)
       planServer(server, { ...live, maxconn: live.maxconn ?? loadedMaxconn(server) }, target, phases)
     else if (target.isConditional !== true && reasons.length === 0)
-      reasons.push(`server ${server}: in the file, unknown to HAProxy`)
+      reasons.push(`server ${server}: in the file, but unknown to HAProxy`)
   }
   const { out, settings, states } = phases
   if (reasons.length > 0) {

@@ -50,7 +50,7 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
     ips = [...new Set(found.map(({ address }) => address))].slice(0, ADDRESSES_MAX)
   } catch (failure) {
     return hasCode(failure, 'ENOTFOUND')
-      ? [{ url, outcome: 'blocked', result: 'DNS has no address for its name' }]
+      ? [{ url, outcome: 'blocked', result: 'its domain does not resolve to an address' }]
       : [{ url, outcome: 'unclear', result: 'DNS does not answer' }]
   }
   return await Promise.all(ips.map(async ip => ({ url, ip, ...(await probeAt(url, ip, options)) })))
@@ -151,7 +151,7 @@ function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL)
   const { status, headers, url, isLoop } = last
   if (headers['muster-maintenance']) return { outcome: 'good', result: 'the maintenance page' }
   if (headers['muster-probe'])
-    return { outcome: 'good', result: 'the balancer answers; no service was woken' }
+    return { outcome: 'good', result: 'the load balancer answered without waking a service' }
   if (isLoop) return { status, outcome: 'bad', result: `a redirect loop at ${url.pathname}` }
   const target = status >= 300 && status < 400 ? URL.parse(headers.location ?? '', url.href) : null
   if (target !== null && isOnUsersMachine(target) && target.hostname !== first.hostname)

@@ -9,11 +9,11 @@ const LIST = `echo '[{"targets": ["10.0.0.1"]}]'`
 test.each([
   [
     `${LIST}; echo "TOKEN=s3cret has expired" >&2; exit 3`,
-    'it ends with status 3: "TOKEN=*** has expired"',
+    'it exited with status 3: "TOKEN=*** has expired"',
   ],
   ['true', 'it is empty'],
-  ['echo "Enter your password"; read x', 'it ends with status 1'],
-  ['yes', 'it prints more than 4 MiB'],
+  ['echo "Enter your password"; read x', 'it exited with status 1'],
+  ['yes', 'it printed more than 4 MiB'],
   ['sleep 600', 'its timeout'],
   [`sleep 600 & ${LIST}`, '10.0.0.1:3000'],
 ])('the command %s gives: %s', async (run, expected) => {

@@ -46,6 +46,6 @@ export async function connectToConsul({ settings, env }: RegistryAccess): Promis
 function headerFrom(env: RegistryAccess['env'], variable: string, header: string) {
   const name = env[variable]
   if (name === undefined) return {}
-  if (!/^[\w-]+$/.test(name)) throw new Error(`${variable} must be one name, such as default`)
+  if (!/^[\w-]+$/.test(name)) throw new Error(`${variable} must be a single name, such as default`)
   return { [header]: name }
 }

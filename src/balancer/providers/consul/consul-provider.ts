@@ -80,10 +80,10 @@ class ConsulRegistry implements Registry {
     const rights = `the token lacks ${this.#rights()}`
     const isFiltered = headers['x-consul-results-filtered-by-acls'] === 'true' // since Consul 1.11
     const unknown = isFiltered ? rights : `nothing has registered it, or ${rights}`
-    const whyEmpty = all.length > 0 ? 'no instance has all tags of from.consul.tags' : unknown
+    const whyEmpty = all.length > 0 ? 'no instance has all the tags in from.consul.tags' : unknown
     return stepsTo({ entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero }, [
-      ...asDraining(stopped, 'says that Nomad stops it'),
-      ...asDraining(untagged, 'has taken its tag away'),
+      ...asDraining(stopped, 'says that Nomad is stopping it'),
+      ...asDraining(untagged, 'no longer lists it with the required tag'),
     ])
   }
 

@@ -340,7 +340,7 @@ export class ContainerWatcher {
       if (signal.aborted) return false
       const problem = messageOf(failure)
       if (problem !== this.#problem)
-        this.#deps.log.warn({ problem }, 'cannot look for containers; all else works')
+        this.#deps.log.warn({ problem }, 'cannot list containers; everything else still works')
       this.#problem = problem
       return false
     }
@@ -455,7 +455,7 @@ export class ContainerWatcher {
     for (const { label, problem } of known.reading.problems)
       this.#deps.log.warn(
         { container: name, label, problem },
-        'a label has no effect, or not the wanted one',
+        'a label has no effect, or not the intended one',
       )
     return known
   }

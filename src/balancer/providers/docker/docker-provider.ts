@@ -32,7 +32,7 @@ export class DockerProvider implements Provider {
   /** Lists the servers. While the engine does not answer, uses the containers that it reported last. */
   list(): Listing {
     const servers = this.watcher === undefined ? [] : this.watcher.localServers(this.#node)
-    return servers === undefined ? { unknown: 'the engine has not answered yet' } : { servers }
+    return servers === undefined ? { unknown: 'Docker has not answered yet' } : { servers }
   }
 
   containers(): MemberContainers[] {

@@ -37,8 +37,8 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   const { serf, configuring, clock } = deps
   const self = serf.local().name
   const apply = repeated(
-    () => configuring.applyAgain('labels', 'labels of containers'),
-    'cannot apply the routes of containers yet',
+    () => configuring.applyAgain('labels', 'container labels'),
+    "cannot apply the containers' routes yet",
     deps,
     scope,
   )

@@ -42,7 +42,7 @@ export async function* blockingQuery(
     if (!/^\d{1,20}$/.test(written)) {
       client.useNextAddress()
       throw new Error(
-        `the response has no header ${indexHeader}; check the address, and proxies on the way`,
+        `the response has no ${indexHeader} header; check the address and any proxies in between`,
       )
     }
     const index = BigInt(written)

@@ -24,7 +24,7 @@ export async function readToolTls(
     server_name = env[`${tool}_TLS_SERVER_NAME`],
   } = given
   if ((cert_file === undefined) !== (key_file === undefined))
-    throw new Error(`${tool}_CLIENT_CERT and ${tool}_CLIENT_KEY need each other`)
+    throw new Error(`${tool}_CLIENT_CERT and ${tool}_CLIENT_KEY must be set together`)
   const tls = await readTls({ ca_file, cert_file, key_file, server_name })
   const directory = env[`${tool}_CAPATH`]
   if (tls.ca !== undefined || directory === undefined) return tls

@@ -164,7 +164,7 @@ export class EtcdClient {
     if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result
     this.#http.useNextAddress()
     const reason = 'error' in line ? line.error.message : line.result.cancel_reason
-    throw new Error(`etcd has ended the watch: ${quoteLine(reason) ?? 'it gives no reason'}`)
+    throw new Error(`etcd cancelled the watch: ${quoteLine(reason) ?? 'no reason given'}`)
   }
 
   #explained(failure: unknown): unknown {
@@ -178,10 +178,10 @@ export class EtcdClient {
   #adviceFor(failure: StatusError): string | undefined {
     const { status } = failure
     if (failure.find(/CommonName/))
-      return 'use a client certificate without a CN, and providers.etcd.user'
+      return 'use a client certificate without a CN, and set providers.etcd.user'
     if (failure.find(/user name is empty|authentication failed/))
       return 'see providers.etcd.user and password_file'
-    if (status === 403) return `the user needs the right ${this.#right}`
+    if (status === 403) return `the user needs the permission ${this.#right}`
     if (status === 404 && !failure.find(/etcdserver/))
       return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway'
     return undefined

@@ -22,7 +22,7 @@ export async function connectionTo(access: RegistryAccess): Promise<Connection> 
     ...settings.etcd,
   }
   if ((files.cert_file === undefined) !== (files.key_file === undefined))
-    throw new Error('ETCDCTL_CERT and ETCDCTL_KEY need each other')
+    throw new Error('ETCDCTL_CERT and ETCDCTL_KEY must be set together')
   const skipsVerify = readFlag(env, 'ETCDCTL_INSECURE_SKIP_TLS_VERIFY')
   const usesTls =
     asksForTls(files) || skipsVerify === true || readFlag(env, 'ETCDCTL_INSECURE_TRANSPORT') === false
@@ -55,6 +55,6 @@ function addressesOf({ env, settings }: RegistryAccess): readonly string[] {
   if (other !== undefined)
     throw new Error(`ETCDCTL_${other} is not supported; set providers.etcd.address`)
   if (env['ETCDCTL_API'] === '2')
-    throw new Error('ETCDCTL_API is 2, but Muster sees only the keys of version 3 of the API')
+    throw new Error('ETCDCTL_API is 2, but Muster can only read keys stored with version 3 of the API')
   return endpoints?.split(',') ?? ['127.0.0.1']
 }

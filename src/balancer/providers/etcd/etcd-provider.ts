@@ -25,7 +25,7 @@ export function etcdRegistry(written: string, context: PoolContext): Registry {
         if (readings.size > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} keys`)
         // A new list is sorted, too. So it is no change.
         const sorted = [...readings.keys()].sort().flatMap(key => readings.get(key) ?? [])
-        return joinReadings(sorted, 'no key begins with it')
+        return joinReadings(sorted, 'no key has that prefix')
       }
       const { revision, pairs } = await client.list(prefix, signal)
       for (const pair of pairs.splice(0)) put(pair)

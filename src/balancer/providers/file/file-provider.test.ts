@@ -87,9 +87,9 @@ test('a file is followed when its directory comes later, when it is renamed into
 })
 
 test.each<[string, (path: string) => void, RegExp]>([
-  ['has no target', path => writeFileSync(path, '[]'), /^it has no target$/],
+  ['has no target', path => writeFileSync(path, '[]'), /^it has no targets$/],
   ['has only invalid targets', path => write(path, 'http://a'), /^"http:\/\/a" is not HOST:PORT/],
-  ['is huge', path => writeFileSync(path, ' '.repeat(5e6)), /has 5000000 bytes, more than/],
+  ['is huge', path => writeFileSync(path, ' '.repeat(5e6)), /is 5000000 bytes long, but the limit/],
   ['is a directory', path => mkdirSync(path), /is not a regular file/],
   ['is a pipe', path => execFileSync('mkfifo', [path]), /is not a regular file/],
   ['is a link to itself', path => symlinkSync(path, path), /ELOOP/],

@@ -111,7 +111,7 @@ class FileProvider implements Provider {
     this.#wasGood = isGood
     if (mayBeWriting || isDeepStrictEqual(listing, this.#listing)) return
     this.#listing = listing
-    this.#changes.notify(isGood ? [{ what: `${this.#path} has changed` }] : [])
+    this.#changes.notify(isGood ? [{ what: `${this.#path} changed` }] : [])
   }
 
   async #look(signal: AbortSignal): Promise<Listing> {
@@ -135,7 +135,7 @@ class FileProvider implements Provider {
     const servers = entries.filter(entry => typeof entry !== 'string')
     const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]
     // A script that has failed often writes `[]`. A mass disappearance must not empty a pool.
-    if (servers.length === 0) return { unknown: refused[0] ?? 'it has no target' }
+    if (servers.length === 0) return { unknown: refused[0] ?? 'it has no targets' }
     return { servers, refused, ignored: found.ignored }
   }
 
@@ -168,7 +168,7 @@ class FileProvider implements Provider {
   }
 
   #within<T>(timeoutMs: number, work: Promise<T>, signal: AbortSignal): Promise<T> {
-    const timeoutError = () => new Error('its disk does not answer')
+    const timeoutError = () => new Error('its disk is not responding')
     return withTimeout(work, { clock: this.#context.clock, timeoutMs, signal, timeoutError })
   }
 }

@@ -61,15 +61,15 @@ test('the label weight is used, and all other labels are named', () => {
       { host: 'a', port: 3000, weight: 0 },
       { host: 'b', port: 3000, weight: 256 },
     ],
-    refused: ['"c" has the weight "257", which is not 0 to 256'],
+    refused: ['"c" has the weight "257", which is not between 0 and 256'],
     ignored: ['label "job"', 'label "env"'],
   })
 })
 
 test.each([
   [' \n', /^it is empty$/],
-  ['[{"targets": ["10.0.0.1:', /^it is not JSON, or only half written$/],
-  ['root:secret:19000', /^it is not JSON, or only half written$/],
+  ['[{"targets": ["10.0.0.1:', /^it is not valid JSON, or was only partly written$/],
+  ['root:secret:19000', /^it is not valid JSON, or was only partly written$/],
   ['{"targets": ["a"]}', /^it is not a list such as/],
   ['["10.0.0.1:80"]', /^its entry 1 is not a map/],
   ['[{}, {"target": ["a"]}]', /^its entry 2 has the unknown key "target"/],

@@ -51,7 +51,7 @@ export function readTargets(text: string, defaultPort: number, usesTls = false):
       const target =
         scheme === poolScheme
           ? readTarget(written, weight, defaultPort)
-          : `has the __scheme__ ${quoted(scheme)}, but the pool speaks ${poolScheme}; see its setting server_tls`
+          : `has the __scheme__ ${quoted(scheme)}, but the pool uses ${poolScheme}; see its server_tls setting`
       if (typeof target === 'string') refused.push(`${quoted(written)} ${target}`)
       else targets.push(target)
     }
@@ -62,11 +62,12 @@ export function readTargets(text: string, defaultPort: number, usesTls = false):
 function groupsIn(text: string): Group[] | string {
   if (text === '') return 'it is empty'
   const groups = parseJson(text)
-  if (groups === undefined) return 'it is not JSON, or only half written'
+  if (groups === undefined) return 'it is not valid JSON, or was only partly written'
   if (!Array.isArray(groups)) return `it is not a list such as ${EXAMPLE}`
   for (const [index, group] of groups.entries()) {
     const problem = problemOfGroup(group)
-    if (problem !== undefined) return `its entry ${index + 1} ${problem}; write ${EXAMPLE}`
+    if (problem !== undefined)
+      return `its entry ${index + 1} ${problem}; the expected format is ${EXAMPLE}`
   }
   const count = (groups as Group[]).reduce((sum, { targets }) => sum + (targets?.length ?? 0), 0)
   return count > ENTRIES_MAX ? `it has ${count} targets, more than ${ENTRIES_MAX}` : groups
@@ -99,13 +100,14 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
   const host = address && shortHost(address.host)
   if (address === undefined || host === undefined || address.port === 0)
     return 'is not HOST:PORT, such as 10.0.0.1:3000, [fd00::1]:3000 or app.example.org:3000'
-  if (host === '0.0.0.0' || host === '::') return 'is not the address of one host'
-  if (/^fe[89ab].:/.test(host)) return 'is not reachable for HAProxy, because it is link-local'
+  if (host === '0.0.0.0' || host === '::') return 'is not the address of a specific host'
+  if (/^fe[89ab].:/.test(host)) return 'is not reachable by HAProxy, because it is link-local'
   // In `fd00::2:3000`, the last part could be the port.
   if (host.includes(':') && !String(written).startsWith('['))
-    return 'is not in brackets, as in [fd00::1]:3000'
+    return 'is not enclosed in brackets, as in [fd00::1]:3000'
   const weight = typeof label !== 'object' && /^\d{1,3}$/.test(String(label)) ? Number(label) : -1
-  if (weight < 0 || weight > 256) return `has the weight ${quoted(label)}, which is not 0 to 256`
+  if (weight < 0 || weight > 256)
+    return `has the weight ${quoted(label)}, which is not between 0 and 256`
   return { host, port: address.port, weight }
 }
 

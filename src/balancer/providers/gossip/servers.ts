@@ -93,7 +93,7 @@ export class ServerView {
       const count = countsByIp.get(member.ip) ?? 0
       const hasRoom = count < SERVERS_MAX.atOneIp && servers.length < SERVERS_MAX.inAll
       if (!hasRoom && mayHaveServers(member))
-        this.#reportInvalid(member, 'the members before it have too many servers')
+        this.#reportInvalid(member, 'earlier members already announce too many servers')
       const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
       // Its withdrawn servers are listed once. Otherwise each invented member would keep 64 of them.
       if (!hasRoom) this.#serversByMember.delete(member.name)
@@ -193,7 +193,7 @@ export class ServerView {
     const key = JSON.stringify([member.name, reason])
     if (this.#logged.has(key) || this.#logged.size >= LOGGED_MAX) return
     this.#logged.add(key)
-    this.#log.warn({ member: member.name, reason }, 'ignoring an invalid tag of a member')
+    this.#log.warn({ member: member.name, reason }, "ignoring a member's invalid tag")
   }
 }
 

@@ -30,6 +30,6 @@ test.each([
   }
   const api = new KubernetesApi(systemClock, access, 'default')
   await expect(api.list('services', {}, z.unknown(), new AbortController().signal)).rejects.toThrow(
-    `${shown} needs the right to list services in namespace default`,
+    `${shown} needs permission to list services in namespace default`,
   )
 })

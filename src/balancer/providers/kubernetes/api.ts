@@ -108,7 +108,7 @@ export class KubernetesApi {
     // A 403 can also come from an admission rule or a quota. Its own words then say more.
     const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
     if (cause.status !== 403 || user === undefined) return cause
-    return new Error(`${user} needs the right to ${right} in namespace ${await this.namespace()}`, {
+    return new Error(`${user} needs permission to ${right} in namespace ${await this.namespace()}`, {
       cause,
     })
   }

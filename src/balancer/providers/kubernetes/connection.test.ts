@@ -67,7 +67,9 @@ test('a missing or broken kubeconfig gets a sentence without its content', async
   await expect(connect()).rejects.toThrow('no API server is known')
   await expect(connect({ kubeconfig: join(home, 'other') })).rejects.toThrow('other does not exist')
   write('token: "secret')
-  await expect(connect()).rejects.toThrow(/^\S+ is no kubeconfig; "kubectl config view" says why$/)
+  await expect(connect()).rejects.toThrow(
+    /^\S+ is not a valid kubeconfig; "kubectl config view" shows why$/,
+  )
 })
 
 test('root does not read a file that the kubeconfig names, if a service can change it', async () => {

@@ -112,7 +112,7 @@ export class DeploymentWorkload implements Workload {
     const [name] = names
     if (name === undefined)
       throw new Error(
-        `service ${serviceName} selects the pods of no deployment; other kinds need scale.command`,
+        `service ${serviceName} does not select the pods of any deployment; other kinds of workload need scale.command`,
       )
     if (names.length > 1)
       throw new Error(

@@ -38,7 +38,7 @@ const FILE_KEYS = ['certificate-authority', 'client-certificate', 'client-key', 
 const ADVICE: Readonly<Record<Kind, string>> = {
   context: 'remove it',
   cluster: 'remove it, or set providers.kubernetes.address to an API server that needs no proxy',
-  user: 'put the token of a service account into a file, and set providers.kubernetes.token_file',
+  user: 'put the token of a service account in a file, and set providers.kubernetes.token_file',
 }
 
 interface KubeconfigOptions {
@@ -101,7 +101,7 @@ async function readOneFile(file: string) {
     return [{ file, content: Kubeconfig.parse(parse(text, { logLevel: 'error' })) }]
   } catch {
     // The parser's message would show lines of the file.
-    throw new Error(`${file} is no kubeconfig; "kubectl config view" says why`)
+    throw new Error(`${file} is not a valid kubeconfig; "kubectl config view" shows why`)
   }
 }
 
@@ -117,7 +117,7 @@ function toItem(file: string, kind: Kind, found: Readonly<Record<string, unknown
 
 function textOf({ title, values }: Item, key: string): string | undefined {
   const value = values[key] ?? ''
-  if (typeof value !== 'string') throw new Error(`${key} of ${title} is no text`)
+  if (typeof value !== 'string') throw new Error(`${key} of ${title} is not a string`)
   return value || undefined
 }
 

@@ -108,9 +108,7 @@ class KubernetesRegistry implements Registry {
   #endWith({ code, message }: { code: number; message?: string | undefined }): void {
     if (code === 410) return
     this.#api.useNextAddress()
-    throw new Error(
-      `the API server has ended the watch with ${code}: ${quoteLine(message) ?? 'no reason'}`,
-    )
+    throw new Error(`the API server ended the watch with ${code}: ${quoteLine(message) ?? 'no reason'}`)
   }
 
   async #entriesOf(

@@ -88,7 +88,7 @@ export function toEntries(
   const usable = slices.flatMap(slice => {
     const { metadata, ports, unreadable } = slice
     if (unreadable > 0)
-      refused.push(`slice ${quoteLine(metadata.name)} has an endpoint of another form`)
+      refused.push(`slice ${quoteLine(metadata.name)} has an endpoint in an unexpected format`)
     const endpoints = inFirstFamily(slice, first)
     const port = ports.find(({ name }) => (name ?? '') === portName)?.port ?? undefined
     if (port !== undefined || portName === undefined) return [{ endpoints, port }]

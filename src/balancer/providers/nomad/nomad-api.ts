@@ -45,7 +45,9 @@ export class NomadApi {
 
   #placed(request: HttpRequest): HttpRequest {
     if (this.namespace === '*')
-      throw new Error('NOMAD_NAMESPACE is *, but a pool needs one namespace; set namespace in its from')
+      throw new Error(
+        'NOMAD_NAMESPACE is *, but a pool needs a specific namespace; set namespace in the pool\'s "from" setting',
+      )
     return { ...request, query: { ...request.query, namespace: this.namespace, region: this.#region } }
   }
 

@@ -80,11 +80,11 @@ class NomadRegistry implements Registry {
       const draining = [
         ...asDraining(
           await this.#stoppedOf(without(this.#listed, all), signal),
-          'stops its allocation',
+          'says that its allocation is stopping',
         ),
         ...asDraining(
           without(without(this.#listed, entries), without(this.#listed, all)),
-          'has taken its tag away',
+          'no longer lists it with the required tag',
         ),
       ]
       this.#listed = entries
@@ -92,7 +92,7 @@ class NomadRegistry implements Registry {
       const isScaledToZero = items.length === 0 && (await this.workload.isScaledToZero(signal))
       const whyEmpty =
         all.length > 0
-          ? 'no instance fits tags and datacenter in from.nomad'
+          ? 'no instance matches the tags and datacenter in from.nomad'
           : `no running job in namespace ${this.#api.namespace} registers it with provider = "nomad"`
       yield* stepsTo({ entries, refused, whyEmpty, isScaledToZero }, draining)
     }

@@ -110,7 +110,7 @@ export class NomadWorkload implements Workload {
     return {
       name: `group ${group.Name} of Nomad's job ${job.ID}`,
       replicas: group.Count,
-      autoscaler: hasPolicy ? 'the policy in its block "scaling"' : undefined,
+      autoscaler: hasPolicy ? 'the policy in its "scaling" block' : undefined,
       deployment: isDeploying ? `deployment ${last.ID.slice(0, 8)}` : undefined,
     }
   }
@@ -134,7 +134,7 @@ export class NomadWorkload implements Workload {
       })
     if (Count !== replicas)
       throw new Error(
-        `the block "scaling" of Nomad's job allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
+        `the "scaling" block of Nomad's job allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
       )
   }
 

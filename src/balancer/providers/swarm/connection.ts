@@ -52,7 +52,8 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
 export function versionPrefix(env: Env): string {
   const version = env['DOCKER_API_VERSION']?.replace(/^v/, '')
   if (version === undefined) return ''
-  if (!/^\d+\.\d+$/.test(version)) throw new Error('DOCKER_API_VERSION must be like 1.44, or unset')
+  if (!/^\d+\.\d+$/.test(version))
+    throw new Error('DOCKER_API_VERSION must be a version such as 1.44, or unset')
   return `/v${version}`
 }
 
@@ -61,7 +62,7 @@ async function defaultAddress({ env, dockerSocket }: RegistryAccess): Promise<st
   const context = env['DOCKER_CONTEXT'] ?? (await currentContext(env))
   if (context && context !== 'default')
     throw new Error(
-      'a context of Docker is chosen, but contexts are not supported; set providers.swarm.address or DOCKER_HOST',
+      'a Docker context is selected, but contexts are not supported; set providers.swarm.address or DOCKER_HOST',
     )
   return `unix://${dockerSocket}`
 }

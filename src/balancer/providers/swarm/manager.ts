@@ -47,7 +47,9 @@ export class Manager {
    */
   async service(name: string, signal: AbortSignal) {
     const missing = () =>
-      new NoServiceError(`Swarm does not know the service ${name}; in a stack, its name is STACK_NAME`)
+      new NoServiceError(
+        `Swarm does not know the service ${name}; in a stack, service names have the form STACK_NAME`,
+      )
     const path = `/services/${encodeURIComponent(name)}`
     const { value: service, text } = await this.#ask({ path, signal }, SwarmService).catch(
       (failure: unknown) => {
@@ -91,7 +93,7 @@ export class Manager {
     this.#round ??= this.#startRound(signal)
     const round = this.#round
     round.serviceIds.add(serviceId)
-    const timeoutError = () => new Error('no manager answers')
+    const timeoutError = () => new Error('no manager answered')
     const limits = { clock: this.#clock, timeoutMs: ROUND_MS_MAX, signal, timeoutError }
     try {
       return (await withTimeout(round.tasks, limits)).get(serviceId) ?? []
@@ -154,7 +156,7 @@ export function hasStatus(failure: unknown, status: number): boolean {
 function helpFor(failure: StatusError, { method = 'GET', path }: HttpRequest) {
   const { status } = failure
   if (status === 401 || status === 403)
-    return `Muster needs the right to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
+    return `Muster needs permission to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
   if (status === 503 && failure.find(/not a swarm manager/))
     return 'set providers.swarm.address to the managers'
   if (status === 400 && failure.find(/client version/)) return 'unset DOCKER_API_VERSION'

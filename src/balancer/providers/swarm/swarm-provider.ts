@@ -118,7 +118,8 @@ class ServiceWatch {
     for (const item of items) {
       const { data, error } = Task.safeParse(item)
       if (data !== undefined) tasks.push(data)
-      else refused.push(`task ${quoteLine(idOf(item))} has an odd ${error.issues[0]?.path.join('.')}`)
+      else
+        refused.push(`task ${quoteLine(idOf(item))} has an invalid ${error.issues[0]?.path.join('.')}`)
     }
     tasks.sort((a, b) => (a.ID < b.ID ? -1 : 1))
     await this.#readNodesOf(tasks.filter(({ Status }) => Status.State === 'running'))

@@ -43,15 +43,15 @@ test.each(['0.0.0.0', '127.0.0.1'])(
 test("of several networks, the balancer's own counts, and never that of the routing mesh", () => {
   const task = on({ mesh: '10.0.0.5/24', database: '10.0.1.5/24', site: '10.0.2.5/24' })
   expect(addressOf(task, { ownIps: ['::1', '10.0.0.9', '10.0.2.9'] })).toBe('10.0.2.5:80')
-  expect(addressOf(task, { ownIps: ['10.0.0.9'] })).toContain('is out of reach')
+  expect(addressOf(task, { ownIps: ['10.0.0.9'] })).toContain('is unreachable')
 })
 
 test('an overlay with the addresses of the LAN sends no request to a host of that LAN', () => {
   const task = on({ site: '192.168.0.5/24' })
-  expect(addressOf(task, { ownIps: ['192.168.0.1'] })).toContain('is out of reach')
+  expect(addressOf(task, { ownIps: ['192.168.0.1'] })).toContain('is unreachable')
   expect(addressOf(task, { ownIps: ['192.168.0.1'], network: 'site' })).toBe('192.168.0.5:80')
 })
 
 test.each(['', 'x/24', '10.0.0.1/99'])('the address "%s" is refused', address => {
-  expect(addressOf(on({ site: address }), { ownIps: ['10.0.0.9'] })).toContain('is out of reach')
+  expect(addressOf(on({ site: address }), { ownIps: ['10.0.0.9'] })).toContain('is unreachable')
 })

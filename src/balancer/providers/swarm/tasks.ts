@@ -77,8 +77,8 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
   if (shared !== undefined) return { host: shared.ip, port }
   const others = joinNames([...new Set(published.map(({ TargetPort }) => String(TargetPort)))].sort())
   if (others !== '')
-    return `publishes ${others} of its container, but not the pool's port ${port}; set port to the right one`
-  return `is out of reach: publish port ${port} with mode=host, or put the balancer on one of its networks (${listed}) and name that in from.swarm.network`
+    return `publishes ${others} of its container, but not the pool's port ${port}; set the pool's port to one of those`
+  return `is unreachable: publish port ${port} with mode=host, or put the load balancer on one of its networks (${listed}) and name that network in from.swarm.network`
 }
 
 /**

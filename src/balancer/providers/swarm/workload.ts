@@ -45,13 +45,13 @@ function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
   const name = `service ${Spec.Name}`
   if (Spec.Mode.Replicated === undefined)
     throw new Error(
-      `${name} is global or a job, so it has no number of replicas; use mode replicated, or remove the pool's scale`,
+      `${name} is global or a job, so it has no replica count; use replicated mode, or remove the pool's scale`,
     )
   const label = AUTOSCALER_LABELS.find(key => Spec.Labels?.[key] === 'true')
   return {
     name,
     replicas: Spec.Mode.Replicated.Replicas,
-    autoscaler: label && `the autoscaler of the label ${label}`,
+    autoscaler: label && `the autoscaler enabled by the label ${label}`,
     deployment: DEPLOYMENTS.get(UpdateStatus?.State ?? ''),
   }
 }

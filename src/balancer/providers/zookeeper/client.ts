@@ -15,12 +15,12 @@ const PROBLEMS: Readonly<Record<number, string>> = {
   [-8]: 'the path is invalid',
   [-101]: 'a node is missing',
   [-108]: 'its parent is ephemeral',
-  [-110]: 'it exists',
+  [-110]: 'it already exists',
   [-111]: 'it has children',
   [-112]: 'the session has expired',
-  [-115]: 'the login is refused',
-  [-124]: 'the server wants a login that Muster does not have, such as SASL',
-  [-125]: 'a quota is used up',
+  [-115]: 'the login was refused',
+  [-124]: 'the server requires an authentication method that Muster does not have, such as SASL',
+  [-125]: 'a quota was exceeded',
 }
 const ANY_VERSION = -1
 const MODE = { persistent: 0, ephemeral: 1 }
@@ -184,12 +184,12 @@ export class ZooKeeperClient {
     if (code === CODE.ok) return
     const path = quoteLine(whole)
     if (code !== CODE.noAuth)
-      throw new Error(`ZooKeeper refuses ${right} on ${path}: ${PROBLEMS[code] ?? `error ${code}`}`)
+      throw new Error(`ZooKeeper refused ${right} on ${path}: ${PROBLEMS[code] ?? `error ${code}`}`)
     const user = this.#ensemble.login?.user
     throw new NoAuthError(
       user === undefined
-        ? `Muster lacks the right ${right} on ${path} (see providers.zookeeper.user)`
-        : `the user ${user} lacks the right ${right} on ${path}, or its password is wrong`,
+        ? `Muster lacks the ${right} permission on ${path} (see providers.zookeeper.user)`
+        : `the user ${user} lacks the ${right} permission on ${path}, or its password is wrong`,
     )
   }
 

@@ -75,7 +75,7 @@ test('a server that sends garbage, before or after the handshake, gives an error
     fc.asyncProperty(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
       response = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])
       const lists = registry.watch(new AbortController().signal)[Symbol.asyncIterator]()
-      await expect(lists.next()).rejects.toThrow(/^127.0.0.1:\d+ (answers what|has closed)/)
+      await expect(lists.next()).rejects.toThrow(/^127.0.0.1:\d+ (sent a response|(has )?closed)/)
     }),
     { numRuns: 50 },
   )

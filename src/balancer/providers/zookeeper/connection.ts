@@ -37,7 +37,7 @@ export async function ensembleOf({ settings }: RegistryAccess): Promise<Ensemble
   )
   if (addresses.some(address => address.includes('://')))
     throw new Error(
-      'providers.zookeeper.address takes no scheme; ca_file or server_name switches TLS on',
+      'providers.zookeeper.address must not include a scheme; set ca_file or server_name to enable TLS',
     )
   const endpoints = addresses.map(address => toEndpoint(address, PORT, asksForTls(zookeeper)))
   const [chroot = '', other] = new Set(endpoints.flatMap(({ prefix }) => prefix || []))

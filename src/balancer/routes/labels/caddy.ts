@@ -47,9 +47,9 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
   for (const site of new Set(own().map(label => OF_CADDY.exec(label)?.[0] ?? ''))) {
     const addresses = listOf(given.take(site) ?? '')
     const hosts = addresses.flatMap(address => ADDRESS.exec(address)?.[1] ?? []).map(host => ({ host }))
-    if (addresses.length === 0) refuse(site, 'is needed, with a host name such as www.example.org')
+    if (addresses.length === 0) refuse(site, 'is required, with a domain such as www.example.org')
     else if (hosts.length < addresses.length)
-      refuse(site, 'takes host names such as www.example.org, without a path or a port')
+      refuse(site, 'must contain domains such as www.example.org, without a path or a port')
     // No other site may get these names. The first version of caddy-docker-proxy has them in `caddy.address`.
     const unserved = [...addresses, ...listOf(container.labels[`${site}.address`] ?? '')]
       .map(hostOf)
@@ -59,7 +59,8 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
     const [upstreams, portText] = UPSTREAMS.exec(given.take(label) ?? '') ?? []
     const port = upstreams === undefined ? undefined : toNumber(portText ?? '80', 1, 65535)
     const isGuess = portText === undefined && container.isOnHostNetwork === true
-    if (port === undefined) refuse(label, 'is needed, and takes only {{upstreams PORT}}')
+    if (port === undefined)
+      refuse(label, 'is required, and only {{upstreams PORT}} is supported as its value')
     else if (isGuess) refuse(label, `a port ${whyPortIsNeeded(container)}`)
     const pool = port === undefined || isGuess || hosts.length === 0 ? undefined : poolNameFor(hosts)
     if (pool !== undefined && port !== undefined) servers.push({ pool, port, settings: {} })
@@ -69,7 +70,7 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
       problems.push({
         label: site,
         problem:
-          'brings no HTTPS: certificates and redirects are settings of the balancer (frontends.NAME.tls)',
+          'does not enable HTTPS: certificates and redirects are configured on the load balancer (frontends.NAME.tls)',
       })
   }
   return withRest({ servers, routes, problems }, own(), HARMLESS)

@@ -31,24 +31,24 @@ export function readMusterLabels(container: ContainerFacts): ParsedLabels {
     return refused(routes, [...problems, { label, problem, isRefusal: true }])
   }
   const isSite = routes.length > 0
-  if (!isSite && path !== undefined) return refuse('muster.path', 'needs a host name: muster.host')
+  if (!isSite && path !== undefined) return refuse('muster.path', 'requires a domain in muster.host')
   if (isSite && givenPool !== undefined)
     problems.push({
       label: 'muster.pool',
-      problem: 'has no effect: muster.host makes a pool of its own',
+      problem: 'has no effect, because muster.host creates its own pool',
     })
   const pool = isSite ? poolNameFor(routes) : (givenPool ?? 'web')
-  if (!isPoolName(pool)) return refuse('muster.pool', 'takes 1 to 48 letters, digits, - or _')
+  if (!isPoolName(pool)) return refuse('muster.pool', 'must be 1 to 48 letters, digits, - or _')
   if (!isSite && (pool.startsWith(LABEL_POOL_PREFIX) || pool.startsWith('muster-')))
     return refuse('muster.pool', `names that begin with ${LABEL_POOL_PREFIX} or muster- are reserved`)
   const port = portText === undefined ? exposedPort(container) : toNumber(portText, 1, 65535)
   if (port === undefined)
     return refuse(
       'muster.port',
-      portText === undefined ? whyPortIsNeeded(container) : 'takes a port, 1 to 65535',
+      portText === undefined ? whyPortIsNeeded(container) : 'must be a port between 1 and 65535',
     )
   const weight = toNumber(weightText, 0, 256)
-  if (weight === undefined) return refuse('muster.weight', 'takes 0 to 256')
+  if (weight === undefined) return refuse('muster.weight', 'must be between 0 and 256')
   return {
     servers: [{ pool, port, weight, settings: {} }],
     routes: routes.map(route => ({ ...route, pool })),

@@ -39,9 +39,9 @@ const HARMLESS: Harmless = [
  * would change which requests arrive, or what the application receives.
  */
 const REFUSED: Readonly<Record<string, string>> = {
-  VIRTUAL_HOST_MULTIPORTS: 'is not supported; write VIRTUAL_HOST and VIRTUAL_PORT',
+  VIRTUAL_HOST_MULTIPORTS: 'is not supported; use VIRTUAL_HOST and VIRTUAL_PORT',
   VIRTUAL_DEST: 'is not supported: the application would get the whole path',
-  NETWORK_ACCESS: 'is not supported: requests from everywhere would arrive',
+  NETWORK_ACCESS: 'is not supported: the application would get requests from any address',
 }
 
 /** Reads the variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and `VIRTUAL_PROTO`. */
@@ -60,7 +60,10 @@ export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   const hosts = new Set<string>()
   for (const host of listOf(env['VIRTUAL_HOST'] ?? ''))
     if (host.startsWith('~') || host.endsWith('.*'))
-      report('VIRTUAL_HOST', `takes names such as www.example.org or *.example.org, not ${host}`)
+      report(
+        'VIRTUAL_HOST',
+        `must contain domains such as www.example.org or *.example.org, not ${host}`,
+      )
     else hosts.add(host)
   for (const [, host = ''] of (env['VIRTUAL_HOST_MULTIPORTS'] ?? '').matchAll(
     /([\w-]+(?:\.[\w-]+)+)"?\s*:/g,
@@ -78,14 +81,14 @@ export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   }
   for (const [name, problem] of Object.entries(REFUSED))
     if (env[name] && env[name] !== 'external') return refuse(name, problem)
-  if (routes.length === 0) return refuse('VIRTUAL_HOST', 'needs a host name')
+  if (routes.length === 0) return refuse('VIRTUAL_HOST', 'must contain a domain')
   if (protocol !== 'http' && protocol !== 'https')
     return refuse('VIRTUAL_PROTO', `${protocol} is not supported, only http and https`)
   if (prefix.startsWith('~'))
-    return refuse('VIRTUAL_PATH', 'takes the beginning of a path, no regular expression')
+    return refuse('VIRTUAL_PATH', 'must be a path prefix, not a regular expression')
   if (!portText && isOnHostNetwork) return refuse('VIRTUAL_PORT', whyPortIsNeeded(container))
   const port = portText ? toNumber(portText, 1, 65535) : ports.length === 1 ? ports[0] : 80
-  if (port === undefined) return refuse('VIRTUAL_PORT', 'takes a port, 1 to 65535')
+  if (port === undefined) return refuse('VIRTUAL_PORT', 'must be a port between 1 and 65535')
   // nginx does not check the certificates of servers.
   const settings = protocol === 'https' ? { server_tls: { verify: 'none' } } : {}
   // Other containers can have only one of these hosts, so each has its own pool.

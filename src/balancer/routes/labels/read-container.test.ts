@@ -140,14 +140,14 @@ test('the words about many labels fit into a note', () => {
 })
 
 test.each([
-  [{ VIRTUAL_HOST: 'a.org:9000' }, /^VIRTUAL_HOST: takes host names .* not a.org:9000$/],
+  [{ VIRTUAL_HOST: 'a.org:9000' }, /^VIRTUAL_HOST: must contain domains .* not a.org:9000$/],
   [{ 'caddy.email': 'ann@a.org' }, /^caddy.email: has no effect without a site/],
-  [{ 'caddy.reverse_proxy': '{{upstreams 81}}' }, /^caddy: is needed/],
+  [{ 'caddy.reverse_proxy': '{{upstreams 81}}' }, /^caddy: is required/],
   [
     { 'traefik.enable': 'true', [`${router}.middlewares`]: 'zip@docker' },
     /zip@docker is not supported: this container's labels do not define it/,
   ],
-  [{ [`${router}.rule`]: 'Host(`a.org`)' }, /^traefik.enable: is missing.* Write traefik.enable=true/],
+  [{ [`${router}.rule`]: 'Host(`a.org`)' }, /^traefik.enable: is missing.* Add traefik.enable=true/],
   [
     {
       'traefik.enable': 'true',

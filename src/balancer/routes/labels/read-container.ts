@@ -16,13 +16,13 @@ import { readTraefik } from './traefik.ts'
 const PROBLEM_CHARS_MAX = 300
 const PROBLEMS_MAX = 200
 const ROUTES_MAX = 100
-const HOST_NAMES = 'takes host names such as www.example.org or *.example.org'
+const HOST_NAMES = 'must contain domains such as www.example.org or *.example.org'
 const FROM_IMAGE =
-  'has no effect, because the image has it. Labels and variables count only if they are set for the container'
+  'has no effect, because it comes from the image. Labels and environment variables count only if they are set on the container'
 /** The problem for a container of `docker compose run`. Compose gives it the labels of its service. */
 const ONE_OFF = {
   label: 'com.docker.compose.oneoff',
-  problem: 'marks a job of docker compose run, so the container gets no requests',
+  problem: 'marks a one-off job started by docker compose run, so the container gets no requests',
 }
 
 /**
@@ -71,7 +71,7 @@ export function readContainer(container: ContainerFacts): ParsedLabels {
     .flatMap(other => other.reading.routes)
     .filter(({ host }) => !reading.routes.some(route => route.host === host))
     .map(({ host }) => ({ host }))
-  const problem = `has no effect, because the container also has labels of ${tool}`
+  const problem = `has no effect, because the container also has labels for ${tool}`
   const unused = names
     .filter(name => others.some(other => other.names.test(name)))
     .map(label => ({ label, problem, isRefusal: unusedRoutes.length > 0 }))
@@ -95,7 +95,7 @@ function atMost(problems: readonly LabelProblem[]): readonly LabelProblem[] {
   const sorted = problems.toSorted(
     (a, b) => Number(b.isRefusal ?? false) - Number(a.isRefusal ?? false),
   )
-  const more = { label: `${problems.length - PROBLEMS_MAX} more labels`, problem: 'have problems, too' }
+  const more = { label: `${problems.length - PROBLEMS_MAX} more labels`, problem: 'also have problems' }
   return [...sorted.slice(0, PROBLEMS_MAX), more]
 }
 
@@ -131,7 +131,7 @@ function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProb
   }
   const isHost = (host: string) => schemaProblemOf('web', {}, { host }) === undefined
   if (reading.routes.length > ROUTES_MAX)
-    problems.push({ label, problem: `only the first ${ROUTES_MAX} routes count`, isRefusal: true })
+    problems.push({ label, problem: `only the first ${ROUTES_MAX} routes are used`, isRefusal: true })
   const routes = reading.routes.slice(0, ROUTES_MAX).flatMap((route): LabeledRoute[] => {
     const { host, path, except = [] } = route
     if (!isHost(host)) {

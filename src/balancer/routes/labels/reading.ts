@@ -79,7 +79,7 @@ const LABELS_CHARS_MAX = 400
 export type Harmless = readonly (readonly [label: RegExp, problem: string])[]
 
 export const CERTIFICATES =
-  'has no effect: certificates and redirects are settings of the balancer (frontends.NAME.tls)'
+  'has no effect: certificates and redirects are configured on the load balancer (frontends.NAME.tls)'
 
 /**
  * Adds a problem for each label in `rest`, the labels that the reader has not understood. If such a
@@ -93,7 +93,11 @@ export function withRest(
   const named = rest.map((label): LabelProblem => {
     const [, problem] = harmless.find(([pattern]) => pattern.test(label)) ?? []
     return problem === undefined
-      ? { label, problem: 'is not supported, and could protect the site', isRefusal: true }
+      ? {
+          label,
+          problem: 'is not supported, and ignoring it could leave the site unprotected',
+          isRefusal: true,
+        }
       : { label, problem }
   })
   const problems = [...reading.problems, ...named]
@@ -208,7 +212,7 @@ export function exposedPort({ ports, isOnHostNetwork }: ContainerFacts): number 
 /** Returns the message for a missing port label, with the reason why `exposedPort` found no port. */
 export function whyPortIsNeeded({ isOnHostNetwork }: ContainerFacts): string {
   const reason = isOnHostNetwork ? "the container uses the host's network" : 'the image exposes no port'
-  return `is needed, because ${reason}`
+  return `is required, because ${reason}`
 }
 
 /** Splits a text at commas and spaces, and converts the items to lower case. */

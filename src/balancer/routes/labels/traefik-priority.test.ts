@@ -51,8 +51,8 @@ test('the longer rule gets the requests, and the other container is told why', (
   expect(host.targetOf('a.org', '/api')).toBe('shop')
   expect(host.readingOf('api')?.servers).toEqual([])
   expect(problemTexts(host.readingOf('api')?.problems ?? [])).toEqual([
-    'traefik.http.routers.api.priority: router shop of container shop comes first for a.org, as in Traefik: ' +
-      'its priority is 39, and this router has 35. To change that, write a higher one',
+    'traefik.http.routers.api.priority: router shop of container shop takes precedence for a.org, as in Traefik: ' +
+      "its priority is 39, and this router's is 35. To change that, give this router a higher priority",
   ])
 })
 

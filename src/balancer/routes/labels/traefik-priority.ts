@@ -58,7 +58,7 @@ function remainder(
       rival.pool !== undefined && rival.pool !== own.pool && ruleKey(rival) === ruleKey(route)
     const successor = standstill && rivalsFor(route.host).find(isSuccessor)
     if (successor !== undefined) {
-      const problem = `the container does not run, so container ${successor.container} gets its requests`
+      const problem = `the container is not running, so container ${successor.container} gets its requests`
       problems.push({
         label: printable(`traefik.http.routers.${own.router}.rule`),
         problem: printable(problem),
@@ -124,8 +124,8 @@ function leavesOut({ except = [] }: LabeledRoute, path: string): boolean {
 
 function problemOf(own: RankedRoute, rival: Rival): LabelProblem {
   const problem =
-    `router ${rival.router} of container ${rival.container} comes first for ${routeKey(rival)}, as in Traefik: ` +
-    `its priority is ${rival.priority}, and this router has ${own.priority}. To change that, write a higher one`
+    `router ${rival.router} of container ${rival.container} takes precedence for ${routeKey(rival)}, as in Traefik: ` +
+    `its priority is ${rival.priority}, and this router's is ${own.priority}. To change that, give this router a higher priority`
   const label = `traefik.http.routers.${own.router}.priority`
   return { label: printable(label), problem: printable(problem), isRefusal: true }
 }

@@ -29,7 +29,7 @@ export function readRule(rule: string): RuleMatch[] {
   if (rule.length > RULE_CHARS_MAX) throw new RuleError('is too long')
   const tokens = tokensOf(rule)
   const matches = readOr(tokens)
-  if (tokens.length > 0) throw new RuleError(`is not understood at ${tokens[0]}`)
+  if (tokens.length > 0) throw new RuleError(`cannot be parsed at ${tokens[0]}`)
   return matches.map(withNeededExceptions)
 }
 
@@ -45,10 +45,9 @@ export function hostsIn(rule: string): string[] {
 
 function withNeededExceptions({ except = [], ...match }: RuleMatch): RuleMatch {
   const { path = '' } = match
-  if (except.some(other => coversPath(other, path))) throw new RuleError('fits no path')
+  if (except.some(other => coversPath(other, path))) throw new RuleError('does not match any path')
   const needed = except.filter(other => coversPath(path, other))
-  if (needed.length > EXCEPTIONS_MAX)
-    throw new RuleError(`leaves out more than ${EXCEPTIONS_MAX} paths`)
+  if (needed.length > EXCEPTIONS_MAX) throw new RuleError(`excludes more than ${EXCEPTIONS_MAX} paths`)
   return needed.length === 0 ? match : { ...match, except: needed }
 }
 
@@ -58,7 +57,7 @@ function tokensOf(rule: string): string[] {
   while (TOKEN.lastIndex < rule.length) {
     const at = TOKEN.lastIndex
     const token = TOKEN.exec(rule)?.[1]
-    if (token === undefined) throw new RuleError(`is not understood at ${rule.slice(at, at + 20)}`)
+    if (token === undefined) throw new RuleError(`cannot be parsed at ${rule.slice(at, at + 20)}`)
     tokens.push(token)
   }
   return tokens
@@ -86,7 +85,7 @@ function readAnd(tokens: string[]): RuleMatch[] {
 
 function combine(match: RuleMatch, other: RuleMatch): RuleMatch {
   if ((match.host && other.host) || (match.path && other.path))
-    throw new RuleError('combines two hosts or two paths by &&')
+    throw new RuleError('combines two hosts or two paths with &&')
   return { ...match, ...other, except: [...(match.except ?? []), ...(other.except ?? [])] }
 }
 
@@ -100,11 +99,11 @@ function readOne(tokens: string[]): RuleMatch[] {
   }
   if (name === '(') {
     const matches = readOr(tokens)
-    if (tokens.shift() !== ')') throw new RuleError('lacks a )')
+    if (tokens.shift() !== ')') throw new RuleError('is missing a )')
     return matches
   }
   if (name === undefined || !/^[a-z]/i.test(name))
-    throw new RuleError(`cannot have ${name ?? 'its end'} there`)
+    throw new RuleError(`has an unexpected ${name ?? 'end'}`)
   const values = readValues(tokens)
   switch (name.toLowerCase()) {
     case 'host':
@@ -120,7 +119,7 @@ function readOne(tokens: string[]): RuleMatch[] {
       return values.map(path => (path === '/' ? {} : { path: `${path}*` }))
     default:
       throw new RuleError(
-        `has ${name}(); only Host, HostRegexp for all names of a domain, Path and PathPrefix are supported`,
+        `has ${name}(); only Host, HostRegexp for all subdomains, Path and PathPrefix are supported`,
       )
   }
 }
@@ -128,14 +127,14 @@ function readOne(tokens: string[]): RuleMatch[] {
 function readValues(tokens: string[]): string[] {
   const values: string[] = []
   let separator = tokens.shift()
-  if (separator !== '(') throw new RuleError('lacks a (')
+  if (separator !== '(') throw new RuleError('is missing a (')
   do {
     const value = tokens.shift() ?? ''
-    if (!/^[`"]/.test(value)) throw new RuleError('has a value without `')
+    if (!/^[`"]/.test(value)) throw new RuleError('has a value that is not enclosed in backticks')
     values.push(value.slice(1, -1))
     separator = tokens.shift()
   } while (separator === ',')
-  if (separator !== ')') throw new RuleError('lacks a )')
+  if (separator !== ')') throw new RuleError('is missing a )')
   return values
 }
 
@@ -143,7 +142,7 @@ function wildcardOf(expression: string): string {
   const domain = expression.replace(ANY_BELOW, '').replace(/\$$/, '').replaceAll('\\.', '.')
   if (domain === expression || !/^(?:\.[\w-]+)+$/.test(domain))
     throw new RuleError(
-      'has a regular expression; write muster.host=*.example.org for all names of a domain',
+      'has a regular expression; use muster.host=*.example.org to match all subdomains',
     )
   return `*${domain.toLowerCase()}`
 }

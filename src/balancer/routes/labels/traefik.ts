@@ -38,8 +38,8 @@ const HARMLESS_MIDDLEWARE =
 const PATH_MIDDLEWARE = /^(?:addprefix|(?:stripprefix|replacepath)(?:regex)?)$/
 
 const NOT_ENABLED =
-  'is missing, so Traefik may have kept this container private. Write traefik.enable=true. ' +
-  'If Traefik ran without exposedByDefault=false, write docker.exposed_by_default: true in muster.yaml of this host'
+  'is missing, so Traefik may have kept this container private. Add traefik.enable=true. ' +
+  "If Traefik ran without exposedByDefault=false, set docker.exposed_by_default: true in the agent's configuration on this host"
 
 const OF_VERSION_1 =
   /^traefik\.(?!http\.|tcp\.|udp\.)(?:[^.]+\.)?(?:frontend|backend|port|protocol|weight|domain)(?:\.|$)/
@@ -61,7 +61,7 @@ const HARMLESS: Harmless = [
     'has no effect',
   ],
   [/^traefik\.(?:tcp|udp)\./, 'is not supported; TCP needs a frontend in muster.yaml'],
-  [OF_VERSION_1, 'has no effect: it is a label of Traefik 1'],
+  [OF_VERSION_1, 'has no effect, because it is a Traefik 1 label'],
   [/^traefik\.(?!http\.)/, 'has no effect'],
 ]
 
@@ -122,7 +122,7 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
   const byPriority = routers.toSorted((a, b) => b.priority - a.priority)
   const { ranked, ...sites } = routeGroupsOf(servers, byPriority)
   if (flagOf(enable)) return { ...withRest({ ...sites, problems }, given.rest(), HARMLESS), ranked }
-  const problem = enable === undefined ? NOT_ENABLED : 'takes true or false'
+  const problem = enable === undefined ? NOT_ENABLED : 'must be true or false'
   const all = [{ label: 'traefik.enable', problem, isRefusal: true }, ...problems]
   return withRest(refused(sites.routes, all), given.rest(), HARMLESS)
 }
@@ -133,7 +133,7 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
  */
 function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
   const problem =
-    'is a label of Traefik 1. Write muster.host and muster.port, or the labels of Traefik 2 and 3'
+    'is a Traefik 1 label. Use muster.host and muster.port, or the labels of Traefik 2 and 3'
   const hosts = labels.flatMap(label => {
     const value = given.take(label) ?? ''
     return label.endsWith('.frontend.rule') ? hostsIn(value) : []
@@ -226,16 +226,19 @@ function readService(name: string, given: Given, container: ContainerFacts): Lab
   const number = (key: string, min: number, max: number) => {
     const text = given.take(prefix + key)
     const value = text === undefined ? undefined : toNumber(text, min, max)
-    if (text !== undefined && value === undefined) fail(key, `takes ${min} to ${max}`)
+    if (text !== undefined && value === undefined) fail(key, `must be between ${min} and ${max}`)
     return value
   }
   const port = number('server.port', 1, 65535) ?? exposedPort(container)
   const weight = number('server.weight', 0, 256)
   const scheme = given.take(`${prefix}server.scheme`) ?? 'http'
   if (scheme !== 'http' && scheme !== 'https')
-    fail('server.scheme', `takes http or https, not ${scheme}`)
+    fail('server.scheme', `must be http or https, not ${scheme}`)
   if (flagOf(given.take(`${prefix}passhostheader`) ?? 'true') !== true)
-    fail('passhostheader', 'takes only true: the application always gets the host name of the request')
+    fail(
+      'passhostheader',
+      "must be true, because the application always gets the request's Host header",
+    )
   const sticky = stickyOf(`${prefix}sticky`, given)
   const check = checkOf(`${prefix}healthcheck.`, given, number)
   if (errors[0] !== undefined) throw errors[0]
@@ -314,12 +317,12 @@ function readRouter(name: string, given: Given, context: RouterContext): Router 
   if (unusual.length > 0 && unusual.length < entryPoints.length)
     context.report(
       `${prefix}entrypoints`,
-      `${unusual.join(', ')} has no effect: all HTTP frontends of the balancer get the site`,
+      `${unusual.join(', ')} has no effect: the site is served on all of the load balancer's HTTP frontends`,
       false,
     )
   try {
     const routes = readRule(rule).map(({ host, ...paths }) => {
-      if (host === undefined) throw new RuleError('needs a host name, such as Host(`example.org`)')
+      if (host === undefined) throw new RuleError('needs a domain, such as Host(`example.org`)')
       return { host, ...paths, pool: onlyRedirects ? undefined : pool }
     })
     return { routes, ...facts }
@@ -338,9 +341,9 @@ function serviceOf(
   const named = (given.take(`${prefix}service`) ?? '').toLowerCase().replace(/@docker$/, '')
   const service = named || (serviceNames.length > 1 ? undefined : serviceNames[0])
   if (service === undefined)
-    report(`${prefix}service`, 'is needed, because the container has several services')
+    report(`${prefix}service`, 'is required, because the container has several services')
   else if (!serviceNames.includes(service))
-    report(`${prefix}service`, `${service} is no service of this container`)
+    report(`${prefix}service`, `${service} is not a service of this container`)
   return service
 }
 
@@ -371,23 +374,25 @@ function refusalOf(
     return refuse(
       'entrypoints',
       entryPoint,
-      ': it could be for some clients only. If it is for all, write web or websecure',
+      ': it might be meant for some clients only. If the site is for everyone, use web or websecure',
     )
   // Another container's definition must not count: mostly it is Traefik's own, and the site would end with that one.
   if (middleware?.type === '')
     return refuse(
       'middlewares',
       middleware.name,
-      ": this container's labels do not define it, so it could protect the site. If it does not, take it out of this label",
+      ": this container's labels do not define it, so ignoring it could leave the site unprotected. If it is not a protection, remove it from this label",
     )
   if (middleware !== undefined)
     return refuse(
       'middlewares',
       middleware.name,
-      PATH_MIDDLEWARE.test(middleware.type) ? ': it changes the path' : ', and could protect the site',
+      PATH_MIDDLEWARE.test(middleware.type)
+        ? ': it changes the path'
+        : ', and ignoring it could leave the site unprotected',
     )
   if (tlsOptions === 'default') return undefined
-  return refuse('tls.options', tlsOptions, ', and could ask clients for a certificate')
+  return refuse('tls.options', tlsOptions, ', and it might require client certificates')
 }
 
 /** Maps the names of the container's middlewares to their types, such as `basicauth`. */

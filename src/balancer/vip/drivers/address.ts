@@ -238,7 +238,10 @@ export class SharedAddress {
       return isClean
     } catch (failure) {
       const fields = { address: this.ip, reason: messageOf(failure) }
-      log.warn(fields, 'cannot forward packets, so the connections of the former active balancer break')
+      log.warn(
+        fields,
+        'cannot forward packets, so connections to the previously active load balancer will break',
+      )
       return false
     }
   }
@@ -290,10 +293,7 @@ export class SharedAddress {
     const { clock, log, wake } = this.#deps
     if (this.#running.has(job) || clock.nowMs() < (this.#dueAtMs.get(job) ?? -Infinity)) return
     const failed = (failure: unknown) => {
-      log.warn(
-        { address: this.ip, job, reason: messageOf(failure) },
-        'a command failed; Muster tries again',
-      )
+      log.warn({ address: this.ip, job, reason: messageOf(failure) }, 'a command failed; trying again')
       return Math.max(CHECK_EVERY_MS, pauseMs)
     }
     const running = work()

@@ -95,7 +95,7 @@ export class HookedAddress {
       .then(
         () => undefined,
         (failure: unknown) => {
-          log.warn({ address: ip, reason: messageOf(failure) }, 'a command failed; Muster tries again')
+          log.warn({ address: ip, reason: messageOf(failure) }, 'a command failed; trying again')
           this.#placeAtMs = clock.nowMs() + RETRY_MS
         },
       )

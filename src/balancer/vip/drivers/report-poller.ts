@@ -88,9 +88,9 @@ export class ReportPoller {
         const response = report.safeParse(await this.#ask(node, since, signal))
         signal.throwIfAborted()
         if (!response.success)
-          throw new Error('its response is not understood; it may have another version')
+          throw new Error('its response could not be parsed; it may be running a different version')
         // A member could pass the connection on to a real balancer.
-        if (response.data.node !== node) throw new Error('another balancer has answered')
+        if (response.data.node !== node) throw new Error('a different load balancer answered')
         const isNew = this.#others.takeReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)
         await this.#onReport(response.data, isNew, signal)

@@ -593,7 +593,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       nowMs - (this.#failure?.atMs ?? -Infinity) < FAILURE_SHOWN_MS ? this.#failure : undefined
     const faulty = this.#ofKeepalived().find(({ watchdog }) => watchdog.isFaultUnexplained(nowMs))
     const fault =
-      faulty && `it stays in the state FAULT for ${faulty.ip}; it may not see HAProxy or the interface`
+      faulty &&
+      `it is stuck in the FAULT state for ${faulty.ip}; it may not see HAProxy or the interface`
     const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail ?? fault
     return detail === undefined
       ? []

@@ -170,7 +170,7 @@ export class DockerClient {
     try {
       return schema.parse(JSON.parse(text))
     } catch (cause) {
-      const problem = `its response to ${path} is not that of Docker's API. Check the engine, and docker.socket`
+      const problem = `its response to ${path} does not match the Docker API. Check Docker and the setting docker.socket`
       throw this.#unreachable(new Error(problem, { cause }))
     }
   }
@@ -179,15 +179,15 @@ export class DockerClient {
     if (cause instanceof EngineUnreachableError) return cause
     const path = this.#socketPath
     if (hasCode(cause, 'ENOENT') || hasCode(cause, 'ECONNREFUSED'))
-      return new EngineUnreachableError(`no container engine answers on ${path}. Is Docker running?`, {
+      return new EngineUnreachableError(`cannot connect to Docker at ${path}. Is Docker running?`, {
         cause,
       })
     if (hasCode(cause, 'EACCES'))
       return new EngineUnreachableError(
-        `this user must not use ${path}. Add the user to the group docker, or run the agent as root`,
+        `this user is not allowed to use ${path}. Add the user to the docker group, or run the agent as root`,
         { cause },
       )
-    return new EngineUnreachableError(`the container engine at ${path} fails: ${messageOf(cause)}`, {
+    return new EngineUnreachableError(`the request to Docker at ${path} failed: ${messageOf(cause)}`, {
       cause,
     })
   }
@@ -197,6 +197,6 @@ function messageIn(text: string): string {
   try {
     return String((JSON.parse(text) as { message?: unknown }).message ?? text)
   } catch {
-    return text.trim().slice(0, MESSAGE_LENGTH_MAX) || 'the engine gave no reason'
+    return text.trim().slice(0, MESSAGE_LENGTH_MAX) || 'Docker gave no reason'
   }
 }

@@ -107,7 +107,7 @@ export class EventLog implements AsyncDisposable {
     this.#writer = new SegmentWriter(config, deps.open ?? openFile)
     const limit = { bytes: config.maxBytes * KIND_SHARE, perMs: DAY_MS }
     this.#quota = new Quota(deps.clock, limit, (kind, missing) => {
-      const reason = `too many records of the kind ${kind}; they are left out, so that older records stay`
+      const reason = `too many ${kind} records; they are being dropped so that older records are kept`
       this.append({ kind: 'agent', event: 'gap', missing, reason })
     })
   }
@@ -171,7 +171,10 @@ export class EventLog implements AsyncDisposable {
       }
     } catch (failure) {
       const fields = { kind: entry.kind, reason: messageOf(failure) }
-      this.#deps.log.error(fields, 'an entry cannot be written as JSON and is missing in the event log')
+      this.#deps.log.error(
+        fields,
+        'an entry cannot be written as JSON and is missing from the event log',
+      )
     }
     return this.#nextIndex - 1
   }
@@ -218,7 +221,10 @@ export class EventLog implements AsyncDisposable {
       await this.#writer.close()
     } catch (failure) {
       const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'the last records of the event log may not be on the disk')
+      this.#deps.log.warn(
+        { reason },
+        'the last records of the event log may not have been written to disk',
+      )
     }
   }
 

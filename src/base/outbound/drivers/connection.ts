@@ -62,7 +62,7 @@ export function toEndpoint(address: string, port: number, usesTls: boolean): Rem
   const socket = isValid ? parseHostPort(authority, defaultPort) : undefined
   if (socket === undefined)
     throw new Error(
-      `${quoteLine(address.replace(/[^/]*@/, '***@'))} is no address such as 10.0.0.8:${port} or https://example.org:${port}`,
+      `${quoteLine(address.replace(/[^/]*@/, '***@'))} is not an address such as 10.0.0.8:${port} or https://example.org:${port}`,
     )
   const name = `${isIP(socket.host) === 6 ? `[${socket.host}]` : socket.host}:${socket.port}`
   const prefix = path.replace(/\/+$/, '')
@@ -146,28 +146,28 @@ export function tlsOptionsOf({ tls }: Pick<Connection, 'tls'>) {
 }
 
 const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'refuses the connection',
-  ECONNRESET: 'has closed the connection',
-  EPIPE: 'has closed the connection',
+  ECONNREFUSED: 'refused the connection',
+  ECONNRESET: 'closed the connection',
+  EPIPE: 'closed the connection',
   ETIMEDOUT: 'does not answer',
   EHOSTUNREACH: 'cannot be reached',
   ENETUNREACH: 'cannot be reached',
-  ENOTFOUND: 'has no address in DNS',
-  EAI_AGAIN: 'has no address, because DNS does not answer',
+  ENOTFOUND: 'does not resolve in DNS',
+  EAI_AGAIN: 'cannot be resolved, because DNS does not answer',
   ENOENT: 'does not exist',
-  EACCES: 'is closed to the user of the agent',
+  EACCES: 'denies access to the user that runs the agent',
   EPROTO: 'does not speak TLS, or refuses the client certificate',
 }
 
 /** Describes a socket error, such as `refuses the connection`. The caller puts the address before it. */
 export function networkProblem(failure: unknown): string {
   const { code = '' } = failure as NodeJS.ErrnoException
-  if (code.startsWith('HPE_')) return 'answers no HTTP; it may want https://'
+  if (code.startsWith('HPE_')) return 'did not answer in HTTP; it may need https://'
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
-    return `has a certificate for another name (see server_name): ${quoteLine(messageOf(failure))}`
+    return `has a certificate for a different name (see server_name): ${quoteLine(messageOf(failure))}`
   if (/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/.test(code))
-    return 'has a certificate of an unknown authority (see ca_file)'
+    return 'has a certificate from an unknown certificate authority (see ca_file)'
   if (/ALERT_(CERTIFICATE|BAD_CERT|UNKNOWN_CA)/.test(code))
-    return 'wants a client certificate that it trusts (see cert_file)'
-  return NETWORK_PROBLEMS[code] ?? `fails with ${quoteLine(messageOf(failure))}`
+    return 'requires a client certificate that it trusts (see cert_file)'
+  return NETWORK_PROBLEMS[code] ?? `failed with ${quoteLine(messageOf(failure))}`
 }

@@ -34,8 +34,12 @@ const endless: RequestListener = (_, response) => {
 }
 
 test.each<[string, RequestListener, RegExp]>([
-  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /answers no JSON, but "<html>/],
-  ['other JSON', (_, response) => response.end('[1]'), /answers JSON of another form, at "0"$/],
+  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /did not return JSON, but "<html>/],
+  [
+    'other JSON',
+    (_, response) => response.end('[1]'),
+    /returned JSON in an unexpected format, at "0"$/,
+  ],
   [
     'a million items',
     (_, response) => response.end(`[${'0,'.repeat(1e6)}0]`),
@@ -59,19 +63,19 @@ test.each<[string, RequestListener, RegExp]>([
   [
     'an upgrade',
     (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
-    /has closed the connection$/,
+    /closed the connection$/,
   ],
-  ['a response without an end', endless, /answers more than 32 MiB$/],
-  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /answers no HTTP/],
+  ['a response without an end', endless, /returned more than 32 MiB$/],
+  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /did not answer in HTTP/],
   [
     'half a response',
     (request, response) => response.write('["a",', () => request.socket.destroy()),
-    /has closed the connection$/,
+    /closed the connection$/,
   ],
   [
     'status 500',
     (_, response) => response.writeHead(500).end('No cluster leader\n'),
-    /answers 500: "No cluster leader"$/,
+    /answered 500: "No cluster leader"$/,
   ],
 ])(
   '%s is one sentence, and the next request goes to the next address',
@@ -85,30 +89,30 @@ test.each<[string, RequestListener, RegExp]>([
 test('silence on an open connection ends at the deadline, also in the middle of a stream', async () => {
   const silent = clientOf(await serve(() => undefined))
   await expect(silent.ask({ path: '/', signal, timeoutMs: 50 }, Names)).rejects.toThrow(
-    /has not answered within/,
+    /did not answer within/,
   )
   const stream = clientOf(await serve((_, response) => response.write('["a"]\n["b')))
   const read = async () => {
     for await (const _ of stream.watch({ path: '/', signal, timeoutMs: 200 }, Names));
   }
-  await expect(read()).rejects.toThrow(/has not answered within/)
+  await expect(read()).rejects.toThrow(/did not answer within/)
 })
 
 test('a line without an end is refused', async () => {
   const lines = clientOf(await serve(endless)).watch({ path: '/', signal, timeoutMs: 120_000 }, Names)
-  await expect(lines.next()).rejects.toThrow(/answers more than 32 MiB$/)
+  await expect(lines.next()).rejects.toThrow(/returned more than 32 MiB$/)
 })
 
 test('an address that refuses connections is skipped at once, and a redirect is not followed', async () => {
   const address = await serve((_, response) => response.writeHead(307, { location: '/a' }).end())
   await expect(clientOf('127.0.0.1:1', address).ask({ path: '/', signal }, Names)).rejects.toThrow(
-    `${address} answers 307`,
+    `${address} answered 307`,
   )
 })
 
 test('errors about an address or a token show no secret', async () => {
   expect(() => toEndpoint('https://me:s3cret@example.org', 80, false)).toThrow(
-    /^"https:..\*\*\*@example.org" is no address/,
+    /^"https:..\*\*\*@example.org" is not an address/,
   )
   await expect(readToken(undefined, 's3cret\nx: y')).rejects.toThrow(
     /^the token is not one line of ASCII$/,

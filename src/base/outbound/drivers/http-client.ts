@@ -85,7 +85,7 @@ export class StatusError extends Error {
   constructor(endpoint: string, response: IncomingMessage, body: string, secrets: readonly string[]) {
     const status = response.statusCode ?? 0
     const words = quoteLine(messageIn(withoutSecrets(body, secrets)))
-    super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
+    super(`${endpoint} answered ${status}${words === undefined ? '' : `: ${words}`}`)
     this.status = status
     this.headers = response.headers
     this.#body = body
@@ -217,7 +217,7 @@ export class HttpClient {
       if ([StatusError, GarbageError, NotConnectedError].some(Kind => failure instanceof Kind))
         return failure
       const problem =
-        lateMs === undefined ? networkProblem(failure) : `has not answered within ${formatAge(lateMs)}`
+        lateMs === undefined ? networkProblem(failure) : `did not answer within ${formatAge(lateMs)}`
       const Kind = isConnected ? Error : NotConnectedError
       return new Kind(`${endpoint} ${problem}`, { cause: failure })
     }
@@ -289,7 +289,7 @@ async function prepare(endpoint: RemoteAddress, connection: Connection, request:
   try {
     return { sent: https.request({ ...options, ...tlsOptionsOf(connection) }), content }
   } catch (failure) {
-    throw new Error(`the files for TLS cannot be used: ${messageOf(failure)}`, { cause: failure })
+    throw new Error(`the TLS files cannot be used: ${messageOf(failure)}`, { cause: failure })
   }
 }
 
@@ -305,24 +305,26 @@ async function readUpTo(response: IncomingMessage, bytesMax: number) {
 }
 
 function tooLong(endpoint: string, bytesMax = RESPONSE_BYTES_MAX): Error {
-  return new GarbageError(`${endpoint} answers more than ${bytesMax / 2 ** 20} MiB`)
+  return new GarbageError(`${endpoint} returned more than ${bytesMax / 2 ** 20} MiB`)
 }
 
 function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   if (hasTooManyBrackets(text))
-    throw new GarbageError(`${endpoint} answers more than ${BRACKETS_MAX} items`)
+    throw new GarbageError(`${endpoint} returned more than ${BRACKETS_MAX} items`)
   let json: unknown
   try {
     json = text.trim() === '' ? undefined : JSON.parse(text)
   } catch {
-    throw new GarbageError(`${endpoint} answers no JSON, but ${quoteLine(text.slice(0, 200))}`)
+    throw new GarbageError(`${endpoint} did not return JSON, but ${quoteLine(text.slice(0, 200))}`)
   }
   const limit = exceededLimit(json)
-  if (limit !== undefined) throw new GarbageError(`${endpoint} answers more than ${limit} items`)
+  if (limit !== undefined) throw new GarbageError(`${endpoint} returned more than ${limit} items`)
   const parsed = schema.safeParse(json)
   if (parsed.success) return parsed.data
   const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
-  throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
+  throw new GarbageError(
+    `${endpoint} returned JSON in an unexpected format${place ? `, at ${place}` : ''}`,
+  )
 }
 
 function hasTooManyBrackets(text: string): boolean {

@@ -28,8 +28,7 @@ const namesByUid = new Map<number, string | undefined>()
  */
 export async function localPortProblem(socket: Socket, secret: Secret): Promise<string | undefined> {
   const { remoteAddress: ip, remotePort: port, localAddress, localPort } = socket
-  if (ip === undefined || port === undefined || localPort === undefined)
-    return 'has closed the connection'
+  if (ip === undefined || port === undefined || localPort === undefined) return 'closed the connection'
   if (!mayBeThisHost(ip, localAddress ?? ip)) return undefined
   for (const uid of await listenersBehind({ ip, port }, localPort)) {
     if (uid === 'unknown') return 'has stopped listening'
@@ -38,7 +37,7 @@ export async function localPortProblem(socket: Socket, secret: Secret): Promise<
     const user = namesByUid.get(uid) ?? String(uid)
     if (secret.users.includes(user)) continue
     const file = secret.file ?? 'a token_file or password_file'
-    return `belongs to the user ${user}, so it gets no token or password. If you trust that user, make that user the owner of ${file}, or use TLS with a certificate that is checked`
+    return `belongs to the user ${user}, so Muster does not send it a token or password. If you trust that user, make them the owner of ${file}, or use TLS with certificate verification`
   }
   return undefined
 }

@@ -25,7 +25,7 @@ export function portHolder(address: Address): string | undefined {
 /** @param pid the process that has the socket. Only root can see the sockets of another user's processes */
 export function holderText({ uid }: ListeningSocket, pid: number | undefined): string {
   return pid === undefined
-    ? `a process of the user ${uid}`
+    ? `a process owned by user ${uid}`
     : `${processName(pid) || 'a process'} (pid ${pid})`
 }
 

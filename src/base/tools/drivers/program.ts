@@ -16,7 +16,9 @@ export function runProgram(program: string, ...args: string[]): Promise<string> 
   return new Promise((resolve, reject) => {
     execFile(systemProgram(program), args, options, (cause, stdout, stderr) => {
       if (cause === null) return resolve(stdout)
-      const silence = cause.killed ? `it did not end within ${COMMAND_MS_MAX / 1000} s` : cause.message
+      const silence = cause.killed
+        ? `it did not finish within ${COMMAND_MS_MAX / 1000} s`
+        : cause.message
       const words = stderr.trim().split('\n').slice(0, 3).join('; ') || silence
       reject(new Error(`${program}: ${words.slice(0, 300)}`, { cause }))
     })

@@ -9,7 +9,8 @@ export async function readRegularFile(path: string, bytesMax: number): Promise<s
   try {
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
-    if (stats.size > bytesMax) throw new Error(`${path} has ${stats.size} bytes, more than ${bytesMax}`)
+    if (stats.size > bytesMax)
+      throw new Error(`${path} is ${stats.size} bytes long, but the limit is ${bytesMax} bytes`)
     if (stats.size > 0) return (await readStart(file, stats.size)).toString()
     // A file in /proc has the size 0, and may have no end.
     const bytes = await readStart(file, Math.min(bytesMax, UNSIZED_BYTES_MAX) + 1)

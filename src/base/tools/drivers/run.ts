@@ -83,8 +83,7 @@ export async function run(
     const status = child.exitCode
     signal?.throwIfAborted()
     if (bytes > OUTPUT_BYTES_MAX) throw new ProgramError('the output is too long', status, [])
-    if (status !== 0)
-      throw new ProgramError(options.failure ?? `${program} has failed:`, status, lastLines)
+    if (status !== 0) throw new ProgramError(options.failure ?? `${program} failed:`, status, lastLines)
     return Buffer.concat(chunks).toString()
   } catch (failure) {
     if (child.pid === undefined && hasCode(failure, 'ENOENT'))

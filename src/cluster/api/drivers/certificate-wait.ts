@@ -28,7 +28,8 @@ export async function waitForCertificates(
   )
   const names = awaited.map(({ name }) => name)
   if (names.length === 0) return true
-  const more = names.length > NAMES_SHOWN_MAX ? ` and ${names.length - NAMES_SHOWN_MAX} more names` : ''
+  const more =
+    names.length > NAMES_SHOWN_MAX ? ` and ${names.length - NAMES_SHOWN_MAX} more domains` : ''
   print(
     printable(`waiting for the certificate of ${names.slice(0, NAMES_SHOWN_MAX).join(', ')}${more}`),
   )
@@ -41,7 +42,9 @@ export async function waitForCertificates(
   for (const { reason } of pendingFirst.slice(0, NAMES_SHOWN_MAX)) print(printable(reason))
   const areValid = awaited.every(({ why, isPending }) => why.code === 'certificate-valid' && !isPending)
   if (!areValid)
-    print('the configuration is active, and Muster keeps trying; muster status shows the result')
+    print(
+      'the configuration is active, and Muster keeps trying to get the certificates; run muster status to see the result',
+    )
   return areValid
 }
 

@@ -26,8 +26,9 @@ interface KeyedApiDeps extends ApiDeps {
 /** The most open connections that have not sent a valid key yet. One more closes the oldest of them. */
 const UNTRUSTED_MAX = 128
 const UNTRUSTED_MS_MAX = 5_000
-const NO_KEY = 'the key is missing, expired or revoked; for a new one, run: muster dashboard'
-const NO_CODE = 'this link was used already, is too old, or is for another host; run: muster dashboard'
+const NO_KEY = 'the key is missing, expired or revoked; to get a new one, run: muster dashboard'
+const NO_CODE =
+  'this link was already used, has expired, or is for another host; to get a new one, run: muster dashboard'
 
 /**
  * Serves the dashboard page to everybody, and the API to callers with a key. It can listen on several
@@ -91,12 +92,13 @@ export class KeyedApi implements AsyncDisposable {
 
     // A program is no browser, and knows this host by any name.
     if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
-      const advice = `use an address, or ${hostNames.join(' or ')}`
+      const advice = `use an IP address, or ${hostNames.join(' or ')}`
       return this.#refuse(response, 403, `the Host header names another machine; ${advice}`)
     }
     // The page has no data, and a link to it may be on any site.
     if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)
-    if (isFromOtherSite(headers)) return this.#refuse(response, 403, 'other sites may not ask')
+    if (isFromOtherSite(headers))
+      return this.#refuse(response, 403, 'requests from other sites are not allowed')
     if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
     if (key === undefined) return this.#refuse(response, 401, NO_KEY)
     await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
@@ -143,8 +145,8 @@ export class KeyedApi implements AsyncDisposable {
       sendPage(response, await (this.#page ??= readPage()))
     } catch (failure) {
       this.#page = undefined
-      this.#deps.log.debug({ reason: messageOf(failure) }, 'cannot read the page')
-      sendError(response, 500, 'the agent cannot read the file dist/page.html.br of its package')
+      this.#deps.log.debug({ reason: messageOf(failure) }, 'cannot read the dashboard page')
+      sendError(response, 500, "the agent cannot read the file dist/page.html.br in Muster's package")
     }
   }
 

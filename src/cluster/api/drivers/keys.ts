@@ -66,7 +66,7 @@ export class Keys {
     try {
       this.#keys = (await this.#file.read()) ?? []
     } catch (failure) {
-      const text = 'cannot read the keys of the dashboard; for new ones, run: muster dashboard'
+      const text = "cannot read the dashboard's keys; to get new ones, run: muster dashboard"
       this.#log.warn({ reason: messageOf(failure) }, text)
     }
     this.#inFile = this.#keys
@@ -138,7 +138,7 @@ export class Keys {
       await this.#file.write(keys)
       this.#inFile = keys
     } catch (failure) {
-      const text = 'cannot save the keys of the dashboard; they work until this agent ends'
+      const text = "cannot save the dashboard's keys, so they only work until this agent exits"
       this.#log.warn({ reason: messageOf(failure) }, text)
       // The next agent must not bring back a revoked key or a used code.
       if (this.#valid(this.#inFile).some(key => !keys.includes(key))) await this.#file.deleteIfStale()

@@ -95,7 +95,7 @@ test('only an agent with the balancer key opens a stream', async () => {
   )
   const open = (key: Uint8Array) => openPeerStream(address, key, '/hello', new AbortController().signal)
   expect(await text(await open(OTHER_KEY))).toBe('/hello')
-  await expect(open(KEY)).rejects.toThrow('refuses the stream')
+  await expect(open(KEY)).rejects.toThrow('refused the stream')
 })
 
 test('if no agent listens, the error names the host and the address', async () => {

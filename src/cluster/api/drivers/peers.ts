@@ -191,7 +191,7 @@ export function openPeerStream(
       stream.unshift(firstBytes)
       resolve(stream)
     })
-    outgoing.on('response', () => outgoing.destroy(new Error('its agent refuses the stream')))
+    outgoing.on('response', () => outgoing.destroy(new Error('its agent refused the stream')))
     outgoing.on('timeout', () => outgoing.destroy(new Error('no response in time')))
     outgoing.on('error', reject).end()
   })
@@ -207,7 +207,7 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
     pskCallback: () => pskOf(key),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
-      raw && new Error('it has sent a certificate instead of using the key'),
+      raw && new Error('it sent a certificate instead of using the key'),
   }
 }
 

@@ -23,15 +23,15 @@ function readJson(request: IncomingMessage): Promise<unknown> {
     request.on('data', (chunk: Buffer) => {
       bytes += chunk.length
       if (bytes <= BODY_BYTES_MAX) chunks.push(chunk)
-      else reject(new ApiResponseError(413, `body: at most ${BODY_BYTES_MAX} bytes`))
+      else reject(new ApiResponseError(413, `body: must be at most ${BODY_BYTES_MAX} bytes`))
     })
     request.on('end', () => {
       try {
         resolve(JSON.parse(Buffer.concat(chunks).toString()))
       } catch {
-        reject(new ApiResponseError(400, 'body: it is not JSON'))
+        reject(new ApiResponseError(400, 'body: is not valid JSON'))
       }
     })
-    request.on('close', () => reject(new ApiResponseError(400, 'body: it is not complete')))
+    request.on('close', () => reject(new ApiResponseError(400, 'body: is incomplete')))
   })
 }

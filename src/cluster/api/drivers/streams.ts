@@ -7,7 +7,7 @@ import { send, sendError } from './send.ts'
 type Events = Watch<{ readonly event: string; readonly data: unknown }>
 
 const STREAMS_MAX = 32
-const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
+const TOO_MANY = `${STREAMS_MAX} dashboards are already open, which is the maximum; close one of them`
 /**
  * A client is disconnected if its unsent data exceeds this size plus the size of the stream's largest
  * event. One event alone can be large: a `report` for 5,000 servers has over 1 MB.
@@ -41,7 +41,7 @@ export class Streams implements AsyncDisposable {
    */
   send(response: ServerResponse, answer: RawResponse, route: ApiRoute, isAllowed = () => true): void {
     if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
-    if (this.#isEnding) return sendError(response, 503, 'the agent is ending')
+    if (this.#isEnding) return sendError(response, 503, 'the agent is shutting down')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
     // A request that waits behind another one gets no `close` event if the client goes away.
     if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')

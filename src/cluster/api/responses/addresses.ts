@@ -4,31 +4,45 @@ import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 export const AddressBalancer = z
   .object({
     name: text,
-    role: text.describe('`active`, `taking`, `standby`, `listening` or `fault`.'),
-    health: text.describe(
-      'The best first: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `unreachable`, `drained`, `leaving`, `down`.',
+    role: text.describe(
+      "The load balancer's role for this address: `active`, `taking`, `standby`, `listening` or `fault`.",
     ),
-    isSilent: boolean.describe('True if its agent does not answer. The other fields may be outdated.'),
-    isDraining: boolean.describe('True if it was active, and may still have connections.'),
-    connections: integer.optional().describe('The number of those. Absent: not counted yet.'),
-    oldestMs: number.optional().describe('The age of the oldest of those connections.'),
+    health: text.describe(
+      "The load balancer's health. From best to worst: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `unreachable`, `drained`, `leaving`, `down`.",
+    ),
+    isSilent: boolean.describe(
+      "True if the load balancer's agent doesn't answer, in which case the other fields may be out of date.",
+    ),
+    isDraining: boolean.describe(
+      'True if the load balancer was active before, and may still have open connections.',
+    ),
+    connections: integer
+      .optional()
+      .describe(
+        "The number of connections that remain from when the load balancer was active. Absent if they haven't been counted yet.",
+      ),
+    oldestMs: number
+      .optional()
+      .describe('The age of the oldest remaining connection, in milliseconds.'),
     obstacle: text
       .optional()
-      .describe('Why a planned move would break connections, for example `no-nft`.'),
+      .describe('The reason why a switchover would break connections, for example `no-nft`.'),
   })
-  .describe("One balancer's part in a shared address.")
+  .describe('The state of one load balancer with respect to a virtual IP.')
 export type AddressBalancer = Infer<typeof AddressBalancer>
 
 export const AddressReport = z
   .object({
     ip: text,
-    active: texts.describe('The balancers that have the address now. Normally one.'),
+    active: texts.describe(
+      'The load balancers that currently hold the virtual IP. Normally there is exactly one.',
+    ),
     movingTo: text
       .optional()
-      .describe('The balancer to which the active balancer hands the address over now.'),
+      .describe('The load balancer to which the virtual IP is currently being handed over.'),
     balancers: z.array(AddressBalancer),
   })
-  .describe('An address that balancers share.')
+  .describe('A virtual IP that moves between load balancers.')
 export type AddressReport = Infer<typeof AddressReport>
 
 export const AddressList = z.object({ addresses: z.array(AddressReport) })
@@ -37,14 +51,18 @@ export type AddressList = Infer<typeof AddressList>
 export const AddressMoved = z.object({
   ip: text,
   from: text,
-  to: text.describe('The same as `from` if that balancer was asked for.'),
+  to: text.describe(
+    'The load balancer that gets the virtual IP. It equals `from` if the request named the load balancer that is already active.',
+  ),
   left: texts
     .optional()
     .describe(
-      'Only if that balancer has run its hook: the names that it cannot serve, and has left alone.',
+      "The domains that the load balancer can't serve, and therefore left unchanged. Only present if the load balancer ran its failover hook.",
     ),
   waitsFor: text
     .optional()
-    .describe('Only in a dry run: the balancer whose connections from the last move must end first.'),
+    .describe(
+      'The load balancer whose connections from the previous move must close first. Only present in a dry run.',
+    ),
 })
 export type AddressMoved = Infer<typeof AddressMoved>

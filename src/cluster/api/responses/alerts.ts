@@ -4,69 +4,101 @@ import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 
 export const Alert = z
   .object({
-    id: text.describe('Equal on all balancers, and for as long as the alert fires.'),
-    code: text.describe('Codes never change. docs/reference/alerts.md lists them.'),
+    id: text.describe(
+      "An identifier that is the same on all load balancers, and doesn't change while the alert fires.",
+    ),
+    code: text.describe(
+      "The alert's code, which is stable across versions. All codes are listed in docs/reference/alerts.md.",
+    ),
     severity: z
       .enum(SEVERITIES)
-      .describe('`critical` makes the status `outage`, and `warning` makes it `degraded`.'),
+      .describe(
+        'A `critical` alert sets the status to `outage`, and a `warning` sets it to `degraded`.',
+      ),
     labels: z.object({
-      subject: text.describe('The name of the server, service, pool or node. `muster why` takes it.'),
-      reason: text.optional().describe('Tells the kinds of one code apart. Reasons may change.'),
+      subject: text.describe(
+        'The name of the affected server, service, pool or node. You can pass it to `muster why`.',
+      ),
+      reason: text
+        .optional()
+        .describe(
+          'Distinguishes different causes of alerts with the same code. Reasons may change between versions.',
+        ),
       server: text.optional().describe('The `id` of a server in the report.'),
       pools: texts,
       applications: texts,
     }),
     summary: text.describe('For example `web keeps crashing on web-2`.'),
     description: text,
-    errorLine: text.optional().describe("The line of a service's log that explains its crash."),
+    errorLine: text.optional().describe("The line from a service's log that explains why it crashed."),
     next: z
       .object({ advice: text, command: text.optional() })
-      .describe('The next step. The step of another agent is a quote, and has no `command`.'),
+      .describe(
+        'What to do next. Advice that comes from another agent is quoted, and has no `command`.',
+      ),
     sinceMs: number
       .optional()
-      .describe('The Unix time since which its condition has held. Only balancers know it.'),
+      .describe(
+        "When the alert's condition became true, as a Unix time in milliseconds. Only load balancers know this.",
+      ),
     isPending: boolean
       .optional()
-      .describe('True if its condition holds, but may not have held for long enough to fire.'),
+      .describe(
+        "True if the alert's condition is met, but possibly not yet for long enough for the alert to fire.",
+      ),
     cause: text.optional().describe('The `id` of the alert that explains this one.'),
-    isInhibited: boolean.optional().describe('True if that cause is at least as severe.'),
+    isInhibited: boolean
+      .optional()
+      .describe('True if the alert in `cause` is at least as severe as this one.'),
   })
-  .describe('A fault, or something worth knowing. A good state is no alert.')
+  .describe(
+    'A problem, or something else that you should know about. Healthy states are not reported as alerts.',
+  )
 export type Alert = Infer<typeof Alert>
 
 export const Status = z
   .enum(['ok', 'degraded', 'outage', 'unknown'])
   .describe(
-    '`outage`: a critical alert fires. `degraded`: a warning fires. `ok`: neither. `unknown`: no balancer reports.',
+    '`outage` if a critical alert is firing, `degraded` if a warning is firing, `ok` if neither is, and `unknown` if no load balancer reports.',
   )
 export type Status = Infer<typeof Status>
 
 export const SummaryCount = z
   .object({
-    name: text.optional().describe('The host name, application or pool. Absent: all requests.'),
+    name: text
+      .optional()
+      .describe(
+        'The domain, application or pool whose requests were counted. Absent if all requests were counted.',
+      ),
     requests: integer.min(0),
     failed: integer.min(0),
     withoutPool: integer
       .min(0)
       .optional()
-      .describe('The requests for a known name that has lost its pool, and the refused connections.'),
-    missing: texts.describe('The balancers whose requests are not in the count.'),
+      .describe(
+        'The number of refused connections, plus requests for a known domain that no longer has a pool.',
+      ),
+    missing: texts.describe('The load balancers whose requests are missing from the count.'),
   })
-  .describe('The requests of the last 5 minutes.')
+  .describe('Request counts for the last 5 minutes.')
 export type SummaryCount = Infer<typeof SummaryCount>
 
 export const Summary = z
   .object({
     status: Status,
-    headline: text.describe('The count, and the summary of the alert.'),
-    count: SummaryCount.optional().describe('Absent for a past time.'),
-    alert: Alert.optional().describe('The worst alert that fires, or its cause. Absent with `ok`.'),
+    headline: text.describe("The request count and the alert's summary, as text."),
+    count: SummaryCount.optional().describe('Absent in a summary of a past time.'),
+    alert: Alert.optional().describe(
+      'The most severe alert that is firing, or the alert that causes it. Absent if the status is `ok`.',
+    ),
   })
-  .describe('The status, a count and an alert.')
+  .describe('The overall status, with a request count and the most important alert.')
 export type Summary = Infer<typeof Summary>
 
 export const SummaryResponse = z.object({
-  summary: Summary.optional().describe('Absent if the cluster has no balancer.'),
-  alerts: z.array(Alert).describe('The alerts that fire on the balancers. The worst is first.'),
+  summary: Summary.optional().describe('Absent if the cluster has no load balancer.'),
+  alerts: z
+    .array(Alert)
+    .describe('The alerts that are firing on the load balancers, most severe first.'),
 })
 export type SummaryResponse = Infer<typeof SummaryResponse>

@@ -4,15 +4,21 @@ import { STAGES } from './constants.ts'
 import { ScheduleReport } from './schedules.ts'
 
 export const ApplicationDeploy = z.object({
-  number: integer.describe('It rises with each deploy, also with a rollback.'),
-  release: text.describe('The first 12 digits name the release. The others stand for its hosts.'),
+  number: integer.describe('A number that increases with every deploy, including rollbacks.'),
+  release: text.describe(
+    'The first 12 digits identify the release, and the remaining digits identify its hosts.',
+  ),
   commit: text.optional(),
-  subject: text.optional().describe("The first line of the commit's message."),
+  subject: text.optional().describe('The first line of the commit message.'),
   user: text,
   atMs: integer,
-  keepsDatabases: boolean.optional().describe('It is a rollback, which changes no database.'),
-  databases: text.optional().describe('The release whose databases run after a restore or an upgrade.'),
-  isLeft: boolean.optional().describe('A rollback has left this release.'),
+  keepsDatabases: boolean
+    .optional()
+    .describe('True if the deploy is a rollback, which leaves the databases unchanged.'),
+  databases: text
+    .optional()
+    .describe('The release whose databases are running after a restore or an upgrade.'),
+  isLeft: boolean.optional().describe('True if this release was rolled back.'),
 })
 export type ApplicationDeploy = Infer<typeof ApplicationDeploy>
 
@@ -21,22 +27,26 @@ export const ApplicationReport = z
     name: text,
     complete: z
       .array(ApplicationDeploy)
-      .describe('The releases of this host. The first one is active.'),
+      .describe('The releases on this host. The first one is the active release.'),
     offers: z.array(ApplicationDeploy),
     lease: ApplicationDeploy.extend({
       stage: z.enum(STAGES),
-      node: text.describe('The host that runs the job.'),
+      node: text.describe('The host that runs the deploy.'),
     })
       .optional()
-      .describe('The deploy that is open now.'),
+      .describe('The deploy that is currently in progress.'),
     inCluster: ApplicationDeploy.pick({ number: true, release: true })
       .optional()
-      .describe('The last complete deploy, as the shared state has it.'),
-    isOutdated: boolean.describe('This host has missed a deploy.'),
+      .describe("The last completed deploy, according to the cluster's shared state."),
+    isOutdated: boolean.describe('True if this host missed a deploy.'),
     isFenced: boolean
       .optional()
-      .describe('Another host has taken over its data, so it runs no service here.'),
-    problem: text.optional().describe('Why the release that should run is not active.'),
+      .describe(
+        "True if another host took over the application's data, so none of its services run on this host.",
+      ),
+    problem: text
+      .optional()
+      .describe('The reason why the release that should be running is not active.'),
   })
   .describe('An application on one host.')
 export type ApplicationReport = Infer<typeof ApplicationReport>
@@ -47,45 +57,53 @@ export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
     outcome: z
       .enum(['running', 'complete', 'failed', 'rolled back', 'unknown'])
       .describe(
-        '`rolled back`: it was complete, and a rollback has left it. `unknown`: this balancer has missed its end.',
+        '`rolled back` means that the deploy completed, but was later rolled back. `unknown` means that this load balancer missed the end of the deploy.',
       ),
-    reason: text.optional().describe('Why it is not complete.'),
+    reason: text.optional().describe('The reason why the deploy is not complete.'),
     buildLines: texts
       .optional()
       .describe(
-        'The last lines of a build that runs, or has failed. Such a deploy has no release. Empty in the report.',
+        "The last lines of output from a running or failed build. Such a deploy has no release. The list is empty in the dashboard's report.",
       ),
   })
-  .describe('A deploy, and how it has ended.')
+  .describe('A deploy and its outcome.')
 export type ReportDeploy = Infer<typeof ReportDeploy>
 
 export const ReportApplication = z
   .object({
     name: text,
-    domains: texts.describe('For example `https://shop.example.org`. `*` stands for any name.'),
-    pools: texts.describe('Those with static files are last.'),
-    active: ReportDeploy.optional().describe('Absent until a deploy is complete.'),
-    newer: ReportDeploy.optional().describe('The last deploy, if it is not the active one.'),
+    domains: texts.describe(
+      "The application's domains, for example `https://shop.example.org`. `*` stands for any domain.",
+    ),
+    pools: texts.describe("The application's pools. Pools that serve static files come last."),
+    active: ReportDeploy.optional().describe(
+      'The deploy of the active release. Absent until the first deploy completes.',
+    ),
+    newer: ReportDeploy.optional().describe('The most recent deploy, if it is not the active one.'),
   })
-  .describe('An application that `muster deploy` has put on this balancer.')
+  .describe('An application that `muster deploy` deployed to this load balancer.')
 export type ReportApplication = Infer<typeof ReportApplication>
 
 export const ReportReplica = z.object({
   host: text,
   state: text.describe(
-    'The state of its service, such as `ready` or `backoff`. `out`, `drained` or `draining` if it is ready, but not in traffic. `unknown` if its host does not answer.',
+    "The state of the replica's service, such as `ready` or `backoff`. It is `out`, `drained` or `draining` if the replica is ready but out of rotation, and `unknown` if its host doesn't answer.",
   ),
-  note: text.describe('The reason for the state. Can be empty.'),
+  note: text.describe('The reason for the state, which may be empty.'),
 })
 export type ReportReplica = Infer<typeof ReportReplica>
 
 export const ReportService = z
   .object({
-    name: text.describe("As in the application's file."),
+    name: text.describe("The service's name in `muster.yaml`."),
     pool: text.optional(),
-    variables: texts.describe('Only their names.'),
-    replicas: z.array(ReportReplica).describe('Sorted by host.'),
-    schedule: ScheduleReport.optional().describe('Only for a scheduled service. It has no replicas.'),
+    variables: texts.describe(
+      "The names of the service's environment variables, without their values.",
+    ),
+    replicas: z.array(ReportReplica).describe("The service's replicas, sorted by host."),
+    schedule: ScheduleReport.optional().describe(
+      'Only present for a scheduled job, which has no replicas.',
+    ),
   })
   .describe('A service of the active release.')
 export type ReportService = Infer<typeof ReportService>
@@ -94,13 +112,17 @@ export const VolumeReport = z
   .object({
     application: text,
     name: text,
-    host: text.describe("Its name in the application's file."),
+    host: text.describe('The host that has the volume, as it is named in `muster.yaml`.'),
     bytes: integer.optional(),
     snapshotMs: integer
       .optional()
-      .describe('The snapshot on its own host has all writes before this time.'),
-    copyMs: integer.optional().describe('The same for the copy on another host.'),
-    offsiteMs: integer.optional().describe('The same for `backup.repository`.'),
+      .describe("The snapshot on the volume's own host contains all writes made before this time."),
+    copyMs: integer
+      .optional()
+      .describe('The copy on the backup host contains all writes made before this time.'),
+    offsiteMs: integer
+      .optional()
+      .describe('The copy in `backup.repository` contains all writes made before this time.'),
   })
   .describe('A volume that is in use, and its backups.')
 export type VolumeReport = Infer<typeof VolumeReport>
@@ -108,15 +130,22 @@ export type VolumeReport = Infer<typeof VolumeReport>
 export const HostUsage = z
   .object({
     host: text,
-    cpus: number.min(0).optional().describe('1 is one whole core. Absent without a slice.'),
+    cpus: number
+      .min(0)
+      .optional()
+      .describe('CPU usage, where 1 is one full core. Absent if the application has no systemd slice.'),
     memoryBytes: integer
       .min(0)
       .optional()
-      .describe('Without the cache of files. Absent without a slice.'),
+      .describe(
+        'Memory usage, excluding the file cache. Absent if the application has no systemd slice.',
+      ),
     diskBytes: integer
       .min(0)
       .optional()
-      .describe('Its releases, volumes and backups. Counted at most each 5 minutes.'),
+      .describe(
+        "The disk space used by the application's releases, volumes and backups. It is measured at most every 5 minutes.",
+      ),
   })
-  .describe('The resources that an application takes on one host.')
+  .describe('The resources that an application uses on one host.')
 export type HostUsage = Infer<typeof HostUsage>

@@ -20,16 +20,20 @@ export const isoTime = z.iso.datetime()
 
 export const Why = z
   .object({
-    code: text.describe('For example `ejected-flapping`. Programs compare it, not the sentence.'),
+    code: text.describe(
+      'A code such as `ejected-flapping`. Programs should compare this code rather than the message.',
+    ),
     get also() {
       return Why.optional().describe('A second reason, or advice.')
     },
   })
   .catchall(z.any()) // with `unknown`, TypeScript would accept no interface as a reason
-  .describe('A reason as data: its code, and a map of the values in its sentence, such as `pool`.')
+  .describe(
+    'A machine-readable reason. It has a code, and a field for each value in the corresponding message, such as `pool`.',
+  )
 export type Why = Infer<typeof Why>
 
 export const ErrorResponse = z
-  .object({ error: text.describe('A sentence for a person.') })
-  .describe('Each response whose status is not 200.')
+  .object({ error: text.describe('A human-readable error message.') })
+  .describe('The body of every response whose status is not 200.')
 export type ErrorResponse = Infer<typeof ErrorResponse>

@@ -6,13 +6,15 @@ export const RolloutReport = z
     service: text,
     state: z
       .enum(['running', 'done', 'failed'])
-      .describe('`done`: the new instance is ready, and every alive balancer sends it requests.'),
-    sentence: text.describe('Says what is still missing, or why it failed.'),
-    why: Why.describe('`sentence` as a code.'),
-    output: texts.describe('The last lines of output of an instance that failed.'),
+      .describe(
+        '`done` means that the new instance is ready, and that every live load balancer sends it requests.',
+      ),
+    sentence: text.describe('Describes what the replacement is still waiting for, or why it failed.'),
+    why: Why.describe('The machine-readable form of `sentence`.'),
+    output: texts.describe('The last lines of output from an instance that failed.'),
   })
   .describe(
-    'How far the replacement of a service is, after a restart or a change of its configuration.',
+    "The progress of replacing a service's instances, after a restart or a configuration change.",
   )
 export type RolloutReport = Infer<typeof RolloutReport>
 
@@ -20,7 +22,9 @@ export const RestartBegun = z.object({
   restart: z.literal('begun'),
   stopsFirst: boolean
     .optional()
-    .describe('The service has `scale`, but its replica must stop before the new one can start.'),
+    .describe(
+      'True if the service has `scale`, but its old replica must stop before the new one can start.',
+    ),
 })
 export type RestartBegun = Infer<typeof RestartBegun>
 

@@ -7,61 +7,69 @@ export const BalancerDrain = z
     sessions: integer,
     oldestMs: number.optional(),
     bound: boolean.describe(
-      'True if clients that are bound to the server, for example by a cookie, still send requests.',
+      'True if clients with sticky sessions on this server are still sending it requests.',
     ),
     open: boolean.describe('True if new clients are still sent to the server.'),
-    confirmed: boolean.describe('True if the balancer has stored the drain.'),
+    confirmed: boolean.describe('True if the load balancer has stored the drain.'),
   })
-  .describe('A drain on one balancer.')
+  .describe('The state of a drain on one load balancer.')
 export type BalancerDrain = Infer<typeof BalancerDrain>
 
 export const AddressUse = z.object({
-  held: integer.describe('The number of shared addresses that it holds, or takes over.'),
-  connections: integer.optional().describe('Its connections to the others. Absent: not counted yet.'),
+  held: integer.describe('The number of virtual IPs that the load balancer holds or is taking over.'),
+  connections: integer
+    .optional()
+    .describe(
+      "The number of connections that it still has on the other virtual IPs. Absent if they haven't been counted yet.",
+    ),
   oldestMs: number.optional(),
 })
 
 export const DrainReport = z
   .object({
     server: text.describe('The name of a member or a server, or an address.'),
-    pool: text.optional().describe('Absent: the server is drained in all pools.'),
-    by: text.describe('The operator, for example `root@lb-1`.'),
+    pool: text
+      .optional()
+      .describe('The pool in which the server is drained. Absent if it is drained in all pools.'),
+    by: text.describe('The operator who started the drain, for example `root@lb-1`.'),
     since: isoTime,
     reason: text.optional(),
-    until: isoTime.optional().describe("The time until which the operator's command waits."),
+    until: isoTime
+      .optional()
+      .describe("The time until which the operator's command waits for the drain."),
     forced: boolean.describe(
-      'True with `--force`: the server stays drained even if too few servers are left.',
+      'True if the drain used `--force`, so that the server stays drained even if too few servers are left.',
     ),
     takenBack: boolean.describe('True if the drain was undone.'),
     sessions: integer.describe(
-      'Number of open requests and tunnels, on all balancers that have answered.',
+      'The number of open requests and tunnels, across all load balancers that answered.',
     ),
-    oldestMs: number.optional().describe('Age of the oldest of these requests.'),
+    oldestMs: number.optional().describe('The age of the oldest open request, in milliseconds.'),
     done: boolean.describe(
-      'True if every balancer has confirmed the drain and none has a request for the server.',
+      'True if every load balancer has confirmed the drain, and none has an open request to the server.',
     ),
     replicas: z
       .array(z.object({ service: text, pool: text.optional(), count: integer, hasOtherPlace: boolean }))
       .optional()
-      .describe('The replicas of services with `scale` that other hosts must still replace.'),
+      .describe('The replicas of services with `scale` that still have to be replaced on other hosts.'),
     stopping: integer
       .optional()
-      .describe('The number of replicas that are replaced, but have not ended yet.'),
+      .describe("The number of replicas that have been replaced, but haven't exited yet."),
     heldBack: text
       .optional()
       .describe('A pool in which the drain is suspended, because the pool has no other live server.'),
     addresses: AddressUse.optional().describe(
-      'Only for a balancer that shares addresses. It is not `done` while it has any of this.',
+      'Only present for a load balancer with virtual IPs. The drain is not `done` while the load balancer holds a virtual IP or has connections on one.',
     ),
     balancers: z.array(BalancerDrain),
-    silent: texts.describe('Balancers that are alive but have not answered.'),
+    silent: texts.describe("The load balancers that are alive but didn't answer."),
   })
-  .describe('A server that an operator drains on all balancers.')
+  .describe('A server that an operator is draining on all load balancers.')
 export type DrainReport = Infer<typeof DrainReport>
 
 export const UndoneDrains = z.object({
   drains: z.array(DrainReport),
-  silent: texts.describe('Balancers that are alive but have not answered.'),
+  silent: texts.describe("The load balancers that are alive but didn't answer."),
 })
 export type UndoneDrains = Infer<typeof UndoneDrains>
 
@@ -69,7 +77,9 @@ export const DrainList = UndoneDrains.extend({
   more: z
     .literal(true)
     .optional()
-    .describe('The list is not complete. To find the others, ask for one `server`.'),
-  answered: texts.describe('Balancers that have listed their drains.'),
+    .describe(
+      'True if the list is incomplete. To find a drain that is missing, pass the `server` parameter.',
+    ),
+  answered: texts.describe('The load balancers that listed their drains.'),
 })
 export type DrainList = Infer<typeof DrainList>

@@ -7,12 +7,14 @@ import { ReceiptReport } from './plan.ts'
 import { Alert, Status, Summary } from './alerts.ts'
 
 const index = integer.describe(
-  'Grows with each record, even after a restart or if the clock is set back.',
+  'A number that increases with every record, even after a restart or if the clock is set back.',
 )
 const cut = z
   .record(text, integer)
   .optional()
-  .describe('The lists and texts that were cut in a long record: their paths and full lengths.')
+  .describe(
+    'The lists and strings that were truncated because the record was too long, as a map of their paths to their original lengths.',
+  )
 
 function record<const K extends (typeof HISTORY_KINDS)[number], S extends z.ZodRawShape>(
   kind: K,
@@ -43,11 +45,15 @@ export const ServiceRecord = record('service', {
 
 export const ReceiptRecord = record('receipt', {
   ...ReceiptReport.shape,
-  commands: texts.optional().describe('Absent in the response of `GET /v1/why`.'),
-  problem: text.optional().describe('Why the change was not completed.'),
+  commands: texts
+    .optional()
+    .describe('The commands that were sent to HAProxy. Absent in the response of `GET /v1/why`.'),
+  problem: text.optional().describe('The reason why the change was not completed.'),
   part: integer
     .optional()
-    .describe('Number of this record, from 1 to `parts`, if the changes need several records.'),
+    .describe(
+      'If the changes are split over several records, the position of this record, from 1 to `parts`.',
+    ),
   parts: integer.optional(),
 }).describe('HAProxy was changed.')
 
@@ -57,9 +63,9 @@ export const CommandRecord = record('command', {
   outcome: text,
   reason: text.optional().describe('The reason that the operator gave.'),
   tookMs: number.optional(),
-  settings: texts.optional().describe('The paths of the settings that `apply` has changed.'),
+  settings: texts.optional().describe('The paths of the settings that `apply` changed.'),
   server: text.optional(),
-  refusal: text.optional().describe('Why the command was refused.'),
+  refusal: text.optional().describe('The reason why the command was refused.'),
   why: Why.optional(),
   deploy: z
     .object({
@@ -67,31 +73,33 @@ export const CommandRecord = record('command', {
       number: integer,
       outcome: text,
       reason: text.optional(),
-      buildLines: texts.optional().describe('The last lines of a build that has failed.'),
+      buildLines: texts.optional().describe('The last lines of output from a failed build.'),
       offer: ApplicationDeploy.optional(),
     })
     .optional()
-    .describe('Only for the start and the end of a deploy.'),
-}).describe('Somebody gave a command.')
+    .describe('Only present in the records for the start and the end of a deploy.'),
+}).describe('Someone ran a command.')
 
 export const GuardRecord = record('guard', {
-  guard: text.describe('`drain`, `last server` or `min_servers`.'),
-  what: text.describe('The event as a text, for example `drained by root@lb-1`.'),
+  guard: text.describe('The safeguard that acted: `drain`, `last server` or `min_servers`.'),
+  what: text.describe('A description of the event, for example `drained by root@lb-1`.'),
   reason: text.optional(),
   pool: text.optional(),
   server: text.optional(),
-  why: z.record(text, z.unknown()).optional().describe('The values in `what`, by name.'),
-}).describe('A drain, or a stop that has waited for its pool.')
+  why: z.record(text, z.unknown()).optional().describe('The values that appear in `what`, by name.'),
+}).describe("A server was drained, or a stop had to wait for the server's pool.")
 
 export const OutlierRecord = record('outlier', {
   detector: text.describe(
-    '`flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
+    'The detector that found the problem: `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
   ),
-  what: text.describe('The fault as a sentence. At its end, the sentence begins with `over:`.'),
+  what: text.describe(
+    'A description of the problem. When the problem is resolved, the description starts with `over:`.',
+  ),
   pool: text,
   server: text.optional(),
-  why: z.record(text, z.unknown()).optional().describe('The values in `what`, by name.'),
-}).describe('Outlier detection has found a fault, or the fault is over.')
+  why: z.record(text, z.unknown()).optional().describe('The values that appear in `what`, by name.'),
+}).describe('Outlier detection found a problem, or such a problem was resolved.')
 
 export const CheckRecord = record('check', {
   pool: text,
@@ -101,43 +109,51 @@ export const CheckRecord = record('check', {
   after: checkState,
   reason: text,
   why: Why.optional(),
-}).describe("HAProxy's checks took a server out of traffic, or brought it back.")
+}).describe("HAProxy's health checks took a server out of rotation, or put it back.")
 
 export const AgentRecord = record('agent', {
   event: z
     .enum(['started', 'stopped', 'handed over', 'gap', 'absent'])
     .describe(
-      '`gap`: the event log could not be written for some time. `absent`: no agent has run since `sinceMs`.',
+      "`gap` means that the event log couldn't be written for some time. `absent` means that no agent had been running since `sinceMs`.",
     ),
   sinceMs: number.optional(),
   node: text.optional(),
   version: text.optional(),
   pid: integer.optional(),
   reason: text.optional(),
-  missing: integer.optional().describe('Number of records that were lost in a gap.'),
+  missing: integer.optional().describe('The number of records that were lost in a gap.'),
 }).describe('Something happened to the agent.')
 
 export const AlertRecord = record('alert', {
   event: z.enum(['firing', 'changed', 'resolved']),
   alert: Alert.optional(),
-  status: Status.describe('The status after this record.'),
-}).describe('A warning or a critical alert has begun, changed or ended.')
+  status: Status.describe('The overall status after this event.'),
+}).describe('A warning or critical alert fired, changed or was resolved.')
 
 export const ScaleRecord = record('scale', {
   service: text,
   pool: text.optional(),
-  what: text.describe('The event as a text, for example `web: 3 → 5 replicas`.'),
-  before: integer.optional().describe('Only for a change of the desired replicas.'),
+  what: text.describe('A description of the event, for example `web: 3 → 5 replicas`.'),
+  before: integer
+    .optional()
+    .describe('The previous number of desired replicas. Only present if that number changed.'),
   after: integer.optional(),
   reason: text.optional(),
   why: Why,
-}).describe('The number of replicas changed, or this host starts or stops a replica.')
+}).describe('The number of replicas changed, or this host started or stopped a replica.')
 
 export const AddressRecord = record('address', {
   address: text,
-  what: text.describe('The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`.'),
-  why: Why.describe('For a move: the code `vip-moved`, with `from`, `to` and `cause`.'),
-}).describe('A shared address has a new active balancer, more than one, or none.')
+  what: text.describe(
+    'A description of the event, such as the move of a virtual IP from one load balancer to another.',
+  ),
+  why: Why.describe(
+    'The machine-readable reason. For a move, it has the code `vip-moved` and the fields `from`, `to` and `cause`.',
+  ),
+}).describe(
+  'A virtual IP moved to another load balancer, or is now held by several load balancers or by none.',
+)
 
 export const HistoryRecord = z
   .discriminatedUnion('kind', [
@@ -156,16 +172,16 @@ export const HistoryRecord = z
   .describe('A record of the event log.')
 export type HistoryRecord = Infer<typeof HistoryRecord>
 
-const begins = isoTime.optional().describe("Time of the event log's oldest record.")
+const begins = isoTime.optional().describe('The time of the oldest record in the event log.')
 
 export const HistoryPage = z.object({
-  records: z.array(HistoryRecord).describe('Sorted by index.'),
+  records: z.array(HistoryRecord).describe('The records, sorted by index.'),
   more: boolean.describe(
-    'True if there are more records: newer ones if the request has `after`, otherwise older ones.',
+    'True if more records are available. These are newer records if the request used `after`, and older ones otherwise.',
   ),
   begins,
-  damaged: integer.describe('Number of damaged records that were skipped.'),
-  problem: text.optional().describe('Why the event log cannot be written at the moment.'),
+  damaged: integer.describe('The number of damaged records that were skipped.'),
+  problem: text.optional().describe("The reason why the event log currently can't be written."),
 })
 export type HistoryPage = Infer<typeof HistoryPage>
 
@@ -180,7 +196,7 @@ export const HistoryPools = z
         address: text,
         state: text,
         weight: number,
-        since: isoTime.describe('Time of the last change.'),
+        since: isoTime.describe("The time of the server's last change."),
         reason: text,
       }),
     ),
@@ -188,8 +204,11 @@ export const HistoryPools = z
       .object({ event: text, at: isoTime })
       .optional()
       .describe('The last start, stop or handover of the agent before `at`.'),
-    summary: Summary.optional().describe('The status at that time. Only on balancers.'),
-    alerts: z.array(Alert).optional().describe('The warnings and critical alerts that fired then.'),
+    summary: Summary.optional().describe('The status at that time. Only present on load balancers.'),
+    alerts: z
+      .array(Alert)
+      .optional()
+      .describe('The warnings and critical alerts that were firing at that time.'),
     whole: boolean.describe('False if servers may be missing, because some records are damaged.'),
     begins,
   })
@@ -198,4 +217,4 @@ export type HistoryPools = Infer<typeof HistoryPools>
 
 export const History = z
   .union([HistoryPage, HistoryPools])
-  .describe('A page of records. With the parameter `at`, the pools.')
+  .describe('A page of records or, if the request used `at`, the pools at that time.')

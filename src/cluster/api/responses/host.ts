@@ -2,11 +2,11 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, number, text } from './common.ts'
 
 export const HostReport = z.object({
-  cpu: number.describe('The share of all cores that was used lately, from 0 to 1.'),
+  cpu: number.describe('Recent CPU usage as a fraction of all cores, from 0 to 1.'),
   memory: z.object({ usedBytes: number, totalBytes: number }),
   disk: z
     .object({ freeBytes: number, totalBytes: number })
-    .describe("The disk of the agent's state directory."),
+    .describe("The disk that contains the agent's state directory."),
   services: z.array(
     z.object({
       name: text,
@@ -15,21 +15,23 @@ export const HostReport = z.object({
       version: text
         .optional()
         .describe(
-          'The image with its tag. For a process: the number in `VERSION` or `package.json`, and the commit in `REVISION` or `.git`. Absent if its folder has none that is older than the process.',
+          'For a container, the image and its tag. For a process, the version in `VERSION` or `package.json`, and the commit in `REVISION` or `.git`. Absent if the directory has no such file that is older than the process.',
         ),
-      directory: text.optional().describe('The folder from which the process runs.'),
+      directory: text.optional().describe('The directory from which the process runs.'),
       startedAtMs: number
         .optional()
         .describe(
-          'By the clock of that host. This field and the next three are absent while the service does not run.',
+          "When the service started, according to its host's clock. This field and the next three are absent while the service isn't running.",
         ),
-      cpu: number.optional().describe('1 is one whole core.'),
+      cpu: number.optional().describe('CPU usage, where 1 is one full core.'),
       memoryBytes: number.optional(),
-      diskFreeBytes: number.optional().describe('Free space on the disk of its directory.'),
+      diskFreeBytes: number
+        .optional()
+        .describe("The free space on the disk that contains the service's directory."),
       isDiscovered: boolean
         .optional()
         .describe(
-          'True for a container that others have started. Muster has no log of it, and cannot restart it.',
+          "True for a container that Muster didn't start. Muster doesn't have its log, and can't restart it.",
         ),
     }),
   ),

@@ -4,7 +4,7 @@ import { ROLES } from './constants.ts'
 
 export const Role = z
   .enum(ROLES)
-  .describe('The kind of a key. It decides which requests the key allows.')
+  .describe('The role of a key, which determines the requests that the key allows.')
 export type Role = Infer<typeof Role>
 
 export const KeyReport = z
@@ -13,26 +13,35 @@ export const KeyReport = z
     kind: z.enum(['code', 'key']),
     role: Role,
     user: text,
-    untilMs: number.optional().describe('Unix time. Absent: it lasts until it is revoked.'),
+    untilMs: number
+      .optional()
+      .describe(
+        'When the key expires, as a Unix time in milliseconds. Absent if the key is valid until it is revoked.',
+      ),
   })
-  .describe('A key, or the code of a link, without its secret.')
+  .describe('An API key or the code of a login link, without its secret.')
 export type KeyReport = Infer<typeof KeyReport>
 
 export const NewKey = KeyReport.extend({
-  secret: text.describe('The code for a link. For the roles `metrics` and `traefik`, the key itself.'),
-  address: z.object({ ip: text, port: integer }).optional().describe('The address for plain HTTP.'),
-  origin: text.optional().describe('For example `https://ops.example.org`.'),
+  secret: text.describe(
+    'The code for a login link or, for the roles `metrics` and `traefik`, the key itself.',
+  ),
+  address: z
+    .object({ ip: text, port: integer })
+    .optional()
+    .describe('The address at which the API is served over plain HTTP.'),
+  origin: text.optional().describe("The dashboard's origin, for example `https://ops.example.org`."),
   ip: text.describe('The address of this host in the cluster.'),
   isInContainer: boolean,
-  problems: texts.describe('Sentences about what does not work.'),
+  problems: texts.describe("Descriptions of anything that doesn't work."),
 }).describe('A new key or code. It has an `address`, an `origin`, or both.')
 export type NewKey = Infer<typeof NewKey>
 
 export const Login = z.object({
-  key: text.describe('The secret for the header `Authorization: Bearer`.'),
+  key: text.describe('The secret to send in the `Authorization: Bearer` header.'),
   user: text,
   role: Role,
-  untilMs: number.optional().describe('The Unix time at which the key expires.'),
+  untilMs: number.optional().describe('When the key expires, as a Unix time in milliseconds.'),
 })
 export type Login = Infer<typeof Login>
 

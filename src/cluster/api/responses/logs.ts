@@ -2,32 +2,38 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, isoTime, number, text } from './common.ts'
 
 export const RequestReport = z.object({
-  id: text.optional().describe('The `X-Request-Id`. Absent if the request was refused as invalid.'),
+  id: text
+    .optional()
+    .describe('The value of the `X-Request-Id` header. Absent if the request was refused as invalid.'),
   client: text,
-  host: text.optional().describe('The host name that the client has asked for.'),
+  host: text.optional().describe('The domain that the client requested.'),
   method: text,
-  path: text.describe('Without the query.'),
-  status: integer.optional().describe('Absent if there was no response.'),
+  path: text.describe("The request's path, without the query string."),
+  status: integer.optional().describe('The HTTP status. Absent if there was no response.'),
   ms: number,
   pool: text,
-  server: text.optional().describe('Absent if no server got the request.'),
+  server: text
+    .optional()
+    .describe('The server that got the request. Absent if the request reached no server.'),
   ending: text.optional().describe("HAProxy's termination state, if the request ended early."),
 })
 export type RequestReport = Infer<typeof RequestReport>
 
 export const LogLineReport = z.object({
   at: isoTime.describe(
-    'The time at which the agent saw the line. Lines that were written while no agent ran have the time of the last one.',
+    'When the agent saw the line. Lines that were written while no agent was running get the time of the last line that it saw.',
   ),
   service: text,
   line: text,
-  request: RequestReport.optional().describe("Only in the balancer's access log."),
+  request: RequestReport.optional().describe(
+    "The details of the request. Only present in a load balancer's access log.",
+  ),
 })
 export type LogLineReport = Infer<typeof LogLineReport>
 
 export const LogPage = z.object({
-  lines: z.array(LogLineReport).describe('The oldest line is first.'),
-  next: text.describe('The client sends this text as `after` in its next request.'),
-  more: boolean.describe('True if there are more lines now.'),
+  lines: z.array(LogLineReport).describe('The log lines, oldest first.'),
+  next: text.describe('A cursor. To get the following lines, pass it as `after` in your next request.'),
+  more: boolean.describe('True if more lines are already available.'),
 })
 export type LogPage = Infer<typeof LogPage>

@@ -9,35 +9,43 @@ import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 export type Range = (typeof RANGES)[number]
 
 export const MissingBalancer = z
-  .object({ name: text, why: text.describe('A few words, such as `does not answer`.') })
-  .describe('A balancer whose traffic is not in the metrics.')
+  .object({ name: text, why: text.describe('A short reason, such as `does not answer`.') })
+  .describe('A load balancer whose traffic is missing from the metrics.')
 export type MissingBalancer = Infer<typeof MissingBalancer>
 
 export const ResponseTimes = z
   .object({
     medianMs: number,
-    p95Ms: number.describe('95 % of the responses took this long, or less.'),
+    p95Ms: number.describe('The 95th percentile of the response times, in milliseconds.'),
     responses: integer.describe(
-      'The number of those responses. An estimate if the access log was sampled.',
+      'The number of responses that were measured. This is an estimate if the access log was sampled.',
     ),
-    windowMs: number.describe('The length of the time in which these responses came.'),
+    windowMs: number.describe(
+      'The length of the period in which the responses were measured, in milliseconds.',
+    ),
   })
   .describe(
-    'How long requests have waited for the start of their response. Failed ones do not count. Exact to about 10 %.',
+    'How long requests waited for the start of their response, excluding failed requests. The values are accurate to about 10%.',
   )
 export type ResponseTimes = Infer<typeof ResponseTimes>
 
 export const MetricPoint = z.object({
-  atMs: number.describe('The start of its step.'),
-  requests: number.describe('All requests a second.'),
-  failed: number.describe('Failed requests a second.'),
-  clientErrors: number.describe('Requests a second that got a 4xx.'),
-  waiting: number.describe('The most requests that waited for a server at one time.'),
-  medianMs: number.optional().describe('Absent, like `p95Ms`, if no response was timed in this step.'),
+  atMs: number.describe('The start of the time step.'),
+  requests: number.describe('The number of requests per second.'),
+  failed: number.describe('The number of failed requests per second.'),
+  clientErrors: number.describe('The number of requests per second that got a 4xx status.'),
+  waiting: number.describe(
+    'The highest number of requests that were waiting for a server at the same time.',
+  ),
+  medianMs: number
+    .optional()
+    .describe(
+      'The median response time. Like `p95Ms`, it is absent if no response was timed in this step.',
+    ),
   p95Ms: number.optional(),
   isPartial: boolean
     .optional()
-    .describe('True if a balancer has measured nothing during a part of the step.'),
+    .describe('True if a load balancer has no measurements for part of the step.'),
 })
 export type MetricPoint = Infer<typeof MetricPoint>
 
@@ -46,12 +54,12 @@ export const MetricSeries = z.object({
   points: z
     .array(MetricPoint)
     .describe(
-      'The oldest is first. A step of which nothing is known has no point: it is a gap, not 0.',
+      'The data points, oldest first. A step without data has no point, and should be treated as a gap rather than as 0.',
     ),
   requests: integer.describe('The number of requests in the whole range.'),
-  failed: integer.describe('The number of those that have failed.'),
-  clientErrors: integer.describe('The number of those that got a 4xx.'),
-  times: ResponseTimes.optional().describe('Of the whole range.'),
+  failed: integer.describe('The number of failed requests in the whole range.'),
+  clientErrors: integer.describe('The number of requests in the whole range that got a 4xx status.'),
+  times: ResponseTimes.optional().describe('The response times over the whole range.'),
 })
 export type MetricSeries = Infer<typeof MetricSeries>
 
@@ -61,52 +69,62 @@ const coverage = {
   untilMs: number,
   missing: z.array(MissingBalancer),
   notes: texts.describe(
-    'Sentences about what the response lacks, for example because the access log is off, or only a sample of it was read.',
+    'Explanations of any missing data, for example because the access log is turned off or was only sampled.',
   ),
 }
 
 export const MetricHistory = z.object({
   ...coverage,
-  series: MetricSeries.describe('Steps: 10 s for `10m` and `1h`, 5 min for `24h`, 30 min for `7d`.'),
+  series: MetricSeries.describe(
+    'The time series. A step is 10 seconds for the ranges `10m` and `1h`, 5 minutes for `24h`, and 30 minutes for `7d`.',
+  ),
 })
 export type MetricHistory = Infer<typeof MetricHistory>
 
 export const FailedRequests = z
   .object({
-    pool: text.describe('Empty for refused connections, and for requests that fit no route.'),
-    status: integer.optional().describe('The HTTP status. Absent if the client got none.'),
-    what: text.describe('A few words, such as `the server did not answer in time`.'),
+    pool: text.describe(
+      'The pool of the requests. Empty for refused connections, and for requests that matched no route.',
+    ),
+    status: integer.optional().describe("The HTTP status. Absent if the client didn't receive one."),
+    what: text.describe(
+      'A short description of the failure, such as `the server did not answer in time`.',
+    ),
     method: text,
     path: text.describe(
-      'Without the query, and at most 80 characters. Parts that look like ids or secrets are `*`. Only `*`: all paths that are too rare to be listed. Visitors choose it.',
+      "The path without its query string, limited to 80 characters. Segments that look like IDs or secrets are replaced with `*`, and a lone `*` stands for all paths that are too rare to list. Clients control this value, so don't trust it.",
     ),
-    server: text.optional().describe("The server's name. Absent if no server got the requests."),
+    server: text.optional().describe("The server's name. Absent if the requests reached no server."),
     count: integer,
-    lastMs: number.describe('The time of the newest one.'),
+    lastMs: number.describe('The time of the most recent of these requests.'),
   })
-  .describe('Failed requests that are alike.')
+  .describe('A group of similar failed requests.')
 export type FailedRequests = Infer<typeof FailedRequests>
 
 export const SlowRequests = z
   .object({
     pool: text,
     method: text,
-    path: text.describe('As in `FailedRequests`.'),
+    path: text.describe('The path, in the same form as in `FailedRequests`.'),
     count: integer,
     meanMs: number,
     maxMs: number,
   })
-  .describe('The requests for one path whose responses began after 250 ms or later.')
+  .describe('The requests for one path whose responses took 250 ms or more to start.')
 export type SlowRequests = Infer<typeof SlowRequests>
 
 export const FailureList = z.object({
   ...coverage,
-  failed: integer.describe("The number of all failed requests in the range, by HAProxy's counters."),
-  requests: z.array(FailedRequests).describe('The most frequent are first. At most 20.'),
-  others: integer.describe('The number of failed requests that `requests` does not have.'),
+  failed: integer.describe(
+    "The total number of failed requests in the range, according to HAProxy's counters.",
+  ),
+  requests: z
+    .array(FailedRequests)
+    .describe('Up to 20 groups of failed requests, most frequent first.'),
+  others: integer.describe("The number of failed requests that aren't included in `requests`."),
   slow: z
     .array(SlowRequests)
     .optional()
-    .describe('The slowest are first. At most 20. Absent if there is none.'),
+    .describe('Up to 20 groups of slow requests, slowest first. Absent if there are none.'),
 })
 export type FailureList = Infer<typeof FailureList>

@@ -3,13 +3,22 @@ import { boolean, type Infer, number, text, texts, Why } from './common.ts'
 
 export const SettingReport = z
   .object({
-    path: text.describe('For example `balancer.pools.web.timeouts.server`.'),
+    path: text.describe("The setting's path, for example `balancer.pools.web.timeouts.server`."),
     from: z
       .unknown()
       .optional()
-      .describe('The active value. Absent: the default. Durations are in milliseconds.'),
-    to: z.unknown().optional().describe('The value in the configuration file. Absent: the default.'),
-    where: text.optional().describe('File, line and column of the new value: `muster.yaml:12:3`.'),
+      .describe(
+        'The active value, with durations in milliseconds. Absent if the setting has its default value.',
+      ),
+    to: z
+      .unknown()
+      .optional()
+      .describe(
+        'The value in the configuration file. Absent if the setting returns to its default value.',
+      ),
+    where: text
+      .optional()
+      .describe('The file, line and column of the new value, such as `muster.yaml:12:3`.'),
   })
   .describe("A setting whose value in the agent's configuration file is not yet active.")
 export type SettingReport = Infer<typeof SettingReport>
@@ -17,31 +26,33 @@ export type SettingReport = Infer<typeof SettingReport>
 export const PlanReport = z
   .object({
     id: text.describe(
-      '`apply` with this id fails if the plan is out of date. Empty if there is no balancer.',
+      'The ID of the plan. If you pass it to `apply`, the request fails if the plan is out of date. Empty if the host is not a load balancer.',
     ),
     method: z
       .enum(['nothing', 'runtime', 'reload', 'file'])
       .describe(
-        "`runtime`: HAProxy gets commands, but is not reloaded. `file`: only HAProxy's configuration file is written.",
+        "`runtime` means that HAProxy is updated through its socket, without a reload. `file` means that only HAProxy's configuration file is written.",
       ),
-    reasons: texts.describe('Why HAProxy must be reloaded, or why only its file is written.'),
-    commands: texts.describe("Commands for HAProxy's socket, in order."),
+    reasons: texts.describe(
+      'The reasons why HAProxy must be reloaded, or why only its configuration file is written.',
+    ),
+    commands: texts.describe("The commands that would be sent to HAProxy's socket, in order."),
     before: text.describe("HAProxy's configuration file before the change."),
     after: text,
     refusal: text
       .optional()
       .describe(
-        "HAProxy's error message with file and line. Absent if HAProxy accepts the file `after`.",
+        "HAProxy's error message, with the file and line. Absent if HAProxy accepts the configuration in `after`.",
       ),
     warning: text
       .optional()
       .describe(
-        'A problem in the file `after` that HAProxy does not report, such as a setting that the template ignores.',
+        "A problem with the configuration in `after` that HAProxy doesn't report, such as a setting that the template ignores.",
       ),
     settings: z.array(SettingReport),
-    services: texts.describe('Changes to the services of this host, one sentence for each.'),
-    newInstances: texts.optional().describe('The names of the services that get a new instance.'),
-    restart: texts.describe('Changed settings that need a restart of the agent.'),
+    services: texts.describe("The changes to this host's services, with one sentence per change."),
+    newInstances: texts.optional().describe('The names of the services that would get a new instance.'),
+    restart: texts.describe('The changed settings that only take effect when the agent restarts.'),
   })
   .describe('The changes that `apply` would make.')
 export type PlanReport = Infer<typeof PlanReport>
@@ -51,16 +62,20 @@ const serverState = z.object({ state: text, weight: number })
 export const ReceiptReport = z
   .object({
     id: text,
-    actor: text.describe('`muster`, or who requested the change, for example an operator.'),
+    actor: text.describe(
+      'Who requested the change, such as an operator, or `muster` for an automatic change.',
+    ),
     method: z
       .enum(['runtime', 'reload', 'file'])
-      .describe('`file`: HAProxy got no commands and no reload.'),
-    reasons: texts.describe('Why a reload was needed.'),
+      .describe(
+        '`file` means that only the configuration file was written, without commands or a reload.',
+      ),
+    reasons: texts.describe('The reasons why a reload was needed.'),
     commands: texts,
     tookMs: number,
     causes: z.array(
       z.object({
-        what: text.describe('For example `member-join`.'),
+        what: text.describe('The kind of cause, for example `member-join`.'),
         member: text.optional(),
         seenBy: text.optional(),
         configuration: text

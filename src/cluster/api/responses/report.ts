@@ -18,8 +18,12 @@ import { SinkReport } from './sinks.ts'
 
 export const ReportBalancer = z.object({
   name: text,
-  problem: text.optional().describe('A fault of the balancer itself, in a few words.'),
-  isDown: boolean.optional().describe('True while its HAProxy is down. Nothing is measured then.'),
+  problem: text.optional().describe('A short description of a problem with the load balancer itself.'),
+  isDown: boolean
+    .optional()
+    .describe(
+      "True while the load balancer's HAProxy is down. No traffic is measured during that time.",
+    ),
 })
 export type ReportBalancer = Infer<typeof ReportBalancer>
 
@@ -27,37 +31,41 @@ export const ReportAddress = z
   .object({
     ip: text,
     active: texts,
-    moves: integer.describe("The number of its moves since this agent's start."),
+    moves: integer.describe('How many times the virtual IP has moved since this agent started.'),
     balancers: z.array(
       z.object({
         name: text,
-        role: text.describe('As in `GET /v1/addresses`, or `former active` or `unknown`.'),
+        role: text.describe(
+          'One of the roles in `GET /v1/addresses`, or `former active` or `unknown`.',
+        ),
         note: text.describe('For example `ready; still has 14 connections, oldest 3 m`.'),
         needsLook: boolean.describe(
-          'True if it could not serve the address well, and nobody wanted that.',
+          'True if the load balancer is unexpectedly unable to serve the virtual IP properly.',
         ),
       }),
     ),
-    notes: texts.describe('Its alerts with the severity `info`.'),
+    notes: texts.describe("The virtual IP's alerts that have the severity `info`."),
   })
-  .describe('An address that the balancers share.')
+  .describe('A virtual IP that moves between load balancers.')
 export type ReportAddress = Infer<typeof ReportAddress>
 
 export const ReportContainer = z
   .object({
-    name: text.describe('As in `docker ps`. `muster why` takes it.'),
-    host: text.describe('The member on which it runs.'),
-    project: text.optional().describe('Its Compose project, or its Swarm stack.'),
-    service: text.optional().describe('Its service in that project.'),
-    image: text.optional().describe('With its tag.'),
+    name: text.describe("The container's name, as in `docker ps`. You can pass it to `muster why`."),
+    host: text.describe('The member on which the container runs.'),
+    project: text.optional().describe("The container's Compose project or Swarm stack."),
+    service: text.optional().describe("The container's service in that project or stack."),
+    image: text.optional().describe("The container's image, including the tag."),
     health: z
       .enum(['starting', 'healthy', 'unhealthy'])
       .optional()
-      .describe("The result of Docker's health check. Absent if it has none, or does not run."),
-    notes: texts.describe('Its labels that have no effect, or not the wanted one.'),
+      .describe(
+        "The result of Docker's health check. Absent if the container has no health check, or isn't running.",
+      ),
+    notes: texts.describe('Notes on labels that have no effect, or not the intended effect.'),
   })
   .describe(
-    'A container with labels. Others have started it: Muster has no log of it, and cannot restart it.',
+    "A container with labels, which Muster didn't start. Muster doesn't have its log, and can't restart it.",
   )
 export type ReportContainer = Infer<typeof ReportContainer>
 
@@ -65,78 +73,104 @@ export const ReportRefusal = z
   .object({
     container: ReportContainer,
     routes: texts.describe(
-      'For example `shop.example.org/api`. Empty if the labels name no valid one.',
+      'The routes that the container claims, for example `shop.example.org/api`. Empty if its labels contain no valid route.',
     ),
-    code: text.describe('The reason, such as `host-not-listed`.'),
-    sentence: text.describe('The sentence of `muster why`.'),
+    code: text.describe('The reason for the refusal, such as `host-not-listed`.'),
+    sentence: text.describe('The explanation that `muster why` gives.'),
   })
-  .describe('Requests that a container asks for, and that have no pool on this balancer.')
+  .describe('Routes that a container claims, but for which this load balancer has no pool.')
 export type ReportRefusal = Infer<typeof ReportRefusal>
 
 export const ReportServer = z.object({
-  id: text.describe('Pool, member and port, such as `web/web-2:3000`. Only `port: auto` changes it.'),
-  name: text.describe('The name for `muster why` and `muster drain`.'),
+  id: text.describe(
+    "The server's pool, member and port, such as `web/web-2:3000`. The ID only changes if the service uses `port: auto`.",
+  ),
+  name: text.describe('The name to pass to `muster why` and `muster drain`.'),
   member: text
     .optional()
-    .describe('Absent for a server that the template lists itself. Nothing can be done with it.'),
+    .describe(
+      'The member that runs the server. Absent for a server that is hard-coded in the template, on which no actions are possible.',
+    ),
   container: ReportContainer.optional().describe(
-    'Only with labels. People know the server by this name.',
+    "Only present for a server that comes from container labels. The container's name is the one to show to people.",
   ),
   address: text.optional(),
   state: z
     .enum(['ready', 'drained', 'draining', 'out'])
-    .describe('`drained`: by an operator, who can take it back. `draining`: by its own agent.'),
-  needsLook: boolean.describe('True if somebody should look at the server. It can still be `ready`.'),
-  note: text.describe('A few words, such as `crashed`. Empty if all is well.'),
-  sentence: text.optional().describe('The sentence of `muster why`. Absent if all is well.'),
-  errorLine: text.optional().describe('The line of its log that explains its last crash.'),
+    .describe(
+      "`drained` means that an operator drained the server, and can undo that. `draining` means that the server's own agent is draining it.",
+    ),
+  needsLook: boolean.describe(
+    'True if the server needs attention, which can be the case even while it is `ready`.',
+  ),
+  note: text.describe('A short note, such as `crashed`. Empty if the server has no problem.'),
+  sentence: text
+    .optional()
+    .describe('The explanation that `muster why` gives. Absent if the server has no problem.'),
+  errorLine: text.optional().describe("The line from the server's log that explains its last crash."),
   isSlow: boolean
     .optional()
     .describe(
-      'True if it gets less traffic, because it is slow. Its metrics then always have `responseMs`.',
+      'True if the server gets less traffic because it is slow. In that case its metrics always include `responseMs`.',
     ),
   weight: integer
     .optional()
-    .describe('Only while it is in traffic, and the servers of the pool have different weights.'),
-  isBackup: boolean.optional().describe('True if it gets requests only while no other server is up.'),
+    .describe(
+      "The server's weight. Only present while the server is in rotation, and if the pool's servers have different weights.",
+    ),
+  isBackup: boolean
+    .optional()
+    .describe('True if the server only gets requests while no other server is up.'),
   isCutOff: boolean
     .optional()
-    .describe('True if this node is cut off from its agent. The server itself may be well.'),
+    .describe(
+      "True if a network partition separates this node from the server's agent. The server itself may be healthy.",
+    ),
   unreachable: text
     .optional()
-    .describe('Why its agent cannot be asked for a restart, logs or metrics. Absent: it can.'),
+    .describe(
+      "The reason why the server's agent can't be asked for restarts, logs or metrics. Absent if the agent is reachable.",
+    ),
 })
 export type ReportServer = Infer<typeof ReportServer>
 
 export const ReportPool = z.object({
   name: text,
   title: text.describe(
-    'The name for people: `shop.example.org` or `example.org/api` for a pool of labels, otherwise `name`. `muster why` takes it.',
+    "The pool's display name, which you can pass to `muster why`. For a pool that comes from container labels, it looks like `shop.example.org` or `example.org/api`. Otherwise it equals `name`.",
   ),
-  needsServer: boolean.optional().describe('True if no server is in traffic, and that is a fault.'),
+  needsServer: boolean
+    .optional()
+    .describe('True if no server is in rotation although there should be one.'),
   servers: z
     .array(ReportServer)
-    .describe('Sorted by name. A server that has crashed stays in the list.'),
+    .describe("The pool's servers, sorted by name. A server that crashed stays in the list."),
 })
 export type ReportPool = Infer<typeof ReportPool>
 
 export const ReportRoute = z
   .object({
-    host: text.optional().describe('Absent: all other names.'),
+    host: text
+      .optional()
+      .describe("The route's domain. Absent for the route that matches all other domains."),
     path: text.optional(),
     pool: text
       .optional()
-      .describe('Absent: no pool serves it, and the balancer answers with an error.'),
+      .describe(
+        "The route's pool. Absent if no pool serves the route, in which case the load balancer responds with an error.",
+      ),
     certificateEndMs: number.optional(),
   })
-  .describe('Where requests for a host name and a path go.')
+  .describe('Where the requests for a domain and path are sent.')
 export type ReportRoute = Infer<typeof ReportRoute>
 
 export const ReportAction = z.object({
   label: text.describe('The text of the button.'),
   command: text.optional().describe('The same action on the command line, if there is one.'),
   method: z.enum(['POST', 'DELETE']),
-  path: text.describe('With its parameters, such as `/v1/drain?server=api-2`.'),
+  path: text.describe(
+    'The path of the request, including its parameters, such as `/v1/drain?server=api-2`.',
+  ),
 })
 export type ReportAction = Infer<typeof ReportAction>
 
@@ -144,54 +178,62 @@ export const ReportJob = z
   .object({
     title: text.describe('For example `Draining api-2`.'),
     note: text.describe('For example `3 requests left` or `1 of 4 hosts done`.'),
-    progress: number.optional().describe('From 0 to 1. Absent: not known.'),
-    stop: ReportAction.optional().describe('Absent if the job cannot be stopped.'),
+    progress: number.optional().describe("The job's progress, from 0 to 1. Absent if it is unknown."),
+    stop: ReportAction.optional().describe(
+      "The action that stops the job. Absent if the job can't be stopped.",
+    ),
   })
-  .describe('A drain, a restart or a deploy that runs now.')
+  .describe('A drain, restart or deploy that is in progress.')
 export type ReportJob = Infer<typeof ReportJob>
 
 export const ReportChange = z.object({
   atMs: number,
-  what: text.describe('Repeats are folded, such as `web-2 crashed, 4 times`.'),
+  what: text.describe(
+    'A description of the change. Repeated changes are combined, as in `web-2 crashed, 4 times`.',
+  ),
   why: text,
-  who: text.describe('Empty if no person did it.'),
+  who: text.describe('The person who made the change. Empty if the change was automatic.'),
   isFault: boolean,
-  isOutage: boolean.optional().describe('True if a critical alert began.'),
+  isOutage: boolean.optional().describe('True if a critical alert started firing.'),
 })
 export type ReportChange = Infer<typeof ReportChange>
 
 export const ReportProvider = z
   .object({
     name: text.describe('For example `cluster`, `docker` or `consul`.'),
-    list: text.optional().describe('What it reads, such as a file or the name of a service.'),
-    pool: text.optional().describe('Absent: it has servers for any pool.'),
+    list: text.optional().describe('What the provider reads, such as a file or the name of a service.'),
+    pool: text
+      .optional()
+      .describe('The pool that the provider supplies. Absent if it can supply servers for any pool.'),
     state: z
       .enum(['ok', 'incomplete', 'unknown'])
       .describe(
-        '`incomplete`: some entries are refused. `unknown`: it has no list now, and its last servers stay.',
+        '`incomplete` means that some entries were refused. `unknown` means that the provider currently has no list, so its last known servers are kept.',
       ),
-    servers: integer.describe('The number of its servers.'),
-    note: text.describe('The reason for the state. Empty with `ok`.'),
+    servers: integer.describe('The number of servers from this provider.'),
+    note: text.describe('The reason for the state. Empty if the state is `ok`.'),
   })
-  .describe('A source of servers on this balancer.')
+  .describe('A source of servers on this load balancer.')
 export type ReportProvider = Infer<typeof ReportProvider>
 
 export const HealthReport = z
   .object({
     name: text.optional().describe('The setting `dashboard.name`.'),
     colour: text.optional().describe('The setting `dashboard.colour`.'),
-    node: text.describe('The balancer that reports.'),
+    node: text.describe('The load balancer that produced the report.'),
     hears: z
       .object({ alive: integer, all: integer })
       .describe(
-        'Numbers of members that this node hears, and that it should hear. Both count this node.',
+        'The number of members that this node can reach (`alive`), and that it should be able to reach (`all`). Both numbers include this node.',
       ),
     status: Status,
     alerts: z
       .array(Alert)
-      .describe('The alerts that fire on any balancer. The worst is first. At most 100.'),
-    addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
-    balancers: z.array(ReportBalancer).describe('This node is first.'),
+      .describe('Up to 100 alerts that are firing on any load balancer, most severe first.'),
+    addresses: texts.describe(
+      'The addresses on which this load balancer accepts requests, such as `:443`.',
+    ),
+    balancers: z.array(ReportBalancer).describe('The load balancers, starting with this node.'),
     sharedAddresses: z.array(ReportAddress).optional(),
     pools: z.array(ReportPool),
     scale: z.array(ScaleReport).optional().describe('All services and pools with `scale`.'),
@@ -199,52 +241,72 @@ export const HealthReport = z
       .array(SinkReport)
       .optional()
       .describe(
-        'The sinks of `log.ship` on all hosts, if this balancer has one. Absent for a past time.',
+        'The log sinks of all hosts, if this load balancer has `log.ship` itself. Absent in a report of a past time.',
       ),
-    providers: z.array(ReportProvider).optional().describe('Absent for a past time.'),
+    providers: z
+      .array(ReportProvider)
+      .optional()
+      .describe('The providers of this load balancer. Absent in a report of a past time.'),
     routes: z.array(ReportRoute),
-    refusals: z.array(ReportRefusal).optional().describe('Absent if there is none. At most 100.'),
+    refusals: z
+      .array(ReportRefusal)
+      .optional()
+      .describe('Up to 100 refused claims of containers. Absent if there are none.'),
     jobs: z.array(ReportJob),
-    applications: z.array(ReportApplication).optional().describe('Absent if there is none.'),
+    applications: z
+      .array(ReportApplication)
+      .optional()
+      .describe('The deployed applications. Absent if there are none.'),
     changes: z
       .array(ReportChange)
       .describe(
-        'The changes of the last hour, but at least the last five. The newest is first. At most 50.',
+        'The changes of the last hour, newest first. The list has at most 50 entries, and always includes the last five changes.',
       ),
   })
-  .describe('All that the dashboard shows, except metrics of traffic.')
+  .describe('Everything that the dashboard shows, except for traffic metrics.')
 export type HealthReport = Infer<typeof HealthReport>
 
 export const TrafficMetrics = z.object({
-  requests: number.describe('All requests a second.'),
-  failed: number.describe('Failed requests a second.'),
-  waiting: number.describe('Number of requests that wait for a server.'),
+  requests: number.describe('The number of requests per second.'),
+  failed: number.describe('The number of failed requests per second.'),
+  waiting: number.describe('The number of requests that are waiting for a server.'),
   responseMs: number
     .optional()
     .describe(
-      'Mean time to the first byte. Absent with less than 10 requests a second, because it would be old.',
+      'The mean time to the first byte, in milliseconds. Absent below 10 requests per second, because the value would be stale.',
     ),
   times: ResponseTimes.optional().describe(
-    'Of the last 10 s. With few requests, of a longer time. Absent without a response in the last hour, and without an access log.',
+    'The response times of the last 10 seconds, or of a longer period if there were few requests. Absent if there was no response in the last hour, or if the access log is off.',
   ),
 })
 export type TrafficMetrics = Infer<typeof TrafficMetrics>
 
 export const RequestCounts = z.object({
-  requests: integer.describe('All requests, the failed ones included.'),
-  failed: integer.describe('Requests that got a 5xx, a broken response, or none.'),
-  clientErrors: integer.describe('Requests that got a 4xx. They have not failed.'),
+  requests: integer.describe('The number of requests, including failed ones.'),
+  failed: integer.describe(
+    'The number of requests that got a 5xx status, a broken response, or no response.',
+  ),
+  clientErrors: integer.describe(
+    "The number of requests that got a 4xx status. These don't count as failed.",
+  ),
   times: ResponseTimes.optional(),
 })
 export type RequestCounts = Infer<typeof RequestCounts>
 
 export const RecentCounts = z
   .object({
-    total: RequestCounts.describe('Also has the requests and connections that reached no pool.'),
-    pools: z.record(text, RequestCounts).describe('A pool without a request can be absent.'),
-    missing: z.array(MissingBalancer).optional().describe('Absent if all balancers are counted.'),
+    total: RequestCounts.describe(
+      'The totals, which include requests and connections that reached no pool.',
+    ),
+    pools: z
+      .record(text, RequestCounts)
+      .describe('The counts by pool. A pool that had no requests may be absent.'),
+    missing: z
+      .array(MissingBalancer)
+      .optional()
+      .describe('The load balancers that are missing from the counts. Absent if all were counted.'),
   })
-  .describe('The requests of the last 5 minutes, on all balancers.')
+  .describe('Request counts for the last 5 minutes, across all load balancers.')
 export type RecentCounts = Infer<typeof RecentCounts>
 
 export const TrafficSample = z
@@ -256,29 +318,40 @@ export const TrafficSample = z
     servers: z
       .record(text, TrafficMetrics)
       .optional()
-      .describe('By `id`. In large pools they are read less often. Absent: the last ones still hold.'),
+      .describe(
+        'The metrics by server `id`. They are read less often in large pools, and if the field is absent, the previous values still apply.',
+      ),
     balancers: z
       .record(text, number)
-      .describe('Requests a second of each balancer that is known, also of this one.'),
-    missing: z.array(MissingBalancer).optional().describe('Absent if the metrics are complete.'),
+      .describe('The requests per second on every known load balancer, including this one.'),
+    missing: z
+      .array(MissingBalancer)
+      .optional()
+      .describe(
+        'The load balancers that are missing from the metrics. Absent if the metrics are complete.',
+      ),
   })
-  .describe('The traffic of all balancers together.')
+  .describe('The combined traffic of all load balancers.')
 export type TrafficSample = Infer<typeof TrafficSample>
 
 export const PastMetrics = TrafficMetrics.extend({ atMs: number })
 
 export const TrafficHistory = z
   .object({
-    seconds: z.array(PastMetrics).describe('Each second of the last ten minutes.'),
-    hour: z.array(PastMetrics).describe('Each ten seconds of the last hour.'),
+    seconds: z.array(PastMetrics).describe('One sample per second, for the last ten minutes.'),
+    hour: z.array(PastMetrics).describe('One sample every ten seconds, for the last hour.'),
   })
-  .describe('The oldest metrics are first. Times without an agent or HAProxy are missing.')
+  .describe(
+    "Past traffic metrics, oldest first. There are no samples for times when the agent or HAProxy wasn't running.",
+  )
 export type TrafficHistory = Infer<typeof TrafficHistory>
 
 export const ReportMoment = z.object({
   atMs: number,
   report: HealthReport,
-  traffic: TrafficSample.optional().describe('With `servers`. Absent if nothing was measured then.'),
+  traffic: TrafficSample.optional().describe(
+    'The traffic at that time, including `servers`. Absent if nothing was measured.',
+  ),
 })
 export type ReportMoment = Infer<typeof ReportMoment>
 
@@ -286,26 +359,26 @@ export const ApplicationStatus = ReportApplication.extend({
   summary: Summary,
   alerts: HealthReport.shape.alerts,
   recent: RequestCounts.optional().describe(
-    'Of its pools in the last 5 minutes. `times` are those of its slowest pool.',
+    "The requests to the application's pools in the last 5 minutes. `times` refers to its slowest pool.",
   ),
   services: z.array(ReportService),
   asleep: texts.optional().describe('The `domains` at which a request would start a replica.'),
   usage: z.array(HostUsage).optional(),
   backups: z.array(VolumeReport).optional(),
-  deploys: z.array(ReportDeploy).describe('The newest is first. At most 10.'),
-}).describe('One application on all its hosts.')
+  deploys: z.array(ReportDeploy).describe('Up to 10 deploys, newest first.'),
+}).describe('The status of one application across all of its hosts.')
 export type ApplicationStatus = Infer<typeof ApplicationStatus>
 
 export const ReportEvent = z
   .discriminatedUnion('event', [
     z
       .object({ event: z.literal('report'), data: ReportMoment })
-      .describe('The first event, and one at each change.'),
-    z.object({ event: z.literal('traffic'), data: TrafficSample }).describe('Each second.'),
+      .describe('Sent as the first event, and again whenever the report changes.'),
+    z.object({ event: z.literal('traffic'), data: TrafficSample }).describe('Sent every second.'),
     z
       .object({ event: z.literal('bye'), data: z.object({ why: z.enum(['handover', 'stop']) }) })
       .describe(
-        'The agent ends. With `handover`, HAProxy keeps running and another agent will follow.',
+        'Sent when the agent exits. With `handover`, HAProxy keeps running and another agent takes over.',
       ),
   ])
   .describe('A server-sent event. Its `data` is JSON.')
@@ -313,4 +386,4 @@ export type ReportEvent = Infer<typeof ReportEvent>
 
 export const PrometheusText = z
   .string()
-  .describe('The text format of Prometheus. docs/reference/metrics.md lists the metrics.')
+  .describe("Metrics in Prometheus's text format. They are listed in docs/reference/metrics.md.")

@@ -6,23 +6,31 @@ export const ScaleHost = z.object({
   serving: integer,
   starting: integer,
   isLost: boolean.describe('True if the host has failed.'),
-  note: text.describe('A few words, such as `drained` or `no memory for more`. Can be empty.'),
+  note: text.describe('A short note, such as `drained` or `no memory for more`. It may be empty.'),
 })
 export type ScaleHost = Infer<typeof ScaleHost>
 
 export const ScaleReport = z
   .object({
-    name: text.describe('The service, or the pool whose replicas a command runs.'),
-    pool: text.optional().describe('Absent for a worker.'),
+    name: text.describe(
+      'The name of the service, or of a pool whose replicas are scaled by a command.',
+    ),
+    pool: text.optional().describe("The service's pool. Absent for a worker."),
     min: integer,
     max: integer,
-    desired: integer.describe('How many replicas should run.'),
+    desired: integer.describe('The number of replicas that should be running.'),
     serving: integer,
     starting: integer,
-    need: number.optional().describe('The replicas that the traffic needs now. Absent: not known.'),
+    need: number
+      .optional()
+      .describe('The number of replicas that the current traffic needs. Absent if it is unknown.'),
     isSetByHand: boolean,
-    sentence: text.describe('For example `web: 5 replicas (3 to 12). 140 requests/s need 4.6.`'),
-    hosts: z.array(ScaleHost).describe('Empty if a command runs the replicas.'),
+    sentence: text.describe(
+      'A human-readable summary of the number of replicas and the reason for it.',
+    ),
+    hosts: z
+      .array(ScaleHost)
+      .describe('The replicas on each host. Empty if the replicas are scaled by a command.'),
   })
   .describe('The replicas of a service or pool with `scale`.')
 export type ScaleReport = Infer<typeof ScaleReport>
@@ -30,7 +38,7 @@ export type ScaleReport = Infer<typeof ScaleReport>
 export const ScaleList = z.object({
   scale: z.array(
     ScaleReport.extend({
-      why: Why.describe('The reason for `number`, as a code.'),
+      why: Why.describe('The machine-readable reason for the number of desired replicas.'),
       isBlocked: boolean.describe('True if replicas are missing, and no host can start one.'),
       alerts: z.array(text),
     }),
@@ -40,5 +48,9 @@ export type ScaleList = Infer<typeof ScaleList>
 
 export const ScaleSet = z.object({
   name: text,
-  number: integer.optional().describe('Absent if the settings and the traffic decide again.'),
+  number: integer
+    .optional()
+    .describe(
+      'The number of replicas that was set. Absent if the settings and the traffic determine the number again.',
+    ),
 })

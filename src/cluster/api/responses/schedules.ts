@@ -9,21 +9,28 @@ export const RunReport = z
     host: text.max(128),
     state: z.enum(['running', 'done', 'failed']),
     startMs: time,
-    endMs: time.optional().describe('Absent while it runs, and if no agent has seen its end.'),
+    endMs: time
+      .optional()
+      .describe('When the run ended. Absent while it is still running, or if no agent saw it end.'),
     exitStatus: integer.min(0).max(255).optional(),
-    result: text.max(200).optional().describe('How it has failed. It has none of its output.'),
-    successMs: time.optional().describe('The end of the last run that has succeeded, up to this one.'),
+    result: text
+      .max(200)
+      .optional()
+      .describe("How the run failed. This never includes the job's output."),
+    successMs: time
+      .optional()
+      .describe('When the last successful run ended, counting this run and earlier ones.'),
   })
-  .describe('One run of a scheduled service.')
+  .describe('One run of a scheduled job.')
 export type RunReport = Infer<typeof RunReport>
 
 export const ScheduleReport = z
   .object({
     service: text,
-    last: RunReport.optional().describe('The newest run, on any host.'),
+    last: RunReport.optional().describe('The most recent run on any host.'),
     nextMs: time
       .optional()
       .describe('The time of the next run. It is in the past if that run is late.'),
   })
-  .describe('A service with `schedule`.')
+  .describe('A scheduled job, which is a service with `schedule`.')
 export type ScheduleReport = Infer<typeof ScheduleReport>

@@ -15,10 +15,10 @@ export const ServiceReport = z.object({
   pid: integer.optional(),
   restarts: integer.optional(),
   reason: text.optional(),
-  why: Why.optional().describe('`reason` as a code.'),
+  why: Why.optional().describe('The machine-readable form of `reason`.'),
   pool: text.optional(),
   port: integer.optional(),
-  hasAutoPort: boolean.optional().describe('True if each instance gets a port of its own.'),
+  hasAutoPort: boolean.optional().describe('True if every instance gets its own port.'),
 })
 export type ServiceReport = Infer<typeof ServiceReport>
 
@@ -27,42 +27,46 @@ export const ServerReport = z.object({
     "The member's name, or `member:port` if the member has several servers in the pool.",
   ),
   container: ReportContainer.optional().describe(
-    'Only with labels. People know the server by this name.',
+    "Only present for a server that comes from container labels. The container's name is the one to show to people.",
   ),
   address: text,
   state: text,
   reason: text,
-  why: Why.optional().describe('`reason` as a code.'),
+  why: Why.optional().describe('The machine-readable form of `reason`.'),
   source: z
     .object({
-      provider: text.describe('For example `cluster`, `docker` or `file`.'),
-      list: text.optional().describe('For a server without a member: the file, for example.'),
+      provider: text.describe("The provider's name, for example `cluster`, `docker` or `file`."),
+      list: text
+        .optional()
+        .describe(
+          "For a server that doesn't belong to a member, what the provider read it from, such as a file.",
+        ),
     })
     .optional()
     .describe(
-      'Where the server comes from. Missing if it was found in HAProxy, and no provider has it.',
+      'Where the server comes from. Absent if the server was found in HAProxy, but no provider lists it.',
     ),
   slot: text.optional().describe("The server's name in HAProxy, if the template uses `slots`."),
   sessions: integer.optional(),
-  id: text.optional().describe('Pool, member and port, for example `web/web-2:3000`.'),
+  id: text.optional().describe("The server's pool, member and port, for example `web/web-2:3000`."),
 })
 export type ServerReport = Infer<typeof ServerReport>
 
 export const PoolReport = z.object({
   name: text,
-  title: text.optional().describe('For a pool of labels: its host name and path.'),
+  title: text.optional().describe('The domain and path of a pool that comes from container labels.'),
   isUnused: boolean
     .optional()
-    .describe('True for a default pool that has never had a server. It answers 404.'),
+    .describe('True for a default pool that has never had a server. Such a pool responds with a 404.'),
   retries: integer
     .optional()
-    .describe("Number of retries since the agent's start or HAProxy's last reload."),
-  waiting: integer.optional().describe('Number of requests that wait for a server.'),
+    .describe('The number of retries since the agent started or HAProxy was last reloaded.'),
+  waiting: integer.optional().describe('The number of requests that are waiting for a server.'),
   servers: z.array(ServerReport),
   staticServers: z
     .array(z.object({ name: text, address: text, state: text }))
     .optional()
-    .describe('Servers that the template lists itself. They belong to no member.'),
+    .describe("Servers that are hard-coded in the template, and don't belong to any member."),
 })
 export type PoolReport = Infer<typeof PoolReport>
 
@@ -75,25 +79,29 @@ export const BalancerReport = z.object({
     oldWorkers: z
       .array(z.object({ pid: integer, sessions: integer, ageMs: number }))
       .optional()
-      .describe('Workers that still have open sessions from before a reload.'),
+      .describe('The old HAProxy processes that still have open sessions from before a reload.'),
   }),
   pools: z.array(PoolReport),
   certificates: z.array(CertificateReport).optional(),
   refused: integer
     .optional()
-    .describe("Number of invalid endpoints and tags since the agent's start. The log has the reasons."),
+    .describe(
+      "The number of invalid endpoints and tags since the agent started. The reasons are in the agent's log.",
+    ),
   detections: texts
     .optional()
-    .describe('Sentences about the faults that outlier detection sees now, such as a flapping server.'),
+    .describe(
+      'Descriptions of the problems that outlier detection currently sees, such as a flapping server.',
+    ),
   drifts: texts
     .optional()
-    .describe('Sentences about changes that somebody else made in HAProxy. The newest is last.'),
+    .describe('Descriptions of changes that someone else made to HAProxy, oldest first.'),
   lacksAccessLog: boolean
     .optional()
     .describe(
-      'True if HAProxy writes no access log: it is switched off, or the template lacks its lines.',
+      "True if HAProxy writes no access log, either because it is turned off or because the template doesn't configure it.",
     ),
-  advice: texts.describe('Sentences about settings that the template lacks.'),
+  advice: texts.describe('Advice about settings that are missing from the template.'),
 })
 export type BalancerReport = Infer<typeof BalancerReport>
 
@@ -103,16 +111,18 @@ export const AgentStatus = z.object({
   version: text,
   members: z
     .object({ alive: integer, leaving: integer, left: integer, failed: integer })
-    .describe("Number of members of the cluster in each of Serf's states."),
+    .describe("The number of cluster members in each of Serf's states."),
   services: z.array(ServiceReport),
   templates: z
     .array(ServiceReport.pick({ name: true, pool: true }))
     .optional()
-    .describe('The services of this host that have `scale`, also if it runs none of their replicas.'),
+    .describe(
+      "This host's services that have `scale`, even if the host currently runs none of their replicas.",
+    ),
   applications: z
     .array(ApplicationReport)
     .optional()
-    .describe('Those that `muster deploy` has put here.'),
+    .describe('The applications that `muster deploy` deployed to this host.'),
   scale: z
     .array(ScaleReport)
     .optional()
@@ -120,20 +130,25 @@ export const AgentStatus = z.object({
   schedules: z
     .array(ScheduleReport)
     .optional()
-    .describe('The scheduled services of this host. A balancer also has those of other hosts.'),
-  balancer: BalancerReport.optional().describe('Only on balancers.'),
-  addresses: z.array(AddressReport).optional().describe('Only on balancers that share addresses.'),
+    .describe(
+      "This host's scheduled jobs. A load balancer also lists the scheduled jobs of other hosts.",
+    ),
+  balancer: BalancerReport.optional().describe('Only present on load balancers.'),
+  addresses: z
+    .array(AddressReport)
+    .optional()
+    .describe('Only present on load balancers that have virtual IPs.'),
   sinks: z
     .array(SinkReport)
     .optional()
     .describe(
-      'The sinks of `log.ship`, if this host has one. A balancer also has those of other hosts, as they were about 10 s ago.',
+      "This host's log sinks, if it has any. A load balancer also lists the sinks of other hosts, with a delay of about 10 seconds.",
     ),
   alerts: z
     .array(Alert)
     .optional()
     .describe(
-      'The alerts of `muster doctor`, from the last responses of other nodes. The worst is first.',
+      'The alerts that `muster doctor` shows, most severe first. They are based on the latest responses from other nodes.',
     ),
 })
 export type AgentStatus = Infer<typeof AgentStatus>

@@ -13,7 +13,7 @@ export const TraefikDocument = z.object({
           }),
         }),
       )
-      .describe("One for each pool. Traefik's routers name it as `POOL@http`."),
+      .describe("One service for each pool. Traefik's routers refer to it as `POOL@http`."),
   }),
 })
 export type TraefikDocument = Infer<typeof TraefikDocument>

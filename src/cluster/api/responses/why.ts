@@ -10,11 +10,13 @@ export type WhyFact = Infer<typeof WhyFact>
 export const WhyEvidence = z
   .object({
     from: text.describe(
-      'The source: `process`, `readiness`, `gossip`, `haproxy`, `traffic`, `drain`, `outlier`, `replicas`, `balancer` or `cluster`.',
+      'The source of the facts: `process`, `readiness`, `gossip`, `haproxy`, `traffic`, `drain`, `outlier`, `replicas`, `balancer` or `cluster`.',
     ),
     about: text.describe('The server, member or service that the facts describe.'),
     seenBy: text.describe('The node that reported the facts.'),
-    facts: z.record(text, WhyFact).describe('Names that end in `Ms` are durations in milliseconds.'),
+    facts: z
+      .record(text, WhyFact)
+      .describe('The facts, by name. Those whose names end in `Ms` are durations in milliseconds.'),
   })
   .describe('Facts from one source.')
 export type WhyEvidence = Infer<typeof WhyEvidence>
@@ -22,19 +24,23 @@ export type WhyEvidence = Infer<typeof WhyEvidence>
 export const WhyReport = z.object({
   what: text
     .optional()
-    .describe('The name or address in the question. Absent: the report is about this node.'),
+    .describe('The name or address that was asked about. Absent if the report is about this node.'),
   node: text.describe('The node that wrote the report.'),
-  alerts: z.array(Alert).describe('Its alerts, also the pending and the inhibited ones.'),
-  states: texts.describe('Sentences about its parts that have no fault.'),
-  related: z.array(Alert).describe('The alerts of the pools that it belongs to.'),
-  isGone: boolean.optional().describe('True if only the event log knows the name.'),
+  alerts: z.array(Alert).describe("The subject's alerts, including pending and inhibited ones."),
+  states: texts.describe('Descriptions of those parts of the subject that have no problem.'),
+  related: z.array(Alert).describe('The alerts of the pools that the subject belongs to.'),
+  isGone: boolean.optional().describe('True if the name only appears in the event log.'),
   failures: z
     .array(FailureList)
     .optional()
-    .describe('Its failed requests of the last ten minutes, on all balancers. One list for each pool.'),
+    .describe(
+      "The subject's failed requests in the last ten minutes, across all load balancers. There is one list per pool.",
+    ),
   evidence: z.array(WhyEvidence),
-  records: z.array(HistoryRecord).describe("The event log's newest records about the subject."),
-  silent: texts.describe('Nodes that did not answer.'),
+  records: z
+    .array(HistoryRecord)
+    .describe('The most recent records about the subject in the event log.'),
+  silent: texts.describe("The nodes that didn't answer."),
   needsKey: boolean
     .optional()
     .describe('True if other nodes were not asked, because the cluster has no key.'),

@@ -125,7 +125,7 @@ async function openVolume(
     return { format: 'sql', chunks } as const
   }
   if (directory === undefined)
-    throw new Error(`Muster cannot read ${volume}, because another volume driver has it`)
+    throw new Error(`Muster cannot read ${volume}, because it is managed by another volume driver`)
   if (isStopped) await volumes.assertNoWriter(volume)
   const bytes = await measure(directory)
   const chunks = isStopped

@@ -45,7 +45,7 @@ export async function addToLayer(
   pack.stdin.on('error', () => undefined).end(paths.join('\0'))
   const unpack = ['sh', '-c', 'mkdir -p "$0" && tar -C "$0" -x --skip-old-files', `${app}/${folder}`]
   try {
-    await runInLayer(unpack, { layer, user }, { input: pack.stdout, failure: 'tar has failed:' })
+    await runInLayer(unpack, { layer, user }, { input: pack.stdout, failure: 'tar failed:' })
   } finally {
     pack.kill()
   }

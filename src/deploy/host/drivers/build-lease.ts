@@ -37,12 +37,12 @@ export class BuildLease {
   async open(signal: AbortSignal, onLine: (line: string) => void): Promise<void> {
     const { newVolumes, node: _, ...deploy } = this.#request
     const { lease, complete } = await this.#report()
-    if (lease) onLine(`waiting for the deploy of ${lease.user}, which runs now`)
+    if (lease) onLine(`waiting for a deploy by ${lease.user} to finish`)
     await poll(async () => !(await this.#report()).lease, { pauseMs: 500, signal })
     signal.throwIfAborted()
     this.#complete = complete[0]?.number
     if ((await this.#report()).complete[0]?.number !== this.#complete)
-      throw new Error('another deploy has come first. Run this command again')
+      throw new Error('another deploy got there first. Run this command again')
     const found = await findVolumes(this.#data, Object.fromEntries(newVolumes.map(name => [name, []])))
     this.#emptyVolumes = newVolumes.filter(name => found[name]?.hasFiles === false)
     const { application } = this.#data
@@ -68,7 +68,9 @@ export class BuildLease {
         ({ name }) => !(name in services),
       )
     if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: STOP_MS })))
-      throw new Error('its databases have not stopped. Their volumes keep what it has written')
+      throw new Error(
+        'the databases that were started for it did not stop. Their volumes keep the data that the build wrote',
+      )
     const ids = [...(await containersOf(this.#data))].flatMap(([replica, containers]) =>
       fullNameOf(application, serviceOfReplica(replica)) in services
         ? containers.map(({ Id }) => Id)

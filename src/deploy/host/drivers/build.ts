@@ -121,7 +121,7 @@ export async function killAll(application: string, user: Account, label?: string
   const attempt = async () =>
     !killScopes(findScopes({ application, ...(label && { label }) })) && !killInLayers(user.uid)
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
-    throw new Error(`processes of ${application} do not end. Reboot this host`)
+    throw new Error(`some processes of ${application} could not be killed. Reboot this host`)
 }
 
 async function removeBuilt(...paths: readonly string[]): Promise<void> {
@@ -149,7 +149,7 @@ function linkCaches({ layer, user }: BuildOptions): void {
 async function takeResult(folder: string, options: BuildOptions): Promise<void> {
   const cwd = posix.resolve(options.layer, '../../current/app')
   const { argv, env } = inBuild({ command: ['tar', '-c', '.'], cwd }, options)
-  const failure = 'the user of the build cannot read its result:'
+  const failure = 'the build user cannot read the output of the build:'
   await run(scriptCommand('take-build.sh', folder, ...argv), { env, signal: options.signal, failure })
 }
 
@@ -170,7 +170,7 @@ function inBuild(settings: Partial<ServiceSpec>, { application, layer, user }: B
 }
 
 async function runCommand(
-  { command, cwd, env: own, failure: heading = `the build has failed: ${command}` }: BuildCommand,
+  { command, cwd, env: own, failure: heading = `the build failed: ${command}` }: BuildCommand,
   options: BuildOptions,
 ): Promise<void> {
   const { application, user, signal, onLine } = options
@@ -191,7 +191,7 @@ async function runCommand(
   } catch (failure) {
     if (!(failure instanceof ProgramError)) throw failure
     const advice = KILLED.includes(failure.status)
-      ? 'It was killed. If memory is short, the kernel ends the build first: add swap, or build with a Dockerfile'
+      ? 'The build was killed. When memory runs out, the kernel kills the build first, so add swap, or build with a Dockerfile'
       : missingPackage
     if (advice === undefined) throw failure
     throw new Error(`${failure.message}\n${advice}`, { cause: failure })

@@ -37,7 +37,7 @@ export async function deleteVolume(
   const { stateDir, application, volumes } = place
   const sized = (bytes: number) => (Number.isFinite(bytes) ? { bytes } : {})
   if (isBindMount(name))
-    throw new UsageError(`${name} is a bind mount, which Muster never deletes. Do that yourself`)
+    throw new UsageError(`${name} is a bind mount, which Muster never deletes. Delete it manually`)
   const repository = new Repository(stateDir, application)
   if (name === REPOSITORY_NAME && existsSync(repository.paths.repository)) {
     if (isDryRun) return sized(await diskUsageOf(repository.paths.repository, 'bytes'))
@@ -56,7 +56,7 @@ export async function deleteVolume(
   const running = holders.find(({ State }) => State.Running)
   if (running !== undefined)
     throw new UsageError(
-      `the container ${running.Name.slice(1)} still runs on that volume, so nothing was deleted`,
+      `the container ${running.Name.slice(1)} is still using that volume, so nothing was deleted`,
     )
   if (isDryRun) return volume.directory ? sized(await measure(volume.directory)) : {}
   if (holders.length > 0)

@@ -68,7 +68,7 @@ export class Disk {
     const free = this.#free()
     if (free - bytes < this.#reserve)
       throw this.#error(
-        `needs ${formatBytes(bytes + this.#reserve)}, but ${formatBytes(free)} are free`,
+        `needs ${formatBytes(bytes + this.#reserve)}, but only ${formatBytes(free)} is free`,
       )
   }
 
@@ -76,7 +76,7 @@ export class Disk {
   async watch<T>(signal: AbortSignal, step: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const full = new AbortController()
     const check = () =>
-      this.#free() < this.#reserve && full.abort(this.#error('needs more than is free'))
+      this.#free() < this.#reserve && full.abort(this.#error('needs more space than is free'))
     const timer = setInterval(check, WATCH_MS)
     try {
       check()
@@ -99,7 +99,7 @@ export class Disk {
 
   #error(problem: string): Error {
     return new Error(
-      `the disk is too full: ${this.#subject} ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for what runs there. Free some space, or send less`,
+      `the disk is too full: ${this.#subject} ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for the running services. Free some space, or send less data`,
     )
   }
 }

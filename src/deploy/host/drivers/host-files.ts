@@ -296,7 +296,7 @@ export class HostFiles {
     if (running?.origin && this.#hasContainers()) {
       const wanted = [running, ...offers.flatMap(({ release }) => this.#read(release) ?? [])]
       await setContainersAside(this.data, wanted, leaving).catch(failure =>
-        onLine(`warning: old containers stay: ${messageOf(failure)}`),
+        onLine(`warning: could not clean up the old containers: ${messageOf(failure)}`),
       )
     }
     const { releases } = this.paths
@@ -406,7 +406,9 @@ export class HostFiles {
       }
     }
     const warn = (failure: unknown) =>
-      work.onLine?.(`warning: the two releases do not share their assets: ${messageOf(failure)}`)
+      work.onLine?.(
+        `warning: could not share the assets between the old and the new release: ${messageOf(failure)}`,
+      )
     if (earlier !== undefined) await add(earlier, release).catch(warn)
     if (running !== undefined) await add(tree, running).catch(warn)
   }
@@ -469,7 +471,7 @@ export class HostFiles {
       })
     const account = known ?? findAccount(name)
     if (account === undefined || account.uid === 0)
-      throw new Error(`${name} is no user for an application`)
+      throw new Error(`${name} is not a valid user for an application`)
     return account
   }
 }

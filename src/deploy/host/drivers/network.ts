@@ -95,7 +95,7 @@ async function readTunnelKey(): Promise<Survey['network']['tunnelKey']> {
 export async function configureTunnel(tunnel: Tunnel): Promise<void> {
   const before = readTunnel()
   await writeFileAtomic(PATHS.config, configOf(tunnel), 0o600)
-  const failure = shell`WireGuard does not start. To see why, there: journalctl -u ${UNIT}`
+  const failure = shell`WireGuard failed to start. To see why, run this on the host: journalctl -u ${UNIT}`
   // A reload changes no address.
   const isUp = before?.self.ip === tunnel.self.ip && (await succeeds(['wg', 'show', TUNNEL]))
   const overrides = `/etc/systemd/system/${UNIT}.service.d`

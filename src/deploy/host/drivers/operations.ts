@@ -204,11 +204,11 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     if (checks && settings.offsite) {
       await checkOffsite(settings.offsite, signal).catch((cause: unknown) => {
         throw new Error(
-          `cannot use backup.repository. Check it, backup.password and backup.env: ${messageOf(cause)}`,
+          `cannot use backup.repository. Check that setting, backup.password and backup.env: ${messageOf(cause)}`,
           { cause },
         )
       })
-      onLine('backup.repository has passed its check')
+      onLine('backup.repository passed its check')
     }
     const repository = new Repository((await host.files()).data.stateDir, application)
     const { offsite } = (keepsOffsite ? repository.readSettings() : settings) ?? {}
@@ -230,7 +230,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     const snapshot = await keepCopy((await host.files()).data, { ...request, reason: 'replaced' })
     if (snapshot)
       onLine(
-        `its copy of the volume ${request.volume} is in the pinned snapshot ${shortIdOf(snapshot)}`,
+        `this host's copy of the volume ${request.volume} was saved as the pinned snapshot ${shortIdOf(snapshot)}`,
       )
   },
   async ownVolumes({ stateDir }, { host, application }) {
@@ -376,7 +376,7 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
   const cluster = await observeCluster(options)
   if (cluster?.state === 'silent')
     throw new Error(
-      `${hostname()} cannot reach ${cluster.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts, or with a tunnel its whole interface, as by: ufw allow in on muster. If they have other addresses for each other, write those as cluster.bind in "hosts"`,
+      `${hostname()} cannot reach ${cluster.peer}. Open ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts. If they use a tunnel, allow its whole interface instead, for example with: ufw allow in on muster. If the hosts reach each other at other addresses, set those as cluster.bind in "hosts"`,
     )
   await configureHost(options).catch((failure: unknown) => {
     // Its message says that nothing was changed, but packages were installed.
@@ -396,7 +396,7 @@ async function setPublicIps(
 ): Promise<void> {
   const { stateDir } = await hostOf(context)
   await writeFileAtomic(publicIpsFileOf(stateDir), JSON.stringify(request))
-  context.onLine(`its address for visitors is ${request.ips.join(' and ')}`)
+  context.onLine(`its public address is ${request.ips.join(' and ')}`)
   // The agent reads the file together with the release that has the hook.
   for (const application of applicationsIn(stateDir)) {
     if (readRunning(stateDir, application)?.settings.balancer?.['failover'] === undefined) continue
@@ -449,7 +449,7 @@ async function vacate(
     signal.throwIfAborted()
     return result
   }
-  if (!(await waitForStop(CLEAN_STOP_MS))) onLine('waiting until all its services have stopped')
+  if (!(await waitForStop(CLEAN_STOP_MS))) onLine('waiting for all services of the application to stop')
   if (isClean) await files.killProcesses()
   await waitForStop()
   await files.killProcesses()
@@ -478,11 +478,11 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
   if (last?.release !== EMPTY_RELEASE) return
   const warn = (failure: unknown) =>
     onLine(
-      `warning: DO NOT PRUNE Docker's containers or volumes here until a repeat of the removal has copied their data: ${messageOf(failure)}`,
+      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, which copies their data: ${messageOf(failure)}`,
     )
   const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
   if (!(await poll(() => isStopped(context, stateDir), wait)))
-    return warn('its services have not stopped yet')
+    return warn("the application's services have not stopped yet")
   await files.killProcesses()
   await files
     .setAside({ named: namedPathsIn(lastReleaseOf(files.data)), moved: [], onLine })
@@ -502,7 +502,7 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
     }).catch(warn)
     if (snapshot)
       onLine(
-        `the volume ${volume} stays, and the pinned snapshot ${shortIdOf(snapshot)} has a copy of it`,
+        `the volume ${volume} was kept, and the pinned snapshot ${shortIdOf(snapshot)} has a copy of it`,
       )
   }
 }
@@ -555,7 +555,7 @@ async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContex
       `the backup of ${volume} failed: ${problem ?? 'it has no snapshot'}\nTo continue without one, add that volume to backup.exclude`,
     )
   await repository.pin(latest.id)
-  context.onLine(`the volume ${volume} is backed up, in the pinned snapshot ${shortIdOf(latest)}`)
+  context.onLine(`the volume ${volume} was backed up to the pinned snapshot ${shortIdOf(latest)}`)
 }
 
 /** An agent that answers must have seen the fence, or it would start the services again. */
@@ -576,7 +576,9 @@ async function fence(
   await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS })
   await files.stopWriters()
   if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: AGENT_WAIT_MS })))
-    throw new Error(`its agent does not stop ${application}. Stop that agent, and try again`)
+    throw new Error(
+      `the agent on this host did not stop ${application}. Stop that agent, and try again`,
+    )
   onLine(`stopped ${application} here`)
 }
 
@@ -618,9 +620,8 @@ async function checkHook(
   const { callHook } = await import('../../../balancer/vip/index.ts')
   for (const input of inputs ?? []) {
     const problem = await callHook('check', input, systemClock, signal)
-    if (problem !== undefined)
-      throw new Error(`the check of balancer.failover.hook has failed: ${problem}`)
-    onLine('balancer.failover.hook has passed its check')
+    if (problem !== undefined) throw new Error(`the check of balancer.failover.hook failed: ${problem}`)
+    onLine('balancer.failover.hook passed its check')
   }
 }
 

@@ -31,7 +31,7 @@ export async function receive({
     const onReport = (report: DeployReport) => send({ report })
     try {
       if (!Object.hasOwn(OPERATIONS, operation))
-        throw new Error(`this Muster does not know ${operation}`)
+        throw new Error(`this version of Muster does not support the operation ${operation}`)
       const context = { application, socket, host, signal, onLine, onReport }
       send({ value: (await handle(operation as Operation, value, context)) ?? {} })
     } catch (failure) {
@@ -51,7 +51,7 @@ export async function receive({
     }
   } finally {
     // A build must not go on unseen.
-    for (const { abort } of running.values()) abort.abort(new Error('the connection has ended'))
+    for (const { abort } of running.values()) abort.abort(new Error('the connection was closed'))
     await Promise.all([...running.values()].map(({ ended }) => ended))
     await host.close()
   }

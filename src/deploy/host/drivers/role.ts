@@ -47,7 +47,7 @@ export async function demote(context: Context): Promise<void> {
   const file = readConfig()
   const { frontends: _, pools = {}, ...more } = file.toJS().balancer ?? {}
   if (Object.keys({ ...pools, ...more }).length > 0)
-    throw new Error(`${CONFIG_FILE} has a section balancer that somebody has written by hand`)
+    throw new Error(`${CONFIG_FILE} has a "balancer" section that was written manually`)
   const { node, stateDir } = await hostOf(context)
   await moveVisitorsAway(node, context)
   file.delete('balancer')
@@ -73,19 +73,19 @@ async function moveVisitorsAway(node: string, { socket, signal, onLine }: Contex
   const list = async () => (await apiRequest(socket, 'GET /v1/addresses', { node })).addresses
   for (const { ip: address, active } of await list())
     if (active.includes(node)) {
-      onLine('moving the visitors to another balancer')
+      onLine('moving the traffic to another load balancer')
       await apiRequest(socket, 'POST /v1/move-address', { address, yes: true })
     }
   const hasNone = async () =>
     (await list()).every(({ balancers }) => !balancers.some(own => own.name === node && own.isDraining))
   if (!(await poll(hasNone, { pauseMs: 500, timeoutMs: MOVE_MS_MAX, signal })))
-    throw new Error('visitors may still come here')
+    throw new Error('clients may still be connecting to this host')
 }
 
 function readConfig(): Document {
   if (!existsSync(CONFIG_FILE))
     throw new Error(
-      `its agent does not read ${CONFIG_FILE}. Change the section balancer and cluster.balancer_key in its own file, and run: muster handover`,
+      `the agent does not use ${CONFIG_FILE}. Change the "balancer" section and cluster.balancer_key in the configuration file that it does use, then run: muster handover`,
     )
   return parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
 }
@@ -99,7 +99,9 @@ async function activate(file: Document, { socket }: Context): Promise<void> {
     (await apiRequest(socket, 'GET /v1/plan').catch(() => undefined))?.restart.length === 0
   if (await poll(isTaken, { pauseMs: 200, timeoutMs: HANDOVER_MS })) return
   await writeFileAtomic(CONFIG_FILE, former, 0o600)
-  throw new Error('its agent has not taken the change. To see why, there: journalctl -u muster -n 30')
+  throw new Error(
+    'the agent did not apply the change. To see why, run this on the host: journalctl -u muster -n 30',
+  )
 }
 
 function hostOf({ socket, application }: Context) {

@@ -162,7 +162,7 @@ export class Transfers {
   async commit({ volumes, release: id, stop }: RequestFor<'commit'>, work: Work): Promise<void> {
     const { complete, offers } = readSaved(this.#stores.stateDir, this.#stores.application)
     if (complete[0]?.number !== stop || offers.length > 0)
-      throw new Error('another deploy has come in between')
+      throw new Error('another deploy started in the meantime')
     const release = this.#read(id)
     const changes = []
     for (const { volume, ...replaced } of volumes)

@@ -96,7 +96,8 @@ export class TreeStore {
       write: async (ranges, data) => {
         const length = lengthOf(ranges, entries)
         const wanted = new Set(missing)
-        if (!ranges.every(([index]) => wanted.has(index))) throw new Error('a file was not asked for')
+        if (!ranges.every(([index]) => wanted.has(index)))
+          throw new Error('received a file that was not requested')
         this.#disk.assertRoom(length)
         writeRanges(`${folder}/files`, entries, ranges, await decompress(data, length))
       },
@@ -217,7 +218,7 @@ function finishFile(root: string, { path, type, content, mtime }: Entry, { uid, 
 }
 
 function damaged(what: string): string {
-  return `${what} has another hash than the release names, so this host does not take it`
+  return `${what} does not match the hash in the release, so this host rejected it`
 }
 
 function bytesOnDisk(entry: Entry | undefined): number {

@@ -22,7 +22,8 @@ export async function keepCopy(
   if (directory === undefined || state.isLost || !(await hasFiles(directory))) return undefined
   await volumes.assertNoWriter(volume)
   const missing = await volumes.measureMissingRoom(state, 'snapshots')
-  if (missing > 0) throw new Error(`the disk lacks ${formatBytes(missing)} for a copy of ${volume}`)
+  if (missing > 0)
+    throw new Error(`the disk needs ${formatBytes(missing)} more free space for a copy of ${volume}`)
   const sequence = await volumes.takeSequenceNumber(volume)
   const image = record?.images.find(({ isServer }) => isServer)?.name
   return await volumes.snapshots.create({ ...description, sequence, image }, files =>

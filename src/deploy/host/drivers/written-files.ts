@@ -128,7 +128,9 @@ export async function setLayerAside(
     await run(['sync', layer])
     return true
   } catch (failure) {
-    leaving.onLine(`warning: written files stay in ${layer}: ${messageOf(failure)}`)
+    leaving.onLine(
+      `warning: the files that the application wrote remain in ${layer}: ${messageOf(failure)}`,
+    )
     return false
   }
 }
@@ -158,7 +160,7 @@ export async function setContainersAside(
         index === 0 ? leaving : { ...leaving, moved: [] },
       ).catch(failure =>
         leaving.onLine(
-          `warning: written files stay in the stopped container ${container.Id.slice(0, 12)}: ${messageOf(failure)}`,
+          `warning: the files that the application wrote remain in the stopped container ${container.Id.slice(0, 12)}: ${messageOf(failure)}`,
         ),
       )
     }
@@ -173,7 +175,8 @@ async function setContainerAside(
 ): Promise<void> {
   const { docker } = place.volumes
   // A second try could fill the disk again.
-  if (isAside(container)) throw new Error('docker cp gets them, and docker rm --volumes deletes them')
+  if (isAside(container))
+    throw new Error('use docker cp to copy them out, or docker rm --volumes to delete them')
   const query = { name: ASIDE_PREFIX + container.Name.slice(1) }
   await docker.tell('POST', `/containers/${container.Id}/rename`, { query })
   const named = leaving.named[serviceOfReplica(replica)] ?? NO_PATHS
@@ -234,7 +237,7 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
 async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
   await save(place, saved, 'scratch').catch(failure =>
     onLine(
-      `warning: the caches, logs and temporary files of the old release are not kept: ${messageOf(failure)}`,
+      `warning: the caches, logs and temporary files of the old release could not be saved: ${messageOf(failure)}`,
     ),
   )
 }

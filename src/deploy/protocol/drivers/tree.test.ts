@@ -85,8 +85,8 @@ test('a host refuses another list or another file than the digest names, and kee
   writeFileSync(`${folder}/app.js`, 'good')
   const tree = new LocalTree(folder)
   const forger = { list: () => tree.list(), read: async () => gzipSync('evil') }
-  await expect(send(forger, tree.digest)).rejects.toThrow('"app.js" has another hash')
-  await expect(send(tree, '0'.repeat(32))).rejects.toThrow('another hash')
+  await expect(send(forger, tree.digest)).rejects.toThrow('"app.js" does not match the hash')
+  await expect(send(tree, '0'.repeat(32))).rejects.toThrow('does not match the hash')
   await store.removeUnfinished()
   expect(readdirSync(paths.trees)).toEqual([])
 })

@@ -46,7 +46,7 @@ const PING_NUMBERS = 2 ** 32
 const MERGED_AT_ONCE = 250
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
-  'in muster.yaml, or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
+  'in muster.yaml, or the same keyring file. To compare: muster keys -list. Fix the host that has the wrong key, then restart its agent'
 
 /**
  * The result of a ping over TCP. `refused` means that a host is at the address, but the port is closed,
@@ -447,7 +447,10 @@ export class Memberlist implements AsyncDisposable {
     } catch (thrown) {
       const fields = { member: node, reason: messageOf(thrown) }
       if (!this.#stopping.signal.aborted)
-        this.#deps.log.info(fields, 'push/pull with a member failed; the next one uses another member')
+        this.#deps.log.info(
+          fields,
+          'push/pull with a member failed; the next attempt will use another member',
+        )
     }
   }
 

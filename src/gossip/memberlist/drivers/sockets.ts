@@ -71,7 +71,8 @@ function listenError(bind: Address, protocol: 'tcp' | 'udp', cause: unknown): St
   const address = `${formatAddress(bind)} (${protocol})`
   if (!hasCode(cause, 'EADDRINUSE'))
     return new StartError(`cannot listen on ${address}: ${messageOf(cause)}`, { cause })
-  const help = 'stop the other agent or choose another address with -bind. To see who: ss -lnp'
+  const help =
+    'stop the other agent or choose another address with -bind. To see which process is using it: ss -lnp'
   return new StartError(`${address} is in use; ${help}`, { cause })
 }
 

@@ -45,8 +45,8 @@ export function decryptPayload(
   aad: Uint8Array = NO_BYTES,
 ): Uint8Array {
   const version = payload[0]
-  if (version === undefined) throw new CodecError('the encrypted message has no bytes')
-  if (version > 1) throw new CodecError(`version ${version} of the encryption is unknown`)
+  if (version === undefined) throw new CodecError('the encrypted message is empty')
+  if (version > 1) throw new CodecError(`unknown encryption version ${version}`)
   const bytesMin = version === 0 ? ENCRYPTION_OVERHEAD_BYTES + 16 : ENCRYPTION_OVERHEAD_BYTES
   if (payload.length < bytesMin)
     throw new CodecError(`an encrypted message needs more than ${payload.length} bytes`)
@@ -55,7 +55,7 @@ export function decryptPayload(
     if (plaintext === undefined) continue
     return version === 0 ? removePadding(plaintext) : plaintext
   }
-  throw new UndecryptableError('the message fits no key of the receiver')
+  throw new UndecryptableError('none of the keys of the receiver can decrypt the message')
 }
 
 /**

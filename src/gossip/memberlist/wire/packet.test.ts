@@ -96,7 +96,9 @@ test('a packet that memberlist refuses is refused in the same words', () => {
 test('a node with a key refuses packets with an unknown key and packets without encryption', () => {
   const keyring = new Keyring([random.bytes(32)])
   const [foreign = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([random.bytes(32)]) })
-  expect(() => openPacket(foreign, { keyring })).toThrow('the message fits no key of the receiver')
+  expect(() => openPacket(foreign, { keyring })).toThrow(
+    'none of the keys of the receiver can decrypt the message',
+  )
   expect(() => openPacket(PING, { keyring })).toThrow(PacketRefusedError)
 })
 

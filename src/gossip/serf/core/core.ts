@@ -225,7 +225,7 @@ export class SerfCore {
   /** Handles a name conflict: the node at `rival` has the name of a member or of this node. */
   conflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
     if (name !== this.#config.name)
-      return [warning('the name of a member is used at a second address', { member: name })]
+      return [warning('two addresses are using the same member name', { member: name })]
     if (this.#config.resolveConflicts === false) {
       const sentence =
         'another node has our name; there is no vote, since resolving conflicts is disabled'
@@ -371,7 +371,7 @@ export class SerfCore {
     return Object.entries(queues).flatMap(([name, queue]) => {
       const depth = queue.size
       if (depth < QUEUE_DEPTH_WARNING) return []
-      return [warning('many messages wait to be gossiped', { queue: name, depth })]
+      return [warning('many messages are waiting to be gossiped', { queue: name, depth })]
     })
   }
 }

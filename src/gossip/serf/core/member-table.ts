@@ -234,7 +234,7 @@ export class MemberTable {
       isHeld: true,
       flaps: this.#flaps(known.name, nowMs),
     })
-    const sentence = 'a member fails and returns repeatedly; it counts as failed for a while'
+    const sentence = 'a member is flapping; treating it as failed for a while'
     const details = { member: member.name, forMs: Math.round(holdMs), flaps: member.flaps }
     return [...effects, warning(sentence, details), { kind: 'member-changed', member }]
   }

@@ -498,7 +498,7 @@ export class Serf implements AsyncDisposable {
     const { signal } = this.#stopping
     await poll(isRivalGone, { pauseMs: RIVAL_PINGS.pauseMs, clock, signal })
     if (signal.aborted) return
-    log.warn({ member: name }, 'the other node with our name is gone; this node gossips again')
+    log.warn({ member: name }, 'the other node with our name is gone; this node is gossiping again')
     this.#conflicts.delete(name)
     this.#core.state = 'alive'
     this.memberlist.setPaused(false)

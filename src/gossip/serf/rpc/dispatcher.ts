@@ -270,14 +270,14 @@ export class RpcDispatcher {
     if (this.#isEnded) return
     if (!this.#push(Buffer.concat([responseHeader(seq, ''), record]))) {
       if (this.#droppedCount++ === 0)
-        this.#log.warn({}, 'an RPC client reads too slowly; dropping its records')
+        this.#log.warn({}, 'an RPC client is reading too slowly; dropping its records')
       return
     }
     const dropped = this.#droppedCount
     // Reset this first: if the client has a monitor, the warning calls `#pushRecord` again.
     this.#droppedCount = 0
     if (dropped > 0)
-      this.#log.warn({ dropped }, 'an RPC client reads again; some of its records were dropped')
+      this.#log.warn({ dropped }, 'an RPC client is reading again; some of its records were dropped')
   }
 }
 

@@ -15,7 +15,7 @@ export class RpcUnreachableError extends MusterError {
     const reason = messageOf(options.cause)
     const advice =
       typeof address === 'string'
-        ? 'for a Serf agent, name its address with --rpc-addr or SERF_RPC_ADDR'
+        ? 'for a Serf agent, specify its address with --rpc-addr or SERF_RPC_ADDR'
         : 'is it running, and is this its RPC address?'
     super(`No agent answers on ${formatTarget(address)} (${reason}); ${advice}`, options)
   }

@@ -81,7 +81,7 @@ test('a slow monitor loses lines, which is logged once, and again when the clien
   write(`${stamp} [INFO] again`)
   expect(lines.map(line => line.slice(stamp.length + 1))).toEqual([
     '[INFO] again',
-    '[WARN] rpc: an RPC client reads again; some of its records were dropped',
+    '[WARN] rpc: an RPC client is reading again; some of its records were dropped',
   ])
 })
 

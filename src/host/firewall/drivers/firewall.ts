@@ -250,7 +250,7 @@ export class Firewall {
       this.#problem = undefined
     } catch (failure) {
       const reason = messageOf(failure)
-      if (this.#problem === undefined) log.warn({ reason }, 'cannot change the table of the firewall')
+      if (this.#problem === undefined) log.warn({ reason }, 'cannot update the firewall rules')
       this.#problem = reason
     }
     this.#save()
@@ -315,7 +315,8 @@ export class Firewall {
     if (JSON.stringify(next) === JSON.stringify(this.#saved)) return
     this.#saved = next
     this.#file.write(next).catch((failure: unknown) => {
-      const message = 'cannot save the members; the next agent lets new ones in only after its join'
+      const message =
+        'cannot save the member list; after a restart, the firewall will block new members until the agent rejoins the cluster'
       this.#deps.log.warn({ reason: messageOf(failure) }, message)
     })
   }

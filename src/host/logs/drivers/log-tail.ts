@@ -67,7 +67,7 @@ const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
 /** All logs are read with this one buffer, one after the other. */
 const BUFFER = Buffer.alloc(64 * 1024)
 const TOO_FAST =
-  'a service has written too fast; the agent does not copy all lines, but muster logs has them'
+  'a service is logging too fast for the agent to copy every line; muster logs still shows them'
 const CANNOT_READ =
   'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
 

@@ -9,8 +9,8 @@ import type { SinkStatus } from '../record.ts'
 const WARNING_PAUSE_MS = { failure: 60_000, rejection: 3_600_000 }
 const PROBLEM_CHARACTERS_MAX = 500
 const CANNOT_SHIP =
-  'cannot ship logs; trying again. The lines wait on this host, up to log.ship_max_bytes for each log'
-const REJECTED = 'a sink has refused records for good; muster logs still has them'
+  'cannot ship logs; trying again. The lines are buffered on this host, up to log.ship_max_bytes for each log'
+const REJECTED = 'a log sink permanently rejected some records; muster logs still has them'
 
 /** Counts what a sink has taken, and logs when it fails. */
 export class SinkHealth {
@@ -36,7 +36,7 @@ export class SinkHealth {
       }
       return
     }
-    if (this.#failure?.isLogged === true) this.#deps.log.info({}, 'logs are shipped again')
+    if (this.#failure?.isLogged === true) this.#deps.log.info({}, 'log shipping resumed')
     this.#failure = undefined
     const { count = 0, reason: words = '' } = attempt.rejected ?? {}
     this.#shippedRecords += Math.max(0, attempt.count - count)

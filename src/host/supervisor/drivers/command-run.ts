@@ -125,7 +125,7 @@ export class CommandRun {
     try {
       this.#runtime.signal(signal, to)
     } catch (failure) {
-      this.#deps.log.warn({ signal, reason: messageOf(failure) }, 'cannot signal a command')
+      this.#deps.log.warn({ signal, reason: messageOf(failure) }, 'cannot send a signal to a command')
     }
   }
 }

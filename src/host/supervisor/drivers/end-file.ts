@@ -42,7 +42,7 @@ export class EndFile {
       const fields = { path: this.#path, error: messageOf(failure) }
       this.#log.warn(
         fields,
-        'cannot note whether a service has ended; the next agent may start it again',
+        'cannot record whether a service exited; the next agent may start it again',
       )
     }
   }

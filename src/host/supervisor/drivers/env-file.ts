@@ -46,8 +46,8 @@ export function readEnvFile(path: string, user: string | undefined): string {
   if (status === 0 && error === undefined) return stdout
   const reason = error?.message ?? stderr.trim().split(': ').at(-1)
   throw new Error(
-    `${reason} for user ${account.name}. Muster reads it as this user, because not only root can change ${first.path}. ` +
-      'Let the user read the file, or move it to /etc/muster',
+    `${reason} for user ${account.name}. Muster reads the file as this user, because users other than root can change ${first.path}. ` +
+      'Give the user read access to the file, or move it to /etc/muster',
   )
 }
 

@@ -58,7 +58,9 @@ export class PortCheck {
     this.foreignListener = holder === undefined ? undefined : { port, holder }
     if (holders.includes(undefined) && (wasReady || holder === undefined)) return undefined
     if (holder !== undefined) return `${holder} listens on port ${port}, and is not part of the service`
-    return hasAnswered && isLocal(ip) ? `port ${port} has answered, but is closed again` : undefined
+    return hasAnswered && isLocal(ip)
+      ? `port ${port} accepted a connection, but is now closed again`
+      : undefined
   }
 
   /** If gossip has no address of its own, the probe goes to 127.0.0.1, and balancers come to any other address. */

@@ -239,7 +239,7 @@ export class Service implements ManagedService {
     const wasTooLarge = this.#tooLarge !== undefined
     this.#tooLarge = verdict === 'too-large' ? use : undefined
     if (verdict === 'too-large' && !wasTooLarge)
-      this.#deps.log.error({ reason: { code: 'service-too-large', ...use } }, 'a service is not well')
+      this.#deps.log.error({ reason: { code: 'service-too-large', ...use } }, 'a service is unhealthy')
     return verdict === 'near-limit'
   }
 

@@ -294,7 +294,7 @@ test('the log says that a service is ready again after a failure, and that a ser
 })
 
 test.for([
-  ['#!/bin/sh\r\n', 'the line ends of Windows'],
+  ['#!/bin/sh\r\n', 'Windows line endings'],
   ['#!/opt/ruby/bin/ruby -w\n', 'names /opt/ruby/bin/ruby, which is missing'],
 ])('a script that begins with %j is not said to be missing', async ([text = '', words = '']) => {
   const script = join(directory, 'start')
@@ -310,7 +310,7 @@ test.for([{ ignore_sigpipe: true }, { restart: { ...restarts(30_000), stop_on: [
     writeFileSync(script, '#!/bin/sh\r\n', { mode: 0o755 })
     const spec = { ...sleeper, command: [script], restart: restarts(30_000), ...settings }
     const { reason } = await reached(await supervise(spec), ({ state }) => state === 'backoff')
-    expect(reason).toMatchObject({ words: expect.stringContaining('the line ends of Windows') })
+    expect(reason).toMatchObject({ words: expect.stringContaining('Windows line endings') })
   },
 )
 
@@ -498,7 +498,9 @@ test('a job is restarted until it succeeds, and then by no agent, but by an oper
   for (const end of ['detach', 'stop'] as const) {
     supervisor = await supervisor[end]().then(() => supervise(job))
     const reason = { code: 'exited', status: 0 }
-    expect(supervisor.services()).toMatchObject([{ state: 'exited', reason, since, failure: undefined }])
+    expect(supervisor.services()).toMatchObject([
+      { state: 'exited', reason, since, failure: undefined },
+    ])
   }
   expect(runs()).toBe(2)
   supervisor.restart('web')

@@ -83,7 +83,7 @@ export async function startSupervisor(
   const lockPath = join(stateDir, '.supervisor.lock') // no service name starts with a dot
   const lock = await waitForLock(lockPath, LOCK_WAIT_MS, deps.clock, signal)
   if (lock !== undefined) return new Supervisor(config, deps, lock)
-  const message = `another agent uses ${stateDir}; no service was started. Stop that agent first`
+  const message = `another agent is using ${stateDir}; no service was started. Stop that agent first`
   throw new AlreadySupervisedError(message)
 }
 
@@ -351,7 +351,7 @@ export class Supervisor implements AsyncDisposable {
     if (!mayReplace(service, cause, all, this.#replaceBackoff, this.#deps.clock.nowMs())) return false
     const { name, pid } = service.status
     const reason = { code: 'being-replaced', cause }
-    this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
+    this.#deps.log.warn({ service: name, pid, reason }, 'a service is unhealthy')
     service.replace(cause)
     return true
   }
@@ -777,7 +777,10 @@ export class Supervisor implements AsyncDisposable {
         const sockets = servers.length === 0 ? [] : listeningSockets('/proc/net')
         for (const service of servers) service.checkPort(sockets)
       } catch (failure) {
-        this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot see who listens on the ports')
+        this.#deps.log.warn(
+          { reason: messageOf(failure) },
+          'cannot determine which processes are listening on the ports',
+        )
       }
     })
   }
@@ -791,7 +794,10 @@ export class Supervisor implements AsyncDisposable {
         const { clock, keptLines } = this.#deps
         deleteOldLogs(this.#config.stateDir, name => names.has(name), clock.wallMs(), keptLines)
       } catch (failure) {
-        this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot delete the logs of former services')
+        this.#deps.log.warn(
+          { reason: messageOf(failure) },
+          'cannot delete the logs of removed services',
+        )
       }
     })
   }

@@ -81,7 +81,10 @@ export class DirectorySnapshots {
     const files = new AppDirectory(`${path}/files`)
     if (!(await hasFiles(files))) return undefined
     const described = readSnapshot(path)
-    if (described === undefined) throw new Error(`${path} has data, but no description. Move it away`)
+    if (described === undefined)
+      throw new Error(
+        `${path} contains data, but no description of the snapshot. Move the directory elsewhere`,
+      )
     const bytes = await measure(files)
     const snapshot = { ...described, bytes: Number.isFinite(bytes) ? bytes : 0 }
     // The size is only for display, so a full disk must not stop the rest.

@@ -263,7 +263,8 @@ export class Volumes {
     if (isDeepStrictEqual(change(before), before)) return
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     using lock = await waitForLock(`${this.#root}/records.lock`, LOCK_WAIT_MS, systemClock)
-    if (lock === undefined) throw new Error(`another process keeps ${this.#root}/records.lock locked`)
+    if (lock === undefined)
+      throw new Error(`another process is holding the lock ${this.#root}/records.lock`)
     await writeFileAtomic(`${this.#root}/records.json`, JSON.stringify(change(this.readRecords())))
   }
 

@@ -72,7 +72,8 @@ function writeAddress(): void {
 
 async function loadPast(atMs: number): Promise<void> {
   const response = await ask('GET /v1/report', { at: atMs }).catch((error: AgentError) => ({
-    error: error.status === 404 ? 'This balancer has no record of that time.' : `${error.message}.`,
+    error:
+      error.status === 404 ? 'This load balancer has no record of that time.' : `${error.message}.`,
   }))
   if (wantedMs.peek() === atMs) past.value = { ...response, atMs }
 }

@@ -29,7 +29,7 @@ export async function logIn(code: string | null): Promise<void> {
         (problem =
           failure.status === 401
             ? 'This link does not work. A link works only once, and only for ten minutes.'
-            : `The login has failed: ${failure.message}. Open the link again.`),
+            : `Login failed: ${failure.message}. Open the link again.`),
     )
   const stored = sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED)
   login.value = stored === null ? undefined : (JSON.parse(stored) as Login)
@@ -53,7 +53,7 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
     .text()
     .then(parse<{ error?: string }>)
     .catch(() => ({ error: '' }))
-  throw new AgentError(response.status, error || `The response has the status ${response.status}`)
+  throw new AgentError(response.status, error || `The agent responded with status ${response.status}`)
 }
 
 /** Sends a request of the table in `api/routes.ts`. @throws AgentError */

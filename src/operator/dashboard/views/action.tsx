@@ -90,7 +90,7 @@ function Form({ label, command, needsReason, run }: FormProps) {
   return (
     <form onSubmit={submit}>
       <label>
-        {needsReason ? 'To go on all the same, give a reason' : 'Reason, for the history'}
+        {needsReason ? 'To continue anyway, give a reason' : 'Reason, for the event log'}
         <input
           ref={input}
           required={needsReason}

@@ -38,8 +38,8 @@ const RUN_SHAPES = { running: 'draining', done: 'ready', failed: 'out' } as cons
 
 export function Services() {
   const { response, error } = details.value
-  if (past.value) return <p class="hint">Only the live page has the services and their log.</p>
-  if (error !== undefined) return <p class="hint">The services are not known: {sentence(error)}</p>
+  if (past.value) return <p class="hint">Services and their logs are only shown in the live view.</p>
+  if (error !== undefined) return <p class="hint">Cannot load the services: {sentence(error)}</p>
   if (response === undefined || response.services.length === 0) return null
   return (
     <>
@@ -178,7 +178,7 @@ function ServiceLog({ name: application, services, summary }: ApplicationStatus)
     <section class="service-log">
       <select
         class="tool"
-        aria-label="The service and the host of the log"
+        aria-label="Service and host whose log is shown"
         value={shown.label}
         onChange={event => (chosen.value = event.currentTarget.value)}
       >
@@ -225,9 +225,9 @@ export function Deploys() {
 function BuildLines({ lines, isOpen }: { lines: readonly string[]; isOpen: boolean }) {
   return (
     <details open={isOpen}>
-      <summary>The last lines of its build</summary>
+      <summary>Last lines of the build output</summary>
       <div class="lines">
-        <div tabIndex={0} role="group" aria-label="The output of the build">
+        <div tabIndex={0} role="group" aria-label="Build output">
           <pre>{lines.join('\n')}</pre>
         </div>
       </div>

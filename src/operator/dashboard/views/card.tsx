@@ -82,13 +82,13 @@ export function Card({ server, pool }: Subject) {
     if (opener !== undefined) card.current?.focus()
   }, [])
   const title = report.value?.pools.find(({ name }) => name === pool)?.title
-  const usual = server.state === 'ready' ? `It takes requests for ${title}` : `It is ${server.state}`
+  const usual = server.state === 'ready' ? `It is in rotation for ${title}` : `It is ${server.state}`
   return (
     <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${nameOf(server)}`}>
       <header>
         <h2>{nameOf(server)}</h2>
         <small>{server.address}</small>
-        <button type="button" title="Key: Esc" onClick={closeCard}>
+        <button type="button" title="Shortcut: Esc" onClick={closeCard}>
           Close
         </button>
       </header>
@@ -107,7 +107,7 @@ export function Card({ server, pool }: Subject) {
           <dl>
             <Facts server={server} />
           </dl>
-          <p class="hint">Only the live page has the log and the buttons.</p>
+          <p class="hint">The log and the buttons are only shown in the live view.</p>
         </>
       )}
     </section>
@@ -129,7 +129,7 @@ function LiveParts({ server, pool }: Subject) {
   const supervised = service?.isDiscovered ? undefined : service
   const whyNoLog =
     server.member === undefined
-      ? 'HAProxy’s template lists this server itself. Muster cannot drain or restart it'
+      ? 'This server is listed directly in the HAProxy template, so Muster cannot drain or restart it'
       : (server.unreachable ?? error ?? (host && !supervised ? 'its agent does not run it' : undefined))
   return (
     <>
@@ -142,7 +142,7 @@ function LiveParts({ server, pool }: Subject) {
           command={shell`muster restart ${supervised.name} --on ${node}`}
           method="POST"
           path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
-          done="The restart is ordered. The last server of a pool may wait for another one."
+          done="Restart requested. If this is the last server in its pool, the restart may wait for another server."
         />
       )}
       <dl>
@@ -159,11 +159,13 @@ function LiveParts({ server, pool }: Subject) {
       )}
       {server.container && <EngineCommands {...server.container} />}
       {whyNoLog && !server.container && (
-        <p class="hint">{sentence(server.member ? `No log and no restart: ${whyNoLog}` : whyNoLog)}</p>
+        <p class="hint">
+          {sentence(server.member ? `Log and restart are unavailable: ${whyNoLog}` : whyNoLog)}
+        </p>
       )}
       {login.value?.role === 'viewer' && (
         <p class="hint">
-          This key can only read. <code>muster dashboard</code> prints a link with buttons.
+          This key is read-only. Run <code>muster dashboard</code> for a link that allows changes.
         </p>
       )}
       <Evidence name={nameOf(server)} />
@@ -178,7 +180,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   if (state === 'drained')
     return (
       <Action
-        label="Take it back"
+        label="Undo drain"
         command={shell`muster drain --undo ${name}`}
         method="DELETE"
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
@@ -215,7 +217,7 @@ function Facts({ server: { id, container, weight, isBackup } }: { server: Report
   const { requests = 0, failed = 0, responseMs, times } = traffic.value?.servers?.[id] ?? {}
   const none =
     traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
-  const rates = [`${amount(requests)}/s`, failed > 0 ? `${amount(failed)}/s fail` : 'no errors']
+  const rates = [`${amount(requests)}/s`, failed > 0 ? `${amount(failed)}/s failing` : 'no errors']
   const time = (ms: number) => timeParts(ms).join('')
   return (
     <>
@@ -245,7 +247,7 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
   return (
     <>
       <Fact name="Version" parts={[version]} />
-      <Fact name="Folder" parts={[directory]} />
+      <Fact name="Directory" parts={[directory]} />
       <Fact
         name="CPU"
         parts={[cpu !== undefined && `${percent(cpu)} of a core`, `host ${percent(host.cpu)}`]}

@@ -21,7 +21,7 @@ export function EntryList({ entries }: { entries: readonly Entry[] }) {
   if (entries.length === 0)
     return (
       <p class="entries nothing">
-        {search.value ? 'No application, pool or server is found.' : 'There is no application yet.'}
+        {search.value ? 'No matching application, pool or server.' : 'There are no applications yet.'}
       </p>
     )
   return (
@@ -33,11 +33,14 @@ export function EntryList({ entries }: { entries: readonly Entry[] }) {
             <th>Release</th>
             <th>Replicas</th>
             <th class="n">Requests, 5 min</th>
-            <th class="n" title="Requests that got a 5xx, a broken response, or none">
+            <th class="n" title="Requests that got a 5xx, a broken response, or no response">
               Failed
             </th>
             <th class="n">4xx</th>
-            <th class="n" title="The median. With several pools, that of the slowest one">
+            <th
+              class="n"
+              title="Median response time. With several pools, the median of the slowest pool"
+            >
               Response time
             </th>
           </tr>
@@ -110,7 +113,7 @@ function Row({ entry }: { entry: Entry }) {
             <p>
               <b class={newer.outcome === 'failed' ? 'look' : ''}>
                 {newer.buildLines ? 'Build' : 'Deploy'}{' '}
-                {newer.outcome === 'unknown' ? 'with an unknown end' : newer.outcome}:
+                {newer.outcome === 'unknown' ? 'with an unknown result' : newer.outcome}:
               </b>{' '}
               {deployTitle(newer)} <small class="whole">{deployOrigin(newer, shownMs.value)}</small>
             </p>
@@ -131,7 +134,7 @@ function Domains({ domains, countMax }: { domains: readonly string[]; countMax: 
             {name}
           </a>
         ) : (
-          <span key={url}>{name.replace(/^\*(:\d+)?$/, 'all names')}</span>
+          <span key={url}>{name.replace(/^\*(:\d+)?$/, 'all domains')}</span>
         )
       })}
       {domains.length > countMax && <span>and {domains.length - countMax} more</span>}

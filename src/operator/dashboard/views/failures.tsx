@@ -22,7 +22,7 @@ export function Failures() {
   const isMissed = openPool.value !== undefined || failedInRange.value > 0
   if (error !== undefined)
     return isMissed ? (
-      <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
+      <p class="failures hint">Cannot load the failed requests: {sentence(error)}</p>
     ) : null
   if (response === undefined) return null
   return (

@@ -22,9 +22,9 @@ export function Hosts() {
     .filter(({ name, address, version }) => isFound(name, address, version))
     .sort((a, b) => Number(b.status === 'failed') - Number(a.status === 'failed'))
   const [shown, more] = useFirst(found, HOSTS_SHOWN)
-  if (past.value) return <p class="hint">Only the live page has the list of hosts.</p>
-  if (error !== undefined) return <p class="hint">The hosts are not known: {sentence(error)}</p>
-  if (response && found.length === 0) return <p class="hint">No host is found.</p>
+  if (past.value) return <p class="hint">The list of hosts is only shown in the live view.</p>
+  if (error !== undefined) return <p class="hint">Cannot load the hosts: {sentence(error)}</p>
+  if (response && found.length === 0) return <p class="hint">No matching host.</p>
   return (
     <section class="host-rows">
       <table>
@@ -34,7 +34,7 @@ export function Hosts() {
             <th>Address</th>
             <th>Role</th>
             <th>Muster</th>
-            <th class="n">In traffic</th>
+            <th class="n">In rotation</th>
           </tr>
         </thead>
         <tbody>
@@ -90,11 +90,12 @@ export function SharedAddresses({ addresses }: { addresses: readonly ReportAddre
   if (addresses.length === 0) return null
   return (
     <section class="shared">
-      <h2>{addresses.length === 1 ? 'Shared address' : 'Shared addresses'}</h2>
+      <h2>{addresses.length === 1 ? 'Virtual IP' : 'Virtual IPs'}</h2>
       {addresses.map(({ ip, active, balancers, notes }) => (
         <div class="job" key={ip}>
           <b class={active.length === 1 ? '' : badClass.value}>
-            {ip} {active.length === 0 ? 'has no active balancer' : `is on ${active.join(' and on ')}`}
+            {ip}{' '}
+            {active.length === 0 ? 'has no active load balancer' : `is on ${active.join(' and on ')}`}
           </b>
           {balancers.map(({ name, role, note, needsLook }) => (
             <small key={name} class={needsLook ? 'look' : ''}>

@@ -45,7 +45,7 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
   const shown = outage === undefined || first.includes(outage) ? first : [...first.slice(0, -1), outage]
   return (
     <section class="changes">
-      <h2>Last changes</h2>
+      <h2>Recent changes</h2>
       {found.length === 0 && <small>None</small>}
       <ol>
         {shown.map(({ atMs, what, why, who, isFault }, index) => (
@@ -120,7 +120,7 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
   )
   const [shown, more] = useFirst(found, ROUTES_SHOWN)
   if (found.length === 0) return null
-  const others = routes.some(({ host }) => host !== undefined) ? 'all other names' : 'all names'
+  const others = routes.some(({ host }) => host !== undefined) ? 'all other domains' : 'all domains'
   const hasCertificates = routes.some(route => route.certificateEndMs !== undefined)
   return (
     <section class="routes">

@@ -49,7 +49,7 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
   )
   const olderCount = all.filter(({ at }) => Date.parse(at) < (startedAtMs ?? 0)).length
   if (startedAtMs !== undefined && olderCount > 0)
-    rows.splice(olderCount, 0, <b key="start">started again at {clock(startedAtMs)}</b>)
+    rows.splice(olderCount, 0, <b key="start">restarted at {clock(startedAtMs)}</b>)
   const box = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => {
     const mark = box.current?.querySelector('mark')
@@ -67,7 +67,7 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
           </pre>
         </div>
       </div>
-      {problem.value && <p class="hint">The log has stopped: {problem.value}</p>}
+      {problem.value && <p class="hint">The log stopped updating: {problem.value}</p>}
     </>
   )
 }

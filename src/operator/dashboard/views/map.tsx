@@ -62,7 +62,7 @@ export function TrafficMap({ report: { addresses, balancers, pools } }: { report
           <Pool key={pool.name} pool={pool} />
         ))}
         {found.length === 0 && (
-          <p class="nothing">{search.value ? 'No server is found.' : 'There is no pool yet.'}</p>
+          <p class="nothing">{search.value ? 'No matching server.' : 'There are no pools yet.'}</p>
         )}
       </div>
     </section>

@@ -80,7 +80,7 @@ function Heading() {
   const { response, error } = charts.value
   const missing = sample.value?.missing ?? response?.missing ?? []
   const lacks = [
-    ...missing.map(({ name, why }) => `Without ${name}: ${why}`),
+    ...missing.map(({ name, why }) => `No data from ${name}: ${why}`),
     ...(error === undefined ? [] : [`No charts: ${error}`]),
   ]
   const together = balancers.length > 1 && missing.length === 0
@@ -101,7 +101,7 @@ function Heading() {
       )}
       <small>
         <span class="look">{lacks.map(sentence).join(' ')} </span>
-        {together && `${balancers.length === 2 ? 'Both' : 'All'} balancers together. `}
+        {together && `${balancers.length === 2 ? 'Both' : 'All'} load balancers combined. `}
         {hasDeploys &&
           `Dashed lines are deploys${summary.value.alert ? ', and the dotted one is the alert' : ''}. `}
         {notes.length > 0 && (
@@ -111,11 +111,11 @@ function Heading() {
             aria-expanded={showsNotes.value}
             onClick={() => (showsNotes.value = !showsNotes.value)}
           >
-            These metrics are not complete
+            These metrics are incomplete
           </button>
         )}
       </small>
-      <div class="ranges" role="group" aria-label="The time that the charts show">
+      <div class="ranges" role="group" aria-label="Time range of the charts">
         {Object.entries(RANGE_NAMES).map(([name, label]) => (
           <button
             key={name}

@@ -52,7 +52,7 @@ function Body({ report }: { report: HealthReport }) {
     return (
       <p class="nothing body">
         <span>
-          This balancer has no such {application ? 'application' : 'pool'}.{' '}
+          This load balancer has no such {application ? 'application' : 'pool'}.{' '}
           <a href={linkTo({})}>All applications</a>
         </span>
       </p>
@@ -82,7 +82,7 @@ function frontParts(report: HealthReport) {
       <Failures />
       {hasManyPools.value ? (
         <section>
-          <h2>Balancers</h2>
+          <h2>Load balancers</h2>
           <Balancers balancers={report.balancers} />
         </section>
       ) : (
@@ -134,7 +134,7 @@ function WithoutKey() {
     <main class="summary empty">
       <h1>{summary.value.headline}</h1>
       <p>{summary.value.detail}</p>
-      <p>Run this on the balancer, and open the link that it prints:</p>
+      <p>Run this on the load balancer, and open the link that it prints:</p>
       <pre>muster dashboard</pre>
     </main>
   )
@@ -146,7 +146,7 @@ function Top() {
   // A host counts as heard until gossip calls it failed. So "hears all hosts" could be untrue for some seconds.
   const missing =
     isKnown && hears && hears.alive < hears.all
-      ? `, which hears ${hears.alive} of ${hears.all} hosts`
+      ? `, which can reach ${hears.alive} of ${hears.all} hosts`
       : ''
   return (
     <header class="top">
@@ -207,7 +207,7 @@ function Search() {
       type="search"
       placeholder="Find"
       aria-label="Find a server, an application, a pool, a container or a Compose service"
-      title="Key: /"
+      title="Shortcut: /"
       value={search.value}
       onInput={event => (search.value = event.currentTarget.value)}
       onKeyDown={openFirst}

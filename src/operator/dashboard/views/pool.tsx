@@ -178,7 +178,7 @@ function Numbers({
     ) : null
   return (
     <span class="numbers">
-      {metrics.failed > 0 && <small class={badClass.value}>{amount(metrics.failed)}/s fail</small>}
+      {metrics.failed > 0 && <small class={badClass.value}>{amount(metrics.failed)}/s failing</small>}
       <span>
         {amount(metrics.requests)}
         <small>/s</small>

@@ -102,7 +102,7 @@ function OtherAlert({ alert }: { alert: PlainAlert }) {
 
 function Next({ alert: { next, sources } }: { alert: PlainAlert }) {
   const source = sources.length > 0 && (
-    <small title="Muster cannot check the words of another host">
+    <small title="Muster cannot verify what another host reports">
       Reported by {sources.join(', ')}.{' '}
     </small>
   )

@@ -64,7 +64,7 @@ test('two active balancers that are over are still named, and hide no present pr
 test('muster why explains a shared address, also on a host that is no balancer', () => {
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [], balancer: undefined }
   expect(linesOf({ ...facts, addresses: [ADDRESS] })).toEqual([
-    `lb-2 holds ${ip} (ready); lb-1 is a backup (ready; still has 14 connections, oldest 3 m)`,
+    `lb-2 holds ${ip} (ready); lb-1 is a standby (ready; still has 14 connections, oldest 3 m)`,
   ])
   const [first] = linesOf({ ...facts, addresses: [{ ...ADDRESS, active: TWO.active }] })
   expect(first).toContain('at the same time')

@@ -50,7 +50,7 @@ type Situation = readonly [found: string, changes: Otherwise, named: readonly st
 
 const SITUATIONS: readonly Situation[] = [
   // traffic
-  ['no alert', {}, ['takes traffic', 'announced ready', 'its last check passed', '14 requests']],
+  ['no alert', {}, ['is in rotation', 'announced ready', 'its last check passed', '14 requests']],
   [
     'drained info',
     { drains: [DRAIN] },
@@ -65,7 +65,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'drift warning',
     server({ status: 'MAINT', drift: { outcome: 'left alone for a while', agoMs: 5_000 } }),
-    ['switched it off', '5 s ago', 'left alone for a while'],
+    ['disabled it', '5 s ago', 'left alone for a while'],
   ],
   [
     'not-ready warning',
@@ -100,9 +100,9 @@ const SITUATIONS: readonly Situation[] = [
   [
     'agent-silent warning',
     { ...server({ reason: 'nobody claims it, under checks', why: 'unclaimed' }), members: [] },
-    ['takes traffic', 'nobody claims it, under checks'],
+    ['is in rotation', 'nobody claims it, under checks'],
   ],
-  ['drift warning', server({ haproxyWeight: 0 }), ['gets no traffic', 'by hand']],
+  ['drift warning', server({ haproxyWeight: 0 }), ['gets no traffic', 'manually']],
   ['no alert', server({ weight: 0 }), ['weight 0']],
   [
     'flapping warning',
@@ -155,13 +155,13 @@ const SITUATIONS: readonly Situation[] = [
       }),
       services: service({ state: 'ready', restarts: 0, checksPage: true }).services,
     },
-    ['its checks pass'], // its agent checks a page (O41)
+    ['its health checks pass'], // its agent checks a page (O41)
   ],
-  ['agent-silent warning', { silent: ['web-2'] }, ['agent of web-2']],
+  ['agent-silent warning', { silent: ['web-2'] }, ['agent on web-2']],
   [
     'no alert',
     service({ pool: undefined as never }, { servers: [], members: [] }),
-    ['app', '1 m', 'pid 812', 'no pool'],
+    ['app', '1 m', 'pid 812', 'does not serve a pool'],
   ],
   ['no alert', service({}), ['1 m', 'pid 812', 'pool web', '(lb-1)']],
   // checks
@@ -181,7 +181,7 @@ const SITUATIONS: readonly Situation[] = [
       { probe: probe({}) },
       down({ check: undefined, probe: probe({ problem: 'refused', failure: 'refused' }) }),
     ),
-    ['only on its own host', '0.0.0.0'],
+    ['only answers local connections', '0.0.0.0'],
   ],
   [
     'check-fails warning',
@@ -201,7 +201,7 @@ const SITUATIONS: readonly Situation[] = [
     check({ status: 'L7RSP', words: 'Layer7 invalid response' }),
     ['the response is not what the check expects'],
   ],
-  ['not-ready warning', check({ status: 'L7OK' }), ['next good checks']],
+  ['not-ready warning', check({ status: 'L7OK' }), ['next health checks']],
   [
     'not-ready warning',
     server({ state: 'entering', probe: probe({ code: 404, body: '', problem: 'answered 404' }) }),
@@ -219,7 +219,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'no alert',
     service({ state: 'exited', pool: undefined, reason: 'exit status 0' }),
-    ['app ended', 'not started again by itself'],
+    ['app exited', 'not be restarted automatically'],
   ],
   [
     'exited warning',
@@ -298,7 +298,7 @@ const SITUATIONS: readonly Situation[] = [
     service({ state: 'starting', restarts: 7, stateAgeMs: 2_000, failure: 'exit status 1' }),
     ['exit status 1', '2 s ago', '7 restarts'],
   ],
-  ['no alert', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), ['takes traffic']],
+  ['no alert', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), ['is in rotation']],
   [
     'stop-waits warning',
     {
@@ -349,9 +349,9 @@ const SITUATIONS: readonly Situation[] = [
   [
     'host-failed warning',
     { ...member({ status: 'failed' }), ...check({ status: 'L4TOUT' }) },
-    ['42 s', '9 s ago', 'no connection'],
+    ['42 s', '9 s ago', 'cannot connect'],
   ],
-  ['agent-silent warning', member({ status: 'failed' }), ['takes traffic', '9 s']],
+  ['agent-silent warning', member({ status: 'failed' }), ['is in rotation', '9 s']],
   [
     'partitioned warning',
     {
@@ -374,7 +374,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'no-balancer warning',
     { ...service({}), balancer: undefined, cluster: { ...CLUSTER, balancers: [] } },
-    ['web-2', 'no balancer'],
+    ['web-2', 'no load balancer'],
   ],
   ['no-route warning', { servers: [], pools: [{ ...POOL, name: 'api' }] }, ['pool web', 'lb-1', 'api']],
   [
@@ -477,7 +477,11 @@ const SITUATIONS: readonly Situation[] = [
     raised({ code: 'run-failed', service: 'backup', kind: 'missed', atMs: 0 }),
     ['1970-01-01 00:00:00 UTC', 'muster run backup'],
   ],
-  ['fenced warning', raised({ code: 'fenced', application: 'shop' }), ['shop', 'keeps its files']],
+  [
+    'fenced warning',
+    raised({ code: 'fenced', application: 'shop' }),
+    ['shop', 'files on that host are kept'],
+  ],
   [
     'copies-differ warning',
     raised({ code: 'copies-differ', application: 'shop' }),
@@ -707,7 +711,7 @@ test('doctor has one line for a crashing service and its server; muster why has 
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
   const [found, ...others] = alertsOf(withFacts({ ...looping, searchTerm: undefined }))
   expect(alertText(found as ActiveAlert)).toMatch(
-    /^service app on web-2 ended .*, 3 restarts so far \(traffic resumes in 8 s\).*: muster logs app/,
+    /^service app on web-2 exited .*, 3 restarts so far \(traffic resumes in 8 s\).*: muster logs app/,
   )
   expect(others).toEqual([])
 
@@ -735,7 +739,7 @@ test('a pool counts servers whose service is not ready', () => {
     searchTerm: 'web',
     pools: [{ ...POOL, ready: 1, servers: 1 }],
   })
-  expect(linesOf(facts)).toContain('pool web has 1 of 2 servers in traffic')
+  expect(linesOf(facts)).toContain('pool web has 1 of 2 servers in rotation')
 })
 
 test('a setting that the template lacks is reported, but is not an warning', () => {
@@ -757,7 +761,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
     ],
   })
   expect(alertsOf(facts).map(alertText)).toEqual([
-    expect.stringMatching(/^service on-3003 on lb-1 ended 1 m ago .*: exit status 3/),
+    expect.stringMatching(/^service on-3003 on lb-1 exited 1 m ago .*: exit status 3/),
   ])
 })
 
@@ -818,7 +822,7 @@ test("an operator's reason never adds or changes an alert", () => {
   const plain = found('x')
   for (const reason of [
     'ejected for a test; nobody claimed it',
-    'must keep 1',
+    'must keep at least 1',
     'has not been joined',
     'over: ENOSPC',
   ])
@@ -869,7 +873,7 @@ test('an application that no alive balancer has is critical, unless a deploy run
 test('if the limit of open files makes HAProxy full, the next step names that limit and not the setting', () => {
   const full = { used: 1_300, max: 1_361, largest: undefined, filesMax: 4_096 }
   const { next } = firstAlert(raised({ code: 'connections-full', full, refused: 9 }))
-  expect(next.advice).toContain('open files, which is 4096')
+  expect(next.advice).toContain('open file limit, currently 4096')
   expect(next.advice).not.toContain('max_connections')
 })
 
@@ -908,7 +912,7 @@ test('a server is blamed for errors only if it is worse than the others of its p
 test('after a kill by a signal, the alert names the log of the system, unless the service has printed the cause', () => {
   const killed = { restarts: 7, failure: 'killed by SIGABRT', failureCode: 'killed' } as const
   expect(alertText(firstAlert(service(killed, {})))).toMatch(
-    /the system's log, on \S+: sudo journalctl -e$/,
+    /the system log, run this on \S+: sudo journalctl -e$/,
   )
   expect(alertText(firstAlert(service({ ...killed, errorLine: 'heap limit' }, {})))).toContain(
     'muster logs',
@@ -1007,8 +1011,8 @@ test('workers with the same name on two hosts have two alerts', () => {
     state: 'backoff',
   }))
   expect(alertsOf(withFacts(node({ services }))).map(({ summary }) => summary)).toEqual([
-    'jobs has crashed on a',
-    'jobs has crashed on b',
+    'jobs crashed on a',
+    'jobs crashed on b',
   ])
 })
 

@@ -36,7 +36,7 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     'a stopping host does not alert about the services that it stopped (O31)',
     {},
     service({ state: 'stopped' }),
-    ['ended info'],
+    ['exited info'],
   ],
   [
     'nobody is told to open ports for a host that is starting (O31)',

@@ -87,15 +87,15 @@ const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
 
 test.each<[Cluster, string]>([
-  [{}, 'web: 5 replicas (3 to 12). 140 requests/s need 4.6.'],
+  [{}, 'web: 5 replicas (3 to 12). 140 requests/s would need 4.6 replicas.'],
   [
     { b: { serving: 0, starting: 2 } },
-    'web: 5 replicas (3 to 12), 3 serving, 2 starting. 140 requests/s need 4.6.',
+    'web: 5 replicas (3 to 12), 3 serving, 2 starting. 140 requests/s would need 4.6 replicas.',
   ],
-  [{ both: { min: 5, max: 5 } }, 'web: 5 replicas. The number is fixed.'],
+  [{ both: { min: 5, max: 5 } }, 'web: 5 replicas. The replica count is fixed.'],
   [
     { override: 20 },
-    'web: 20 replicas (3 to 12), 5 serving. Set by hand, until: muster scale web --auto.',
+    'web: 20 replicas (3 to 12), 5 serving. Set manually. To undo: muster scale web --auto.',
   ],
   [
     {
@@ -105,53 +105,53 @@ test.each<[Cluster, string]>([
         reason: { code: 'earlier-peak', agoMs: 60_000, fallsInMs: 540_000 },
       },
     },
-    'web: 5 replicas (3 to 12). No requests come. More were needed 1 m ago; the number falls in 9 m.',
+    'web: 5 replicas (3 to 12). There are no requests. More replicas were needed 1 m ago; scaling down in 9 m.',
   ],
   [
     { demand: null },
-    'web: 5 replicas (3 to 12). No balancer counts its requests, so the number stays.',
+    'web: 5 replicas (3 to 12). No load balancer is measuring its traffic, so the replica count stays the same.',
   ],
   [
     { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL },
-    'web: 0 replicas (0 to 12). No request has come lately; the next one starts a replica.',
+    'web: 0 replicas (0 to 12). There were no recent requests; the next request starts a replica.',
   ],
 ])('muster why says how many replicas there are, and why: %#', (cluster, sentence) => {
   expect(linesOf(factsOf(cluster))[0]).toBe(sentence)
 })
 
 test.each<[string, Cluster, string]>([
-  ['at-max', { demand: { alerts: ['at-max'] } }, 'requests wait. Raise services.web.scale.max'],
+  ['at-max', { demand: { alerts: ['at-max'] } }, 'requests are queuing. Raise services.web.scale.max'],
   [
     'needs-concurrency',
     { demand: { alerts: ['needs-concurrency'] } },
     'Add `concurrency: N` to services.web.scale',
   ],
-  ['replicas-no-help', { demand: { alerts: ['no-help'] } }, 'the number stays at 5'],
+  ['replicas-no-help', { demand: { alerts: ['no-help'] } }, 'the replica count stays at 5'],
   ['hosts-busy', { demand: { alerts: ['hosts-busy'] } }, 'Add a host'],
   [
     'too-few-replicas',
     { a: without('full'), b: { serving: 0, ...without('no-memory') } },
-    'web has 3 of 5 replicas: no more can start on a (at its limit), b (no memory for more). Add a host, or free some memory',
+    'web has 3 of 5 replicas: no more replicas can start on a (at its limit), b (not enough memory). Add a host, or free some memory',
   ],
   [
     'no-image',
     { b: without('no-image') },
-    'b cannot get the image of web, so no replica starts there: its own words',
+    'b cannot get the image of web, so no replica can start there: its own words',
   ],
   ['starts-fail', { b: without('starts-fail') }, 'replicas of web keep failing on b: its own words'],
   ['starts-fail', { both: without('starts-fail') }, 'keep failing on every host'],
   [
     'scale-differs',
     { b: { min: 4, max: 6 } },
-    '(3 to 12 on a; 4 to 6 on b). The highest limits count: 4 to 12',
+    '(3 to 12 on a; 4 to 6 on b). The highest limits apply: 4 to 12',
   ],
   [
     'no-other-place',
     { a: without('full'), b: { isDrained: true } },
-    'web has no other place, so replicas stay on the drained b',
+    'no other host can run web, so its replicas stay on b despite the drain',
   ],
   ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web'],
-  ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
+  ['number-stays', { demand: null }, 'no load balancer is alive, so web stays at 5 replicas'],
   ['scale-overridden', { override: 5 }, 'To undo: muster scale web --auto'],
   ['host-failed', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],
   [
@@ -163,7 +163,7 @@ test.each<[string, Cluster, string]>([
         servers: ['b:1', 'b:2'].map(name => ({ ...DOWN, name, address: `10.0.0.7${name.slice(1)}` })),
       },
     },
-    'b failed 9 s ago, its agent or host does not respond; other hosts have replaced it: web has 5 of 5 replicas',
+    'b failed 9 s ago (its agent or host does not respond); other hosts have replaced it: web has 5 of 5 replicas',
   ],
 ])('doctor has one alert, %s, whose sentence says what is wrong', (code, cluster, words) => {
   const alerts = doctorOn(cluster)

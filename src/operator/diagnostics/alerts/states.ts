@@ -54,7 +54,7 @@ function searchedStates(facts: Facts): string[] {
     ),
     ...unserved.map(
       ({ route }) =>
-        say`no container takes the requests for ${route} that fit no other route, so they get a 503`,
+        say`no container serves the requests for ${route} that match no other route, so they get a 503`,
     ),
   ]
   return [...new Set(states.flatMap(state => state || []))]
@@ -67,7 +67,7 @@ function nodeState(facts: Facts): string {
   const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
   const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
-  return say`${node} has no warning: ${ifKnown`${pools.map(poolSummary)}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
+  return say`${node} has no warnings: ${ifKnown`${pools.map(poolSummary)}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
 }
 
 /** Describes a server, its service or its member. Undefined if an alert does that. */
@@ -88,16 +88,16 @@ function poolState(about: PoolCase): string {
   const { name, facts, counts } = about
   if (counts.ready > 0) return poolSummary(about)
   if (facts.unusedPools?.includes(name))
-    return say`pool ${name} has never had a server. Until it gets one, requests for other names than those of labels get a 404`
+    return say`pool ${name} has never had a server. Until it gets one, requests get a 404 unless a container label routes their domain`
   if (counts.isDisabled)
-    return say`pool ${name} has no member, and the template has all its servers disabled`
+    return say`pool ${name} has no members, and all of its servers are disabled in the template`
   if (!maySleep(about)) return poolSummary(about)
   const replicas = facts.scaled.find(({ pool }) => pool === name)
   if (isSetByHand(replicas))
-    return say`pool ${name} has no server, because its number is set to 0 by hand`
+    return say`pool ${name} has no server, because it was manually scaled to 0 replicas`
   return replicas?.desired === 0
-    ? say`pool ${name} sleeps; the next request starts a replica`
-    : say`pool ${name} wakes up; requests wait for its first replica`
+    ? say`pool ${name} is scaled to zero; the next request starts a replica`
+    : say`pool ${name} is waking up; requests are waiting for its first replica`
 }
 
 function serverState(about: CaseWith<'server'>): string {
@@ -121,8 +121,8 @@ function serviceState(about: CaseWith<'service'>): string | undefined {
   if (state === 'stopped' && replicasOfInstance(about) !== undefined) return undefined
   if (state !== 'ready') return endedText(about)
   const since = say`for ${age(stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
-  if (pool === undefined) return say`${name} has been running ${since}; it serves no pool`
-  const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+  if (pool === undefined) return say`${name} has been running ${since}; it does not serve a pool`
+  const unconfirmed = ifKnown`; no load balancer (${facts.cluster.balancers}) has confirmed that it has this server`
   return say`${name} has been ready ${since} and is announced for pool ${pool}${unconfirmed}`
 }
 
@@ -133,13 +133,13 @@ function memberState(about: CaseWith<'member'>): string | undefined {
   if (isBalancer(member.tags))
     return addressesIn(facts).length > 0
       ? undefined
-      : say`${name} is alive and is a balancer; for details, run \`muster doctor\` on that node`
+      : say`${name} is alive and is a load balancer; for details, run \`muster doctor\` on that host`
   if (endpoint !== undefined)
     return say`${name} is alive and announces port ${endpoint.port} for pool ${endpoint.pool}`
   if (isBetweenReplicas(about))
-    return say`${name} is alive, and has no replica of ${sharedBy(about).map(replicas => replicas.name)} in traffic now`
+    return say`${name} is alive, but currently has no replica of ${sharedBy(about).map(replicas => replicas.name)} in rotation`
   const removal = lastRemoval(about)
   return removal === undefined
-    ? say`${name} is alive and serves no pool: it has no tag for a pool`
-    : say`${name} is not in ${poolText(facts, removal.pool)}: its member withdrew it ${ago(about, removal.at)}`
+    ? say`${name} is alive, but does not serve a pool, because none of its tags names one`
+    : say`${name} is not in ${poolText(facts, removal.pool)}: its agent withdrew it ${ago(about, removal.at)}`
 }

@@ -24,7 +24,7 @@ test('an unknown code is quoted, even if it is the name of a method of all objec
 
 test('a further message follows the first one, and an endless chain is cut', () => {
   expect(toSentence({ code: 'reaped', also: { code: 'checks-fail' } })).toBe(
-    "its member was reaped; HAProxy's checks fail",
+    'its member was removed from the member list; its health checks are failing',
   )
   const endless: Record<string, unknown> = { code: 'new' }
   endless['also'] = endless
@@ -68,5 +68,5 @@ test('the sentence of a crash explains a status above 128, and the line ends of 
   expect(toSentence({ code: 'exited', status: 129, orSignal: 'SIGHUP' })).toBe(
     'exit status 129, or SIGHUP',
   )
-  expect(toSentence({ code: 'exited', status: 127, hasCrlf: true })).toContain('line ends of Windows')
+  expect(toSentence({ code: 'exited', status: 127, hasCrlf: true })).toContain('Windows line endings')
 })

@@ -90,7 +90,9 @@ export class ApplicationList {
     if (own === undefined || application === undefined)
       throw new NotFoundError(`${report.node} has no such application`)
     if (own.isFenced)
-      throw new NotFoundError(`${report.node} has missed a restore of it. Ask another balancer`)
+      throw new NotFoundError(
+        `${report.node} missed a restore of this application. Use another load balancer`,
+      )
     const scope = { name, pools: application.pools, application: name }
     const hosts = this.#hostsOf(own)
     const asked = hosts.filter(({ isAlive }) => isAlive).map(host => host.name)

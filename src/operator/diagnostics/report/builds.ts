@@ -49,7 +49,7 @@ export class Builds {
     for (const build of this.#running.values()) {
       if (this.#deps.clock.nowMs() - build.heardAtMs < SILENCE_MS) continue
       this.#running.delete(build.id)
-      this.#record({ ...build, reason: 'its build no longer reports' }, 'unknown')
+      this.#record({ ...build, reason: 'its build stopped reporting progress' }, 'unknown')
     }
     return [...this.#running.values()]
   }

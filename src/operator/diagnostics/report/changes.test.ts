@@ -37,7 +37,7 @@ test('an apply names its settings, and applies without any are one row', () => {
     ),
   ).toEqual([
     'balancer.maxconn changed',
-    'apply, 2 times: no setting has changed',
+    'apply, 2 times: no settings changed',
     '5 settings changed: a.b, a.c, a.d, a.e and more',
   ])
 })

@@ -130,7 +130,7 @@ export class Changes {
     if (record.kind === 'address' && record.why.code === 'vip-moved')
       return { what, why, who: '', isFault: false }
     if (record.kind === 'agent' && record.event === 'started')
-      return { what: `The agent of ${record.node} started`, why, who: '', isFault: false }
+      return { what: `The agent on ${record.node} started`, why, who: '', isFault: false }
     if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
       return { what: words, why, who: '', isFault: false, isJoin: record.event === 'join' }
@@ -159,7 +159,7 @@ function alertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atM
  */
 function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
   if (settings.length === 0)
-    return { what: command, why: command === 'apply' ? 'no setting has changed' : '' }
+    return { what: command, why: command === 'apply' ? 'no settings changed' : '' }
   if (settings.length === 1) return { what: `${settings[0]} changed`, why: '' }
   return { what: `${settings.length} settings changed`, why: namesText(settings) }
 }

@@ -74,7 +74,7 @@ export class Hosts {
   #versionOf({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
     const { serf, peers } = this.#deps
     if (name === serf.local().name) return { version: VERSION, note: '' }
-    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be asked without a cluster key' }
+    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be queried without a cluster key' }
     const { version, state } = this.#known.get(name) ?? {}
     if (status !== 'alive') return { version, note: '' }
     if (version !== undefined)

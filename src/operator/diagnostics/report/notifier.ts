@@ -178,7 +178,7 @@ export class Notifier {
     const { command, node } = this.#deps
     const line = command()
     if (line === undefined)
-      throw new NotFoundError(`${node} has no setting notify; see docs/guides/notifications.md`)
+      throw new NotFoundError(`${node} has no notify setting; see docs/guides/notifications.md`)
     const status = statusOf(this.#notified?.alerts ?? [])
     return await this.#run(line, status, { status, summary, detail: '', firing: [], resolved: [] })
   }
@@ -282,7 +282,10 @@ export class Notifier {
     if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts: told })
     const { failures } = this.#retry
     this.#retry = { failures: failures + 1, atMs: clock.nowMs() + backoffMs(RETRY_BACKOFF, failures) }
-    log.error({ problem }, 'the command notify failed, so nobody may know of the alert; it runs again')
+    log.error(
+      { problem },
+      'the notify command failed, so the alert may not have reached anyone; retrying',
+    )
   }
 
   async #run(command: string, before: Status, message: Message): Promise<string | undefined> {

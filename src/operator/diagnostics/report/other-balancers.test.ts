@@ -18,7 +18,7 @@ test('a server says that it does not know the status, if its balancers do not an
   const balancer = { name: 'lb-1', status: 'alive', tags: { role: 'balancer' } }
   expect(await askSilent([balancer])).toMatchObject({ status: 'unknown' })
   expect((await askSilent([balancer], false))?.headline).toContain('cluster key')
-  expect((await askSilent([{ ...balancer, status: 'left' }]))?.headline).toContain('hears no balancer')
+  expect((await askSilent([{ ...balancer, status: 'left' }]))?.headline).toContain('cannot reach any')
   expect(await askSilent([])).toBeUndefined()
 })
 

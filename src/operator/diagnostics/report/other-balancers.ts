@@ -182,10 +182,12 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
   }
   const known = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
   if (known.length === 0) return { alerts: [] }
-  const why = hasKey ? 'No balancer answers' : 'This host can ask the balancers only with a cluster key'
+  const why = hasKey
+    ? 'No load balancer answers'
+    : 'This host needs a cluster key to query the load balancers'
   const next =
     balancers.length === 0
-      ? say`This host hears no balancer. Check that Muster runs on ${known}.`
+      ? say`This host cannot reach any load balancer. Check that Muster is running on ${known}.`
       : say`${why}. On ${balancers[0]}, run \`muster status\`.`
   return { summary: unknownSummary(next), alerts: [] }
 }

@@ -45,7 +45,7 @@ const OFF_NAMED_MAX = 2
 const STARTING = 'starting'
 const STARTING_REASONS = ['container-starting', 'container-unchecked', 'container-not-taken']
 const REFUSALS_MAX = 100
-const NO_CLUSTER_KEY = 'Agents ask each other only with a cluster key (cluster.encrypt).'
+const NO_CLUSTER_KEY = 'Agents can only query each other if they have a cluster key (cluster.encrypt).'
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a cluster key */
 export function poolsFor(
@@ -188,8 +188,8 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
 }
 
 function unheardText({ name, facts, server }: Case): string {
-  const serves = server?.state === 'ready' ? ` ${name} still takes requests.` : ''
-  return `${facts.node} does not hear the agent of ${name}.${serves}`
+  const serves = server?.state === 'ready' ? ` ${name} is still in rotation.` : ''
+  return `${facts.node} cannot reach the agent on ${name}.${serves}`
 }
 
 function stateOf({ server, drain }: Case): ReportServer['state'] {
@@ -205,7 +205,7 @@ function whyUnreachable(
   canAskOthers: boolean,
 ): string | undefined {
   if (labeled !== undefined && member === undefined)
-    return `Others have started it. Ask Docker on ${labeled.container.host}.`
+    return `Muster did not start this container. Use Docker on ${labeled.container.host}.`
   if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
   if (member?.status !== 'alive') return 'Its agent does not answer.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
@@ -226,7 +226,7 @@ function isStarting(about: Case): boolean {
 /** Counts the servers in traffic, and names those that are out on purpose: `2 of 3 servers take traffic. web-2 is…` */
 export function serversSummary(pools: readonly ReportPool[], facts: Facts): string {
   const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
-  if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'
+  if (servers.length === 0 && pools.length > 0) return 'No servers are needed right now.'
   const ready = servers.filter(({ state }) => state === 'ready').length
   const off = facts.drains.filter(({ server }) =>
     facts.members.some(member => member.name === server && isOff({ member })),
@@ -235,7 +235,7 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
     .slice(0, OFF_NAMED_MAX)
     .map(
       ({ server, by, reason }) =>
-        say` ${server} is drained by ${by}${ifKnown` (${reason})`} and is off.`,
+        say` ${server} was drained by ${by}${ifKnown` (${reason})`} and is off.`,
     )
   const others = servers.filter(
     ({ name }) => !off.slice(0, OFF_NAMED_MAX).some(({ server }) => server === name),
@@ -254,7 +254,7 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
     .map(({ name }) => name)
   const leftText =
     left.length === 0 ? '' : say` ${left} ${left.length === 1 ? 'has' : 'have'} left the cluster.`
-  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${offText.join('')}${onPurpose}${leftText}`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'is' : 'are'} in rotation.${offText.join('')}${onPurpose}${leftText}`
 }
 
 /** Lists this node, then the other balancers that have not left, each with its own problem. */
@@ -263,7 +263,7 @@ export function balancersFor({ node, members }: Facts, alerts: readonly Alert[])
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
-    if (status === 'failed') return { name, problem: 'is not heard' }
+    if (status === 'failed') return { name, problem: 'is unreachable' }
     const own = alerts.filter(({ labels }) => labels.subject === name && labels.server === undefined)
     if (own.some(({ code }) => code === 'haproxy-down'))
       return { name, problem: 'HAProxy is down', isDown: true }
@@ -394,13 +394,13 @@ function drainJob({ server, pool, by, reason, sessions, heldBack, addresses }: D
   const usesAddress = addresses !== undefined && (addresses.held > 0 || addresses.connections !== 0)
   const isDone = sessions === 0 && heldBack === undefined && !usesAddress
   const left = usesAddress ? addressUseText(addresses) : `${formatCount(sessions, 'request')} left`
-  const progress = heldBack === undefined ? left : 'still in traffic'
+  const progress = heldBack === undefined ? left : 'still in rotation'
   const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
   return {
     title: isDone ? `${server} is drained` : `Draining ${server}`,
     note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
     stop: {
-      label: 'Take it back',
+      label: 'Undo drain',
       command:
         shell`muster drain --undo ${server}` + (pool === undefined ? '' : shell` --pool ${pool}`),
       method: 'DELETE',

@@ -72,7 +72,7 @@ export class Past {
    */
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const past = await this.alertsAt(atMs)
-    if (past === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
+    if (past === undefined) throw new NotFoundError(`${now.node} has no record of that time`)
     const byPool = groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
     const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
     const pools = [...names].map(name => ({

@@ -314,9 +314,7 @@ export class Reporter {
     const { clock, serf } = this.#deps.sources
     await sleep(clock, JOINED_MS, signal).catch(() => undefined)
     if (!signal.aborted && serf.members().length === 1 && this.#deps.config().notify !== undefined)
-      await this.notifier.tell(
-        `This host has booted. Its sites were down for about ${formatAge(gapMs)}.`,
-      )
+      await this.notifier.tell(`This host rebooted. Its sites were down for about ${formatAge(gapMs)}.`)
   }
 
   /** Runs each second. @param sample undefined if HAProxy has not answered */
@@ -390,7 +388,7 @@ export class Reporter {
   #logFailure(failure: unknown): void {
     this.#deps.sources.log.error(
       { reason: messageOf(failure) },
-      'cannot find the alerts; HAProxy keeps running',
+      'cannot evaluate the alerts; HAProxy keeps running',
     )
   }
 
@@ -466,12 +464,12 @@ export class Reporter {
     const others = facts.cluster.balancers.filter(name => name !== facts.node)
     const hearsNoBalancer = unheard.length > 0 && others.every(name => unheard.includes(name))
     const evidence = this.#isLinkDown()
-      ? 'the network: its interface is down, or has no cable'
+      ? 'a network failure: its interface is down or unplugged'
       : hearsNoBalancer &&
         // Of two hosts, the other one may just as well be dead.
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
-        'the network: no server and no other balancer answers it'
+        'a network failure: no server or other load balancer answers it'
     this.#cutOff = evidence ? [{ code: 'partitioned', evidence }] : []
     return {
       ...facts,

@@ -111,7 +111,7 @@ test('a killed agent loses at most 10 s in each range, and its absence is a gap 
   for (const range of ['1h', '24h', '7d'] as const)
     expect(historyOf(await allOf(range, killed))).toMatchObject({
       series: { requests: 8 * 60 * 10 },
-      notes: [expect.stringMatching(/^For 1 m of this time, lb-1 has counted nothing/)],
+      notes: [expect.stringMatching(/^For 1 m of this period, lb-1 recorded no metrics/)],
     })
   expect(historyOf(await allOf('1h', killed)).series.points).toHaveLength(8 * 6)
   const { points } = historyOf(await allOf('1h', killed, other)).series

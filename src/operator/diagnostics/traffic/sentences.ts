@@ -7,13 +7,13 @@ export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 export function lackText(lack: MetricsLack, balancers: readonly string[]): string {
   const names = joinNames(balancers)
   return {
-    'log-off': `There are no response times and no paths from ${names}, because balancer.access_log is false.`,
-    'log-unknown': `There are no response times and no paths from ${names}, because the template does not write Muster's access log. docs/reference/logs.md has the lines for it.`,
-    sampled: `Response times and paths on ${names} come from a sample, because the agent could not read all of the access log. The numbers of all requests and of all failures are exact.`,
+    'log-off': `Response times and paths are not available from ${names}, because balancer.access_log is false.`,
+    'log-unknown': `Response times and paths are not available from ${names}, because the template does not write Muster's access log. See docs/reference/logs.md for the lines to add.`,
+    sampled: `Response times and paths on ${names} come from a sample, because the agent could not read all of the access log. The total counts of requests and failures are exact.`,
     unsaved: `The metrics cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
   }[lack]
 }
 
 export function gapText(balancer: string, gapMs: number): string {
-  return `For ${formatAge(gapMs)} of this time, ${balancer} has counted nothing, because its agent or HAProxy did not run.`
+  return `For ${formatAge(gapMs)} of this period, ${balancer} recorded no metrics, because its agent or HAProxy was not running.`
 }

@@ -284,8 +284,8 @@ function memberFacts(
   const problems = [...refused]
   if (balancer !== undefined && ranges.length > 0) {
     if (!isServerAddress(ip, serf.local().ip))
-      problems.push(`other hosts cannot reach its address ${ip}; bind or advertise another one`)
-    if (!SERVER_NAME.test(name)) problems.push('its name cannot be a server name')
+      problems.push(`other hosts cannot reach its address ${ip}; bind or advertise a different address`)
+    if (!SERVER_NAME.test(name)) problems.push('its name is not a valid server name')
   }
   const isRival = (server: ServerStatus) =>
     ranges.some(({ port, lastPort }) => port <= server.port && server.port <= lastPort) &&

@@ -100,7 +100,7 @@ function addressEvidence(node: string, address: AddressReport): WhyEvidence {
     balancer =>
       `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
   )
-  return block('shared address', ip, node, { active, movingTo, balancers })
+  return block('virtual IP', ip, node, { active, movingTo, balancers })
 }
 
 function containerEvidence({ container, routes, address }: LabeledServerStatus): WhyEvidence {

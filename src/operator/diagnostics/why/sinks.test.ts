@@ -40,7 +40,7 @@ test.each<[string, Partial<SinkStatus>, string[]]>([
 test('lost lines raise an alert for an hour, and stay in the status', () => {
   const own = [{ ...WELL, lostBytes: 3 * 2 ** 20 }]
   const { watch, clock, codes } = watchOf(own)
-  expect(watch.alerts().map(toSentence)[0]).toContain('log.ship.otlp on lb has lost lines (3 MiB)')
+  expect(watch.alerts().map(toSentence)[0]).toContain('log.ship.otlp on lb lost lines (3 MiB)')
   clock.advance(3_600_000)
   expect(watch.reports()).toMatchObject([
     { needsLook: false, note: 'up to date; 3 MiB lost', target: 'https://logs.test/v1/logs' },
@@ -60,12 +60,12 @@ test('a balancer has one alert for all hosts', () => {
   const { watch } = watchOf([{ ...WELL, ...failing(60_000) }], other)
   const sentences = watch.alerts().map(toSentence)
   expect(sentences).toHaveLength(4)
-  expect(sentences[0]).toContain('log.ship.otlp on lb and web-2 has failed for 1 m: it says 401.')
+  expect(sentences[0]).toContain('log.ship.otlp on lb and web-2 has been failing for 1 m: it says 401.')
   expect([...sentences, ...watch.reports().map(({ note }) => note)].join()).not.toContain('\u001b')
 })
 
 test('a log that was emptied raises an alert, although the size of the loss is not known', () => {
   const { watch } = watchOf([{ ...WELL, gapsWithoutSize: 1 }])
-  expect(watch.alerts().map(toSentence)).toEqual([expect.stringContaining('may lack lines')])
+  expect(watch.alerts().map(toSentence)).toEqual([expect.stringContaining('may be missing lines')])
   expect(watch.reports()).toMatchObject([{ note: 'up to date; lines may be lost' }])
 })

@@ -162,7 +162,7 @@ function noteOf({
     lostBytes > 0 && `${formatBytes(lostBytes)} lost`,
     lostBytes === 0 && lostAgoMs !== undefined && 'lines may be lost',
     rejected && `${formatCount(rejected.records, 'record')} rejected`,
-    failure && say`has failed for ${formatAge(failure.forMs)}: ${failure.problem}`,
+    failure && say`has been failing for ${formatAge(failure.forMs)}: ${failure.problem}`,
   ]
     .filter(Boolean)
     .join('; ')

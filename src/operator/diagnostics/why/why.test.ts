@@ -139,7 +139,7 @@ test('failing requests are a fault of their service, and the alert quotes its lo
 test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
   expect(await whyReport(sources(), 'app')).toMatchObject({
     alerts: [],
-    states: [expect.stringContaining('takes traffic')],
+    states: [expect.stringContaining('is in rotation')],
   })
 })
 

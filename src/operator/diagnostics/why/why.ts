@@ -104,7 +104,7 @@ function scheduleStates({ searchTerm, nowMs }: Facts, { schedules }: Sources): s
     .filter(({ service }) => service === searchTerm)
     .map(
       found =>
-        say`${found.service} has a schedule: ${lastRunText(found, nowMs)}. Next run: ${nextRunText(found, nowMs)}`,
+        say`${found.service} is a scheduled job: ${lastRunText(found, nowMs)}. Next run: ${nextRunText(found, nowMs)}`,
     )
 }
 
@@ -155,7 +155,7 @@ function alertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
 /** Says that the search term no longer exists, although the event log shows that it did. */
 function goneText(facts: Facts): string {
   const about = { facts, name: nameInEventLog(facts.searchTerm ?? '', facts.servers) }
-  return say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'} any more; its last record is from ${ago(about, lastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
+  return say`${about.name} is no longer ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${ago(about, lastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
 }
 
 function notFoundMessage(
@@ -168,7 +168,7 @@ function notFoundMessage(
       .map(({ port }) => (port === undefined ? node : `${node}:${port}`)),
   )
   if (servers.length > 0)
-    return `${quote(searchTerm)} runs on other hosts; ask for ${servers.slice(0, HINTS_MAX).join(' or ')}`
+    return `${quote(searchTerm)} runs on other hosts; ask about ${servers.slice(0, HINTS_MAX).join(' or ')}`
   const untold = raised()
     .filter(
       alert =>
@@ -195,7 +195,7 @@ function notFoundMessage(
     ...(balancer?.titles().values() ?? []),
   ]
   const hint = hintFor(searchTerm, names) || '; muster status and muster members show all names'
-  return `nobody knows ${quote(searchTerm)}: there is no member, server, pool, service, container, site or address with this name, and none in the event log${hint}`
+  return `nothing is called ${quote(searchTerm)}: no member, server, pool, service, container, site or address has this name, and it does not appear in the event log${hint}`
 }
 
 /** Shortens a receipt, the event log's record of a change in HAProxy. */

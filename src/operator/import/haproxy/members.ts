@@ -293,16 +293,16 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
   )
   const advices = [
     areMembersBackups(backend) &&
-      'Members join as backups, because this backend has at most one active server. To let them share its requests, remove "backup" from their line in the template.',
+      'Members join as backup servers, because this backend has at most one active server. To let them share its requests, remove "backup" from their line in the template.',
     getsCheck &&
-      'Members get "check", although this server has none: a dead member must get no requests.',
+      'Members get "check", although this server does not have it, so that a dead member gets no requests.',
     differing.length > 0 &&
-      `The servers differ in: ${differing.join(', ')}. Members get the options of this one.`,
+      `The servers differ in: ${differing.join(', ')}. Members get the options of this server.`,
     named.length > 0 &&
-      `Members get this server's host name in: ${named.join(', ')}. Their certificates must fit.`,
+      `Members get this server's host name in: ${named.join(', ')}. Their certificates must match that name.`,
     valueOf(model.all, 'weight') === '0' &&
-      'Members get "weight 0" like this server, and so no requests. Change their line in the template.',
-    has('redir') && 'Members lack "redir", so they get the requests themselves.',
+      'Members get "weight 0" like this server, so they get no requests. Change their line in the template.',
+    has('redir') && 'Members do not get "redir", so they serve the requests themselves.',
     has('addr') &&
       valueOf(model.own, 'addr') !== model.host &&
       'Members are checked at their own address, not at the one in "addr".',
@@ -328,7 +328,7 @@ function differingKeywords(servers: readonly Server[]): string[] {
 }
 
 const UNKNOWN_OPTION =
-  'Muster does not know an option of this server, so it cannot tell whether members need it. Look at their line in the template.'
+  'Muster does not recognize an option of this server, so it cannot tell whether members need it. Check their line in the template.'
 const HOST_NAME =
   "This address is not an IP address. If you install an agent on that host, give it the server's name (node.name). Otherwise the host is listed twice."
 

@@ -51,7 +51,7 @@ export function oldKeyword(line: CfgLine): Remark | undefined {
   const [old, renamed] = Object.entries(RENAMED).find(([keyword]) => begins(keyword)) ?? []
   if (old !== undefined) {
     const instead = [indentOf(line) + [renamed, ...spans.slice(old.split(' ').length)].join(' ')]
-    return { line, effect: 'none', advice: `The template has the new spelling: ${renamed}`, instead }
+    return { line, effect: 'none', advice: `The template uses the new spelling: ${renamed}`, instead }
   }
   const instead = asComment(line)
   if (NEEDLESS.some(begins))
@@ -61,14 +61,14 @@ export function oldKeyword(line: CfgLine): Remark | undefined {
   if (begins('option http-tunnel')) return { line, effect: 'behaviour', advice: NO_TUNNEL, instead }
   const [, form] = Object.entries(REPLACED).find(([keyword]) => begins(keyword)) ?? []
   if (form === undefined) return addressInHead(line)
-  const advice = `HAProxy no longer has this. Write instead: ${filledIn(form, line)}`
+  const advice = `HAProxy no longer supports this. Use instead: ${filledIn(form, line)}`
   return { line, effect: 'refused', advice, instead }
 }
 
 const ONE_PROCESS =
-  'Left out: HAProxy now has one process, with a thread for each CPU. So limits such as maxconn now count only once. Raise them if needed.'
+  'Left out: HAProxy now runs as one process with a thread per CPU, so limits such as maxconn apply once rather than per process. Raise them if needed.'
 const NO_TUNNEL =
-  'Left out: HAProxy now applies its rules to each request of a connection, not only to the first one.'
+  'Left out: HAProxy now applies its rules to every request on a connection, not only to the first one.'
 
 /**
  * Fills the placeholders of a replacement from `REPLACED` with the old line's header and condition.
@@ -92,6 +92,7 @@ function filledIn(form: string, line: CfgLine): string {
 function addressInHead(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined
-  const advice = 'The template has the address in a bind line, because HAProxy no longer takes it here.'
+  const advice =
+    'The template has the address in a bind line, because HAProxy no longer accepts it here.'
   return { line, effect: 'none', advice, instead: [`${kind} ${name}`, `    bind ${address}`] }
 }

@@ -43,7 +43,7 @@ const RULES: readonly Rule[] = [
     needs: 'chroot',
     effect: 'behaviour',
     advice:
-      "These logs no longer arrive, unless your syslog listens inside the chroot. HAProxy's unit mounts /dev/log there, Muster does not. " +
+      "These logs no longer arrive, unless your syslog listens inside the chroot. HAProxy's systemd unit mounts /dev/log there, but Muster does not. " +
       'Write "log stdout len 4096 format raw local0" instead, and read them with: muster logs access',
   },
   {
@@ -51,17 +51,17 @@ const RULES: readonly Rule[] = [
     isLeftOut: true,
     effect: 'behaviour',
     advice:
-      "Left out, because Muster itself keeps the states of members. A state that you set on HAProxy's socket ends at the next reload: write it into the template.",
+      "Left out, because Muster tracks the state of members itself. A state that you set through HAProxy's socket is lost at the next reload, so put it in the template.",
   },
   {
     pattern: /^bind (?:\S*,)?fd@/,
     effect: 'refused',
-    advice: 'Muster hands no open socket to HAProxy. Write the address and the port.',
+    advice: 'Muster does not pass open sockets to HAProxy. Specify the address and port instead.',
   },
   {
     pattern: /^(?:lua-load|external-check command |command )/,
     effect: 'behaviour',
-    advice: `Muster cannot see which variables this program reads. If HAProxy had any for it, give them ${TO_THE_AGENT}`,
+    advice: `Muster cannot see which environment variables this program reads. If HAProxy was started with any for it, pass them ${TO_THE_AGENT}`,
   },
   {
     pattern: /^stats (?:admin |socket .*level admin)/,
@@ -77,12 +77,12 @@ const RULES: readonly Rule[] = [
     pattern: /^http-request tarpit(?! .*status 4\d\d)/,
     effect: 'behaviour',
     advice:
-      'This line answers with 500, so Muster counts each caught request as failed, and a bot can raise an alarm. Write "tarpit deny_status 429".',
+      'This line answers with 500, so Muster counts every tarpitted request as failed, and a bot can trigger an alert. Write "tarpit deny_status 429".',
   },
   {
     pattern: /^hard-stop-after /,
     effect: 'none',
-    advice: `${RELOADS}. This line then cuts the connections that last longer.`,
+    advice: `${RELOADS}. After each reload, this line closes the connections that stay open longer than its limit.`,
   },
   {
     pattern: /^program /,
@@ -94,11 +94,11 @@ const RULES: readonly Rule[] = [
     unless: 'localpeer',
     effect: 'none',
     advice:
-      'HAProxy takes the peer with the name of this host for itself. If you started it with -L NAME, write "localpeer NAME" into global.',
+      'HAProxy treats the peer that is named after this host as the local peer. If you started HAProxy with -L NAME, add "localpeer NAME" to the global section.',
   },
 ]
 
-const VARIABLES = `HAProxy now gets its variables from the agent. If it had these, give them to muster import, and ${TO_THE_AGENT}`
+const VARIABLES = `HAProxy now gets its environment variables from the agent. If it was started with these, set them when you run muster import, and pass them ${TO_THE_AGENT}`
 
 /** Matches the environment variables that HAProxy sets itself. */
 const OWN_VARIABLE =
@@ -118,7 +118,7 @@ function variables(lines: readonly CfgLine[]): Remark[] {
     const isPlain = (name: string) =>
       /^[A-Z][A-Z\d]*_[A-Z\d_]+$/.test(name) || line.text.includes(`\${${name}`)
     const isSafe = !mayHoldSecret(line) || [...names].every(isPlain)
-    const detail = isSafe ? [...names].join(', ') : 'a variable'
+    const detail = isSafe ? [...names].join(', ') : 'an environment variable'
     return [{ line, effect: 'behaviour', advice: VARIABLES, detail } as const]
   })
 }
@@ -168,7 +168,7 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
     if (keyword === 'default-path') {
       folder = resolve(home, kind === 'parent' ? '..' : kind === 'origin' ? origin : '.')
       if (kind === 'origin' && /^[/$]/.test(origin)) continue
-      const advice = `The template has "${originLine(folder)}", because it lies in another folder. So ${folder} must stay.`
+      const advice = `The template has "${originLine(folder)}", because the template is stored in a different directory. Keep ${folder} in place.`
       remarks.push({ line, effect: 'none', advice, instead: [indentOf(line) + originLine(folder)] })
     }
     const text = line.words.join(' ')
@@ -182,7 +182,7 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
     remarks.push({
       line,
       effect: 'none',
-      advice: `${files} must stay there: HAProxy reads it at each reload.`,
+      advice: `${files} must stay in place, because HAProxy reads it on every reload.`,
     })
   }
   return remarks
@@ -191,8 +191,8 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
 function addFolder(lines: readonly CfgLine[], folder: string): Remark[] {
   const line = lines.find(({ words }) => words.length > 0)
   const advice =
-    `The template begins with "${originLine(folder)}", because paths without a folder counted from where HAProxy was started. ` +
-    'If that was another folder, write it there.'
+    `The template begins with "${originLine(folder)}", because relative paths were resolved from the directory in which HAProxy was started. ` +
+    'If that was a different directory, correct that line.'
   if (line === undefined) return []
   const rest = line.words[0] === 'global' ? [] : [line.text]
   return [{ line, effect: 'none', advice, instead: ['global', `    ${originLine(folder)}`, ...rest] }]

@@ -111,7 +111,7 @@ test.for([
 
 test('the import says that members of a backend with one active server are backups', () => {
   const { printed } = imported(`${HEAD}server main 10.0.0.1:5432\nserver standby 10.0.0.2:5432 backup`)
-  expect(printed).toMatch(/:3: server main …\n +Members join as backups/)
+  expect(printed).toMatch(/:3: server main …\n +Members join as backup servers/)
 })
 
 test('the agent does not probe with plain HTTP where HAProxy checks with TLS', () => {

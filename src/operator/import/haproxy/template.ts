@@ -72,7 +72,7 @@ export function importHaproxy({ path, text }: SourceFile): Imported {
 }
 
 const NO_BIND =
-  'Muster needs a frontend that is not disabled, with a bind line outside of all conditions (.if). If HAProxy reads several files, join them: cat FILE… >all.cfg'
+  'Muster needs a frontend that is not disabled and has a bind line outside any conditional block (.if). If HAProxy reads several files, concatenate them: cat FILE… >all.cfg'
 
 function partsOf(
   lines: readonly CfgLine[],
@@ -118,7 +118,7 @@ function keepIdleConnections(section: CfgSection): Remark[] {
   const option = ['option', 'idle-close-on-response'] as const
   const isSet = findSetting(section, ...option) ?? findSetting(section, 'no', ...option)
   if (!/^(frontend|listen)$/.test(kind) || !isHttp(section) || isSet) return []
-  const advice = `The template adds "${option.join(' ')}", so that a reload loses no request.`
+  const advice = `The template adds "${option.join(' ')}", so that no requests are lost during a reload.`
   const below = [`${indentOf(lines[0])}${option.join(' ')} # added: a reload loses no request`]
   return [{ line: head, effect: 'none', advice, below }]
 }
@@ -146,7 +146,7 @@ function refusalsIn(
   const sentences = all('ALERT').length > 0 ? all('ALERT') : all('WARNING')
   const place = new RegExp(`${name.replaceAll('.', '\\.')}:(\\d+)`, 'g')
   const originOf = (number: string | undefined) => parts[Number(number) - 1]?.origin
-  return (sentences.length > 0 ? sentences : ['no reason is given']).map(sentence => {
+  return (sentences.length > 0 ? sentences : ['no reason was given']).map(sentence => {
     const line = originOf([...sentence.matchAll(place)][0]?.[1])
     const reason = sentence
       .replace(/^\[[^\]]+:\d+\] *:? */, '')

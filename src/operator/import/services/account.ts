@@ -25,7 +25,7 @@ export class Refusal extends Error {}
 const UNKNOWN: LeftOut = [
   /^/,
   'behaviour',
-  'Muster does not know this line, and leaves it out. Check whether the program needs it',
+  'Muster does not recognize this line, and leaves it out. Check whether the program needs it',
 ]
 /** Keys whose values are never printed. */
 const MAY_BE_SECRET = /^(command|environment|password|username)/

@@ -40,7 +40,8 @@ function signalNamed(name: string): string | undefined {
 /** @throws Refusal */
 export function stopSignalOf(name: string): string {
   const signal = SIGNALS.find(known => known === signalNamed(name))
-  if (signal === undefined) throw new Refusal(`Muster stops a service only with ${SIGNALS.join(', ')}`)
+  if (signal === undefined)
+    throw new Refusal(`Muster can only stop a service with ${SIGNALS.join(', ')}`)
   return signal
 }
 
@@ -48,9 +49,9 @@ export function stopSignalOf(name: string): string {
 export function userOf(account: LineAccount, line: FileLine, given: string, host: ImportHost): string {
   const known = host.findAccount(given)?.name
   const name = known ?? given
-  if (!/^[A-Za-z_][\w.-]*$/.test(name)) throw new Refusal('Muster needs the name of a user. Write one')
+  if (!/^[A-Za-z_][\w.-]*$/.test(name)) throw new Refusal('Muster needs a user name here')
   if (known === undefined)
-    account.name(line, 'none', 'This host has no such user. Make it before the service starts')
+    account.name(line, 'none', 'This host has no such user. Create the user before the service starts')
   return name
 }
 
@@ -64,11 +65,11 @@ export function userForFile(account: LineAccount, path: string, host: ImportHost
   if (writers.length === 0) return undefined
   const user = writers.find(writer => writer !== undefined) ?? 'nobody'
   const isOnlyWriter = writers.every(writer => writer === user)
-  const why = isOnlyWriter ? 'that user can' : 'other users than root can'
+  const why = isOnlyWriter ? 'that user can' : 'users other than root can'
   account.name(
     path,
     'behaviour',
-    `Services without a user run as ${user}, not as root, because ${why} change this file. For another user, change \`user\``,
+    `Services without a user run as ${user}, not as root, because ${why} change this file. To use a different user, change \`user\``,
   )
   return user
 }
@@ -86,11 +87,11 @@ export function checkWriters(
   for (const path of new Set(paths)) {
     const writers = host.writersOf(path).filter(writer => writer !== user)
     if (writers.length === 0) continue
-    const who = writers.find(writer => writer !== undefined) ?? 'other users than root'
+    const who = writers.find(writer => writer !== undefined) ?? 'users other than root'
     account.name(
       path,
       'behaviour',
-      `A command would run, or a file would be read, as ${user}, but ${who} can change this file. Read it, and import a copy that only root can change`,
+      `A command would run, or a file would be read, as ${user}, but ${who} can change this file. Review the file, and import a copy that only root can change`,
     )
   }
 }
@@ -98,13 +99,17 @@ export function checkWriters(
 /** @throws Refusal */
 export function checkVariable(name: string, value: string): void {
   if (name === 'PATH' && /\$\{?PATH\b/.test(value))
-    throw new Refusal('$PATH is not replaced here, neither before nor in Muster. Write all directories')
+    throw new Refusal(
+      '$PATH is not expanded here, either by supervisord or by Muster. List all directories explicitly',
+    )
 }
 
 /** Finds the files for a path with `*` or `?` in its last part, in their order. @throws Refusal */
 export function filesLike(pattern: string, host: ImportHost): string[] {
   if (/[*?]/.test(dirname(pattern)) || pattern.includes('['))
-    throw new Refusal('Muster understands only * and ? in the last part of a path. Name each file')
+    throw new Refusal(
+      'Muster only supports * and ? in the last part of a path. List the files individually',
+    )
   if (!/[*?]/.test(pattern)) return [pattern]
   const source = basename(pattern)
     .replace(/[^\w*?]/g, '\\$&')
@@ -159,7 +164,7 @@ export function guessPort(
     account.name(
       line,
       'none',
-      `Muster takes ${found.port} for its port, sets PORT, and stops the service if that port does not open. If the guess is wrong, change \`port\``,
+      `Muster assumes that the program listens on port ${found.port}. It sets PORT, and stops the service if that port does not open. If the guess is wrong, change \`port\``,
     )
   return found
 }

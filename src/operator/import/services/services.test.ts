@@ -42,9 +42,9 @@ test('all that a program loses is named at once, and lines with the same advice 
     'refused 3',
   ])
   expect(printed).toContain(
-    `${CONF}:4: new=…\n  ${CONF}:6: newer=…\n    Muster does not know this line`,
+    `${CONF}:4: new=…\n  ${CONF}:6: newer=…\n    Muster does not recognize this line`,
   )
-  expect(yaml).toContain(`# not as before: ${CONF}:5: umask=077`)
+  expect(yaml).toContain(`# changed by the import: ${CONF}:5: umask=077`)
 })
 
 test('programs of supervisord become services, also those of included files', () => {

@@ -48,7 +48,7 @@ export function withExpansions(
       return String(value).padStart(Number(width), zero !== '' && kind !== 's' ? '0' : ' ')
     },
   )
-  if (unknown.size > 0) throw new Refusal(`Write the value of ${[...unknown].join(' and ')} there`)
+  if (unknown.size > 0) throw new Refusal(`Replace ${[...unknown].join(' and ')} with the actual value`)
   return result
 }
 
@@ -59,7 +59,7 @@ export function wordsOfCommand(command: string): string[] {
   const words = command.match(WORD) ?? []
   if (command.replace(WORD, '').trim() !== '' || words.length === 0)
     throw new Refusal(
-      'The command is empty, or a quote is not closed. A ; or # after a space begins a comment, also in quotes',
+      'The command is empty, or a quote is not closed. A ; or # after a space starts a comment, even inside quotes',
     )
   return words.map(word =>
     word.replace(
@@ -80,7 +80,7 @@ export function variablesIn(text: string): Variables {
     return VARIABLE_NAME.test(name) ? '' : found
   })
   if (rest.trim() !== '')
-    throw new Refusal('Write each variable as NAME="value", with commas between them')
+    throw new Refusal('Write environment variables as NAME="value", separated by commas')
   return Object.fromEntries(variables)
 }
 
@@ -88,12 +88,12 @@ export function variablesIn(text: string): Variables {
 export function isOn(value: string): boolean {
   if (/^(yes|true|on|1)$/i.test(value)) return true
   if (/^(no|false|off|0)$/i.test(value)) return false
-  throw new Refusal('Write true or false')
+  throw new Refusal('Use true or false')
 }
 
 /** @throws Refusal */
 export function numberIn(value: string, min: number, max: number): number {
   const number = /^\s*\d+\s*$/.test(value) ? Number(value) : Number.NaN
   if (number >= min && number <= max) return number
-  throw new Refusal(`Write a whole number from ${min} to ${max}`)
+  throw new Refusal(`Use a whole number from ${min} to ${max}`)
 }

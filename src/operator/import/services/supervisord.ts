@@ -30,7 +30,7 @@ const SECONDS_MAX = 86_400
 const UMASK = row(
   'umask',
   'behaviour',
-  "The program gets the agent's umask. To set another, begin its `command` with: umask MASK && exec",
+  "The program gets the agent's umask. To set a different one, start its `command` with: umask MASK && exec",
 )
 
 /** The keys that Muster knows, but does not carry over, by the kind of their section. */
@@ -43,11 +43,15 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
       "The output goes to the service's log instead. Read it with muster logs, or copy it with `log.ship`",
     ),
     row('priority', 'none', 'Muster starts and stops all services at the same time'),
-    row('startsecs', 'none', 'A service counts as started when its `port` opens, or else at once'),
+    row(
+      'startsecs',
+      'none',
+      'A service counts as started when its `port` opens, or immediately if it has no port',
+    ),
     row(
       'killasgroup',
       'none',
-      'When the program has ended, Muster kills the processes that it has left behind',
+      'When the program exits, Muster kills any processes that it left behind',
     ),
   ],
   group: [row('priority', 'none', 'Muster starts and stops all services at the same time')],
@@ -56,21 +60,21 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
     row(
       'minfds minprocs',
       'behaviour',
-      "The programs get the agent's limits. To set others, begin a `command` with prlimit",
+      "The programs get the agent's limits. To set different limits, start a `command` with prlimit",
     ),
   ],
   eventlistener: [
     row(
       '.+',
       'behaviour',
-      'Muster sends no such events, so this listener is left out. `finish.command` runs after each end of a service',
+      'Muster does not send these events, so this listener is left out. `finish.command` runs every time a service exits',
     ),
   ],
   'fcgi-program': [
     row(
       '.+',
       'behaviour',
-      'Muster opens no socket for a program, so this one is left out. Let it open its port itself',
+      'Muster does not open sockets for programs, so this program is left out. Make it open its own port',
     ),
   ],
 }
@@ -149,7 +153,7 @@ export function importSupervisord(file: SourceFile, host: ImportHost): Imported 
       line: undefined,
       text: '',
       effect: 'refused',
-      advice: 'This file has no program that starts by itself',
+      advice: 'This file has no program that starts automatically',
     })
   const stop = shell`supervisorctl stop ${[...stopped]} # then remove them from its files, or the next boot starts them`
   return { services, stopCommands: [stop], secrets: account.secrets, differences }
@@ -179,7 +183,7 @@ function includedFiles(reading: Reading, line: FileLine): SourceFile[] {
       const text = host.readFile(path)
       return text === undefined ? [] : { path, text }
     })
-    if (files.length === 0) account.name(line, 'none', `No file is like ${pattern}`)
+    if (files.length === 0) account.name(line, 'none', `No file matches ${pattern}`)
     return files
   })
 }
@@ -209,7 +213,7 @@ function environmentFor(
     const value = isGiven ? given[name] : usualValueOf(name, starter() ?? 'root', host)
     if (value === undefined) continue
     values.set(`ENV_${name}`, value)
-    const advice = `Muster writes ${value} for ${found}. supervisord had that variable from whoever started it. If it had another value, write that there`
+    const advice = `Muster writes ${value} for ${found}. supervisord inherited that environment variable from whoever started it. If it had a different value, use that value instead`
     if (isGiven) account.secrets.push(value)
     else account.name(line, 'behaviour', advice)
   }
@@ -271,7 +275,7 @@ function processesOf(
     account.name(
       autostart,
       'none',
-      `The program ${names.program_name} is left out, because Muster starts all of its services. Go on starting it by hand`,
+      `The program ${names.program_name} is left out, because Muster starts all of its services. Continue to start it manually`,
     )
     return []
   }
@@ -358,7 +362,7 @@ function restartOf(
       account.name(
         line,
         'behaviour',
-        'With `restart.when: never`, Muster does not repeat a start that fails. To let it, write on-failure',
+        'With `restart.when: never`, Muster does not retry a failed start. To enable retries, use on-failure',
       )
     return { when: 'never', success }
   }
@@ -366,7 +370,7 @@ function restartOf(
     account.name(
       first.path,
       'none',
-      'Unlike supervisord, Muster does not give up after 4 quick failures. To let it, set `restart.quarantine_after`',
+      'Unlike supervisord, Muster does not give up after 4 quick failures. To make it give up, set `restart.quarantine_after`',
     )
   const seconds =
     retries === undefined
@@ -381,6 +385,6 @@ function restartOf(
 }
 
 function absolute(path: string): string {
-  if (!/^\/.*$/.test(path)) throw new Refusal('Write an absolute path')
+  if (!/^\/.*$/.test(path)) throw new Refusal('Use an absolute path')
   return path
 }

@@ -258,7 +258,7 @@ export class Applications {
   /** Returns an offered deploy. @throws NotFoundError */
   offerOf(name: string, number: number): Deploy {
     const offer = this.findOffer(name, number)
-    if (offer === undefined) throw new NotFoundError(`deploy ${number} is not offered here`)
+    if (offer === undefined) throw new NotFoundError(`deploy ${number} was not offered to this host`)
     return offer
   }
 
@@ -297,7 +297,7 @@ export class Applications {
       killLeftovers(userOf(name), layers)
     } catch (failure) {
       const fields = { application: name, reason: messageOf(failure) }
-      log.warn(fields, 'cannot end the processes that a former release has left')
+      log.warn(fields, 'cannot stop the processes that a previous release left behind')
     }
   }
 

@@ -149,7 +149,7 @@ export async function dataOfLayer(
       continue
     }
     if ((prefix === '' && /^~(\/|$)/.test(path)) || group.path.includes('\uFFFD'))
-      throw new Error(`no setting can name the path ${JSON.stringify(path)}`)
+      throw new Error(`the path ${JSON.stringify(path)} cannot be written in any setting`)
     if (group.kind === 'folder') folders.set(group.path, { best: file, bytes })
     else singleFiles.set(path, bytes)
     if (folders.size + singleFiles.size === PATHS_MAX)

@@ -93,7 +93,7 @@ export class Orchestration {
   static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
     const orchestration = new Orchestration(deps)
     const saved = await orchestration.#file.read().catch((failure: unknown) => {
-      deps.log.warn({ reason: messageOf(failure) }, 'cannot read the last numbers of replicas')
+      deps.log.warn({ reason: messageOf(failure) }, 'cannot read the saved replica counts')
       return undefined
     })
     orchestration.#saved = new Map(Object.entries(saved ?? {}))
@@ -116,7 +116,7 @@ export class Orchestration {
   /** Kills the running calls, and lets other balancers make the future calls. Can be called twice. */
   async stop(): Promise<void> {
     this.#timer.stop()
-    for (const call of this.#running.keys()) call.abort('killed, because the agent ends')
+    for (const call of this.#running.keys()) call.abort('killed because the agent is exiting')
     await Promise.all([...this.#running.values(), this.#written])
     for (const { orchestrator } of this.#pools.values()) orchestrator?.stop()
     this.#pools.clear()
@@ -255,10 +255,10 @@ export class Orchestration {
     const about = { pool: name, replicas }
     const [done, failed] =
       orchestrator === undefined
-        ? ['scale.command has run', 'scale.command has failed']
-        : [`${orchestrator.state?.name} is scaled`, 'the orchestrator has refused the number']
+        ? ['scale.command succeeded', 'scale.command failed']
+        : [`${orchestrator.state?.name} was scaled`, 'the orchestrator refused the replica count']
     if (problem === undefined) log.info({ ...about, servers }, done)
-    else log.warn({ ...about, problem }, `${failed}; the servers that run stay`)
+    else log.warn({ ...about, problem }, `${failed}; the running servers stay in rotation`)
   }
 
   #save(numbers: Map<string, number>): void {
@@ -267,7 +267,7 @@ export class Orchestration {
     this.#written = this.#file.write(Object.fromEntries(numbers)).catch((failure: unknown) => {
       this.#deps.log.warn(
         { reason: messageOf(failure) },
-        'cannot save the numbers of replicas; the next agent counts the servers instead',
+        'cannot save the replica counts; the next agent will count the servers instead',
       )
     })
   }

@@ -283,7 +283,7 @@ export class Backups {
     const ended = this.#run(next.entry, next.task, abort.signal)
       .catch((failure: unknown) => {
         this.#locked.add(next.entry)
-        log.debug({ reason: messageOf(failure) }, 'cannot note the end of a backup')
+        log.debug({ reason: messageOf(failure) }, 'cannot record that a backup finished')
       })
       .then(() => {
         this.#running.delete(next.entry.repository)
@@ -301,7 +301,7 @@ export class Backups {
     void entry.watch
       .look()
       .catch(failure =>
-        log.warn({ application, reason: messageOf(failure) }, 'cannot look at the volumes'),
+        log.warn({ application, reason: messageOf(failure) }, 'cannot inspect the volumes'),
       )
       .then(() => (this.#watching = undefined))
   }
@@ -351,7 +351,7 @@ export class Backups {
     if (problem && !signal.aborted)
       this.#deps.log.warn(
         { application, task: task.name, reason: problem.text },
-        'a backup has failed, and is tried again',
+        'a backup failed and will be retried',
       )
     await this.#announce(entry)
   }

@@ -164,7 +164,7 @@ export class Repository {
     const before = this.#ids()
     await make()
     const id = this.#ids().find(each => !before.includes(each))
-    if (id === undefined) throw new Error('restic has saved no snapshot')
+    if (id === undefined) throw new Error('restic did not save a snapshot')
     this.catalog.snapshots.unshift({ ...snapshot, id })
   }
 

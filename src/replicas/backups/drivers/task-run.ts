@@ -42,7 +42,7 @@ export class TaskRun {
     ]
     const limitFor = (bytes: number) =>
       clock.after(Math.min(TIME_LIMIT.msMax, TIME_LIMIT.ms + bytes / TIME_LIMIT.bytesPerMs), () =>
-        this.#timeout.abort(new Error('it takes too long')),
+        this.#timeout.abort(new Error('it took too long')),
       )
     let [limit, digest] = [limitFor(0), last?.digest]
     let problem: Problem | undefined

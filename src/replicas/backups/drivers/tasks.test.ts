@@ -236,7 +236,7 @@ test("idle connections of strangers can't keep a host from pulling a snapshot (S
 })
 
 test('an endless line of a hacked program does not end this process', async () => {
-  await expect(run(['sh', '-c', 'head -c 600M /dev/zero >&2; exit 1'])).rejects.toThrow('sh has failed')
+  await expect(run(['sh', '-c', 'head -c 600M /dev/zero >&2; exit 1'])).rejects.toThrow('sh failed')
 })
 
 /** Lists the IPv4 ports on which something listens in this worker's network namespace. */

@@ -125,7 +125,9 @@ export class Tasks {
     // An empty or foreign directory must never become the latest snapshot.
     const { directory } = await volumes.open(volume.name)
     if (directory === undefined)
-      throw new Error('Muster cannot read a volume of another driver. Add it to backup.exclude')
+      throw new Error(
+        'Muster cannot read a volume that is managed by another volume driver. Add it to backup.exclude',
+      )
     // Two snapshots never have the same second.
     if (Math.abs(clock.wallMs() - (latest?.untilMs ?? 0)) < 1_000) await sleep(clock, 1_000, signal)
     const nowMs = Math.floor(clock.wallMs())

@@ -162,7 +162,7 @@ export class Cron {
     if (run !== undefined) return run
     if (!this.#canRun(own)) throw new RefusedError(`${this.#deps.node} cannot run ${service} now`)
     throw new RefusedError(
-      `${service} still runs on ${runningHost() ?? this.#deps.node}. To see its output: ${shell`muster logs ${service} --all-hosts -f`}`,
+      `${service} is still running on ${runningHost() ?? this.#deps.node}. To see its output: ${shell`muster logs ${service} --all-hosts -f`}`,
     )
   }
 
@@ -171,7 +171,9 @@ export class Cron {
     const { running, ended } = this.#own.get(service)?.saved ?? {}
     const run = [running, ended].find(each => each?.startMs === startMs)
     if (run !== undefined) return run
-    throw new NotFoundError(`${this.#deps.node} no longer knows that run. See: muster history`)
+    throw new NotFoundError(
+      `${this.#deps.node} no longer has a record of that run. See: muster history`,
+    )
   }
 
   async #restore(): Promise<void> {
@@ -179,7 +181,7 @@ export class Cron {
     const read = await this.#file.read().catch((failure: unknown) => {
       log.warn(
         { reason: messageOf(failure) },
-        'cannot read the last runs; all schedules count from now',
+        'cannot read the record of previous runs; all schedules start from the current time',
       )
     })
     this.#written = read ?? []
@@ -379,7 +381,7 @@ export class Cron {
       .catch((failure: unknown) =>
         this.#deps.log.debug(
           { service, reason: messageOf(failure) },
-          'cannot tell other hosts of a run',
+          'cannot notify other hosts about a run',
         ),
       )
   }
@@ -393,7 +395,7 @@ export class Cron {
       .catch((failure: unknown) =>
         this.#deps.log.warn(
           { reason: messageOf(failure) },
-          'cannot save the last runs; the schedules go on',
+          'cannot save the record of previous runs; scheduled jobs keep running',
         ),
       )
   }

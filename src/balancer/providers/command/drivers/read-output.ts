@@ -49,7 +49,7 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
   // If the agent has too many open files, the streams are undefined and an `error` event follows.
   child.stdout?.on('data', (chunk: Buffer) => {
     bytes += chunk.length
-    if (bytes > OUTPUT_BYTES_MAX) fail(`it prints more than ${OUTPUT_BYTES_MAX / 2 ** 20} MiB`)
+    if (bytes > OUTPUT_BYTES_MAX) fail(`it printed more than ${OUTPUT_BYTES_MAX / 2 ** 20} MiB`)
     else chunks.push(chunk)
   })
   child.stderr?.on('data', (chunk: Buffer) => {
@@ -59,12 +59,12 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
   child.on('exit', killGroup) // a program in the background would keep the pipes open
   child.on('close', (status, killer) => {
     if (status === 0) resolve(Buffer.concat(chunks).toString())
-    else fail(killer === null ? `it ends with status ${status}` : `it is killed by ${killer}`)
+    else fail(killer === null ? `it exited with status ${status}` : `it was killed by ${killer}`)
   })
   const timer = clock.after(call.timeoutMs, () =>
-    fail(`it has not ended within ${formatAge(call.timeoutMs)}, its timeout`),
+    fail(`it did not finish within its timeout of ${formatAge(call.timeoutMs)}`),
   )
-  const abort = () => fail('the agent has stopped it')
+  const abort = () => fail('the agent stopped it')
   signal.addEventListener('abort', abort)
   try {
     return await ended

@@ -11,11 +11,11 @@ export interface SrvRecord {
 }
 
 const PROBLEMS: Readonly<Record<string, string>> = {
-  ETIMEOUT: 'does not answer',
-  ECONNREFUSED: 'refuses the connection',
-  EREFUSED: 'refuses the question',
-  ESERVFAIL: 'answers SERVFAIL',
-  EBADRESP: 'answers garbage',
+  ETIMEOUT: 'did not answer',
+  ECONNREFUSED: 'refused the connection',
+  EREFUSED: 'refused the query',
+  ESERVFAIL: 'returned SERVFAIL',
+  EBADRESP: 'sent an invalid response',
 }
 
 /**
@@ -32,7 +32,7 @@ export class NameServers implements Disposable {
     try {
       if (addresses !== undefined) this.#resolver.setServers(addresses)
     } catch (failure) {
-      throw new Error('providers.dns.address takes IP addresses, with or without a port', {
+      throw new Error('providers.dns.address must contain IP addresses, with or without a port', {
         cause: failure,
       })
     }
@@ -67,9 +67,11 @@ export class NameServers implements Disposable {
     } catch (failure) {
       if (['ENOTFOUND', 'ENODATA', 'EBADNAME'].some(code => hasCode(failure, code))) return []
       const { code = '' } = failure as NodeJS.ErrnoException
-      const problem = PROBLEMS[code] ?? `fails with ${messageOf(failure)}`
+      const problem = PROBLEMS[code] ?? `failed with ${messageOf(failure)}`
       const servers = this.#resolver.getServers().join(', ')
-      throw new Error(`asked for ${name}, the name server ${servers} ${problem}`, { cause: failure })
+      throw new Error(`when asked for ${name}, the name server ${servers} ${problem}`, {
+        cause: failure,
+      })
     }
   }
 }

@@ -77,7 +77,7 @@ export class Session {
     try {
       return new Session(options, tls.connect({ ...address, ...tlsOptionsOf(options) }))
     } catch (failure) {
-      throw new Error(`the files for TLS cannot be used: ${messageOf(failure)}`, { cause: failure })
+      throw new Error(`the TLS files cannot be used: ${messageOf(failure)}`, { cause: failure })
     }
   }
 
@@ -142,7 +142,7 @@ export class Session {
   ) {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     const { promise, resolve, reject } = deferred<T>()
-    const late = () => this.#end(`has not answered within ${formatAge(limitMs)}`)
+    const late = () => this.#end(`did not answer within ${formatAge(limitMs)}`)
     const timer = this.#options.clock.after(limitMs, late)
     this.#waiting.set(xid, { timer, take: reply => resolve(read(reply)), reject })
     this.#socket.write(encodeFrame(fields))
@@ -163,8 +163,8 @@ export class Session {
     try {
       for (const frame of this.#frames.push(chunk)) this.#take(frame)
     } catch (failure) {
-      const hint = this.id === 0n ? '; it may be another program, or want TLS' : ''
-      this.#end(`answers what Muster cannot read (${messageOf(failure)})${hint}`)
+      const hint = this.id === 0n ? '; it may be a different program, or require TLS' : ''
+      this.#end(`sent a response that Muster cannot read (${messageOf(failure)})${hint}`)
     }
   }
 
@@ -189,7 +189,7 @@ export class Session {
   #lose(failure: unknown): void {
     const isRefused =
       this.id === 0n && /^(ECONNRESET|EPIPE)$/.test((failure as { code?: string }).code ?? '')
-    const tls = this.#options.endpoint.usesTls ? 'speak no TLS, want cert_file' : 'want TLS'
+    const tls = this.#options.endpoint.usesTls ? 'not support TLS, require cert_file' : 'require TLS'
     const hint = `; it may have no leader, ${tls}, or have reached maxClientCnxns`
     this.#end(networkProblem(failure) + (isRefused ? hint : ''))
   }

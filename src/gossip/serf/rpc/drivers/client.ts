@@ -288,7 +288,7 @@ function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
   try {
     return decoder(fields)
   } catch (cause) {
-    throw new RpcProtocolError("the agent's response does not fit the command", { cause })
+    throw new RpcProtocolError("the agent's response does not match the command", { cause })
   }
 }
 

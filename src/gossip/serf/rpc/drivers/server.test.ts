@@ -81,7 +81,7 @@ test('a monitor that does not read loses lines after a megabyte, and receives ne
   const lines = 30_000
   for (let i = 0; i < lines; i++) say?.(`2026/11/20 09:43:12 [INFO] agent: ${i} ${'x'.repeat(1_000)}`)
   expect(logged.map(({ sentence }) => sentence)).toEqual([
-    'an RPC client reads too slowly; dropping its records',
+    'an RPC client is reading too slowly; dropping its records',
   ])
   const read: number[] = []
   for (;;) {
@@ -94,7 +94,9 @@ test('a monitor that does not read loses lines after a megabyte, and receives ne
   }
   expect(read.length).toBeLessThan(lines / 3) // one megabyte, and the buffers of the kernel
   expect(read).toEqual([...read].sort((a, b) => a - b))
-  expect(logged.at(-1)?.sentence).toBe('an RPC client reads again; some of its records were dropped')
+  expect(logged.at(-1)?.sentence).toBe(
+    'an RPC client is reading again; some of its records were dropped',
+  )
 })
 
 test('a client that sends nothing for ten seconds is disconnected, and one that has sent its handshake is not', async () => {
@@ -227,7 +229,7 @@ test('a stream that is not read uses limited memory, and other streams lose noth
     expect((await quickNext()).get('LTime')).toBe(ltime)
   }
   expect(logged.map(({ sentence }) => sentence)).toEqual([
-    'an RPC client reads too slowly; dropping its records',
+    'an RPC client is reading too slowly; dropping its records',
   ])
   let [read, last] = [0, 0]
   while (last !== 9999) {

@@ -39,7 +39,7 @@ class RpcListenError extends MusterError {
 
   constructor(bind: RpcTarget, options: { cause: unknown }) {
     const option = typeof bind === 'string' ? '-socket' : '-rpc-addr'
-    const advice = `choose another address with ${option}. To see who has it: ss -lnp`
+    const advice = `choose another address with ${option}. To see which process is using it: ss -lnp`
     super(
       `cannot listen for RPC on ${formatTarget(bind)}: ${messageOf(options.cause)}; ${advice}`,
       options,
@@ -109,7 +109,7 @@ class Connection {
     socket.setNoDelay(true)
     socket.on('data', chunk => this.#receive(chunk))
     socket.on('error', failure =>
-      this.#log.debug({ reason: failure.message }, 'an RPC connection has failed'),
+      this.#log.debug({ reason: failure.message }, 'an RPC connection failed'),
     )
     socket.on('close', () => {
       loginTimer.cancel()
@@ -143,7 +143,7 @@ class Connection {
       let canContinue = true
       while (canContinue && !this.#isClosed) canContinue = await this.#doNextStep()
     } catch (failure) {
-      const sentence = 'closing an RPC connection, because its request has failed'
+      const sentence = 'closing an RPC connection, because its request failed'
       this.#log.warn({ reason: messageOf(failure) }, sentence)
       this.close()
     }

@@ -133,7 +133,7 @@ export class SnapshotFile {
     try {
       const content = await readFile(this.#path)
       const text = textFromBytes(content)
-      if (Snapshot.isForeign(text)) return await this.#moveAside('it is not a snapshot of Serf')
+      if (Snapshot.isForeign(text)) return await this.#moveAside('it is not a Serf snapshot file')
       const invalid = this.snapshot.replay(text)
       if (invalid > 0)
         this.#deps.log.warn(
@@ -153,8 +153,7 @@ export class SnapshotFile {
     } catch (failure) {
       return this.#disable(`${reason}, and it cannot be moved aside: ${messageOf(failure)}`)
     }
-    const sentence =
-      'cannot use the file at the path of the snapshot; moved it aside, starting without known peers'
+    const sentence = "cannot use Serf's snapshot file; moved it aside, starting without known peers"
     this.#deps.log.warn({ path: this.#path, reason, aside }, sentence)
   }
 

@@ -85,7 +85,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     const misfits = await this.#create(records, toEcs, signal)
     if (misfits[0] === undefined) return undefined
     this.#warnOnce(
-      'the fields of a line do not fit the index; such lines are sent with only time and text. Change the mapping, or log.ship.elasticsearch.index',
+      'the fields of a log line do not match the index mapping; such lines are sent with only their time and text. Change the mapping or log.ship.elasticsearch.index',
       misfits[0].reason,
     )
     const again = misfits.map(({ record }) => record)
@@ -120,7 +120,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       const record = records[position] as LogRecord
       const index = indexAt(this.#index, indexAtMs ?? record.atMs)
       const words = quoteLine([item.error?.type, item.error?.reason].filter(Boolean).join(': '))
-      const reason = `index ${index} answers ${item.status}: ${words ?? 'no reason'}`
+      const reason = `index ${index} returned ${item.status}: ${words ?? 'no reason'}`
       if (isMisfit(item)) misfits.push({ record, reason })
       else if (isClosed(item) && index !== indexAt(this.#index, nowMs)) late.push(record)
       else throw new Error(reason)
@@ -149,7 +149,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       // Another host was faster, or a template of the operator has the same priority.
       if (failure.status === 400 && failure.find(/already exists|same priority/)) return
       this.#warnOnce(
-        'the index template cannot be checked or installed; lines are sent all the same. If it is missing, install it as docs/reference/log-sinks.md says',
+        'the index template cannot be checked or installed; logs are sent anyway. If the template is missing, install it as described in docs/reference/log-sinks.md',
         failure.message,
       )
     }

@@ -69,10 +69,12 @@ async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Pro
   try {
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
-    if (stats.nlink > 1) throw new Error(`${path} has a second name (a hard link); remove one of them`)
+    if (stats.nlink > 1) throw new Error(`${path} has more than one hard link; remove the extra link`)
     // In a shared directory, another user can make the file first, and then read all logs.
     if (stats.uid !== process.geteuid?.() && stats.uid !== 0)
-      throw new Error(`${path} belongs to another user; remove it, or give it to the agent's user`)
+      throw new Error(
+        `${path} belongs to another user; remove it, or change its owner to the agent's user`,
+      )
     const size = await endWithWholeLine(file, stats.size, lines)
     if (size > 0 && size + lines.length > max_bytes) return false
     await appendAll(file, lines, size)
@@ -88,7 +90,7 @@ async function openLog(path: string): Promise<FileHandle> {
   } catch (failure) {
     // Another user could point a link at any file, and root would write into it.
     if (hasCode(failure, 'ELOOP'))
-      throw new Error(`${path} is a symbolic link; name the file itself`, { cause: failure })
+      throw new Error(`${path} is a symbolic link; use the path of the file itself`, { cause: failure })
     if (!hasCode(failure, 'ENOENT')) throw failure
     await makeDirectory(dirname(path), DIRECTORY_MODE)
     return open(path, OPEN_FLAGS, FILE_MODE)

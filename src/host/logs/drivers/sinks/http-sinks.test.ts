@@ -94,12 +94,12 @@ test.each([
 })
 
 test.each<[object, string]>([
-  [{ otlp: 'collector:4318' }, 'takes a URL with http://'],
+  [{ otlp: 'collector:4318' }, 'must be an http:// or https:// URL'],
   [{ otlp: { url: 'http://a', user: 'me' } }, 'needs password_file'],
   [{ otlp: { url: 'http://a', ca_file: '/ca' } }, 'needs a url with https://'],
   [{ otlp: { url: 'http://a', headers: { 'Content-Length': '1' } } }, 'a header that Muster sets'],
   [{ elasticsearch: { url: 'http://a', api_key_file: '/k', token_file: '/t' } }, 'together with'],
-  [{ elasticsearch: { url: 'http://a', index: 'Logs' } }, 'takes small letters'],
+  [{ elasticsearch: { url: 'http://a', index: 'Logs' } }, 'lowercase letters'],
 ])('the settings %j are refused', (settings, words) => {
   expect(ship.safeParse(settings).error?.message).toContain(words)
 })
@@ -128,7 +128,7 @@ test.each<Response>([
 ])('Elasticsearch has not confirmed two lines with %i %j', async (...response: Response) => {
   const { url } = await serve(({ path }) => (path === '/_bulk' ? response : [200, {}]))
   await expect(sinkOf({ elasticsearch: url }).write(numberedRecords(2), signal)).rejects.toThrow(
-    /answers/,
+    /answered|return/,
   )
 })
 
@@ -174,7 +174,9 @@ test.each<Response>([
   'the lines are kept if a receiver of OTLP answers each request with %i %j',
   async (...response: Response) => {
     const { url } = await serve(() => response)
-    await expect(sinkOf({ otlp: url }).write(numberedRecords(3), signal)).rejects.toThrow(/answers/)
+    await expect(sinkOf({ otlp: url }).write(numberedRecords(3), signal)).rejects.toThrow(
+      /answered|return/,
+    )
   },
 )
 

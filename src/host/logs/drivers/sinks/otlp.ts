@@ -45,7 +45,7 @@ export function otlpSink(
     const { value, status, headers } = await target.post(request, 'application/json', body, Response)
     // Some web servers answer each unknown path with an empty 200. Loki answers 204.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
-      throw new Error(`${url}${PATH} answers 200, but not as a receiver of OTLP does`)
+      throw new Error(`${url}${PATH} returned 200, but not a valid OTLP response`)
     return rejectedIn(value, records.length)
   }
 

@@ -91,10 +91,10 @@ test('by RELP, a page fails while rsyslog is frozen or away, and arrives when it
 
   rsyslog.signal('SIGSTOP')
   await expect(sink.write(page, AbortSignal.timeout(200))).rejects.toThrow(
-    'does not take the lines in time',
+    'did not accept the log lines in time',
   )
   await rsyslog.end('SIGKILL')
-  await expect(sink.write(page, signal)).rejects.toThrow(`${rsyslog.ip}:2514 refuses the connection`)
+  await expect(sink.write(page, signal)).rejects.toThrow(`${rsyslog.ip}:2514 refused the connection`)
   await rsyslog.start()
   await sink.write(page, signal)
 
@@ -136,7 +136,7 @@ test('by TLS, a page fails if the server refuses the client after the handshake'
     [logRecord('refused')],
     signal,
   )
-  await expect(refused).rejects.toThrow(/client certificate|has closed the connection/)
+  await expect(refused).rejects.toThrow(/client certificate|closed the connection/)
 
   await openSink({ url, ...files }).write([logRecord('é')], signal)
   await until(() => received.endsWith('é'))
@@ -148,5 +148,5 @@ test('by TLS, a page fails if the server refuses the client after the handshake'
 test('by TCP, a page fails if a proxy accepts the connection and closes it', async () => {
   const address = await listen(createServer(socket => socket.once('data', () => socket.destroy())))
   const written = openSink({ url: `tcp://${address}` }, longTimeouts).write([logRecord('x')], signal)
-  await expect(written).rejects.toThrow('has closed the connection')
+  await expect(written).rejects.toThrow('closed the connection')
 })

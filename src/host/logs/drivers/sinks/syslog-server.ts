@@ -86,9 +86,12 @@ async function prepareConnect(
     const servername = options.servername ?? (isIP(host) === 0 ? host : undefined)
     return () => tls.connect({ host, port, secureContext, ...(servername && { servername }) })
   } catch (cause) {
-    throw new Error(`cert_file and key_file are no certificate with its key: ${messageOf(cause)}`, {
-      cause,
-    })
+    throw new Error(
+      `cert_file and key_file are not a valid certificate and matching key: ${messageOf(cause)}`,
+      {
+        cause,
+      },
+    )
   }
 }
 
@@ -110,7 +113,7 @@ class Connection {
     this.#relp = server.usesRelp ? new RelpSession() : undefined
     this.#step.promise.catch(() => undefined) // nobody may wait for it yet
     this.#socket.on('error', failure => this.#fail(networkProblem(failure)))
-    this.#socket.on('end', () => this.#fail('has closed the connection'))
+    this.#socket.on('end', () => this.#fail('closed the connection'))
     this.#socket.on('data', (bytes: Buffer) => this.#receive(bytes))
   }
 
@@ -171,7 +174,7 @@ class Connection {
   #receive(bytes: Buffer): void {
     if (this.#failure !== undefined) return
     if (this.#relp === undefined) {
-      this.#fail('answers, which a syslog server on TCP never does; check the port')
+      this.#fail('sent a response, which a TCP syslog server never does; check the port')
       return
     }
     try {
@@ -185,8 +188,8 @@ class Connection {
   }
 
   #silence(): string {
-    if (!this.#isNew || this.#socket.connecting) return 'does not take the lines in time'
-    return 'accepts the connection, but does not answer; check that this port has the protocol of the URL'
+    if (!this.#isNew || this.#socket.connecting) return 'did not accept the log lines in time'
+    return 'accepts the connection, but does not answer; check that this port uses the protocol in the URL'
   }
 
   /**

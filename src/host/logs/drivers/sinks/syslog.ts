@@ -51,5 +51,5 @@ async function runLogger(argv: readonly string[], input: string, signal: AbortSi
     throw signal.aborted ? signal.reason : failure
   })
   if (status !== 0 || problem !== '')
-    throw new Error(problem || `logger ended with ${status ?? killedBy}`)
+    throw new Error(problem || `logger exited with ${status ?? killedBy}`)
 }

@@ -10,7 +10,7 @@ import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
 
 const NO_OWN_LOG = "cannot store the agent's own log, so it is not shipped. The other logs are shipped"
 const LINES_LEFT =
-  'some lines are not shipped. They stay in state_dir, and the next agent that finds them there sends them'
+  'some log lines were not shipped. They remain in state_dir, and the next agent that uses this directory will send them'
 
 /** Ships the logs of this host. Each sink has a loop of its own, so a slow one does not delay the others. */
 export class Shipper {
@@ -74,8 +74,7 @@ export class Shipper {
       this.#closeOwnLog()
       for (const { sink, behindBytes: bytes, failure } of statuses)
         if (bytes === 0 && failure === undefined) this.#deps.log.info({ sink }, 'all lines are shipped')
-        else
-          this.#deps.log.warn({ sink, bytes, reason: failure?.problem ?? 'the time is up' }, LINES_LEFT)
+        else this.#deps.log.warn({ sink, bytes, reason: failure?.problem ?? 'timed out' }, LINES_LEFT)
     })
   }
 

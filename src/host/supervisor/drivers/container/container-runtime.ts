@@ -206,7 +206,7 @@ export class ContainerRuntime implements Runtime {
   async readyProblem(): Promise<string | undefined> {
     const { clock } = this.#deps
     const { healthcheck } = this.#spec
-    if (this.#id === undefined || healthcheck === undefined) return 'it does not run'
+    if (this.#id === undefined || healthcheck === undefined) return 'the container is not running'
     if (this.#record?.ready === true) return undefined // an earlier agent has seen the check pass
     if (this.#health !== undefined && clock.nowMs() < this.#health.untilMs) return this.#health.problem
     const { test, timeout = HEALTH_MS_MAX } = healthcheck
@@ -381,13 +381,16 @@ export class ContainerRuntime implements Runtime {
     const fields = { container: id.slice(0, 12), signal }
     this.#deps.log.error(
       fields,
-      'the engine does not answer; signalling the main process of a container',
+      'Docker does not answer; sending the signal directly to the main process of the container',
     )
     try {
       if (this.#record !== undefined) signalProcess(this.#record, signal)
     } catch (failure) {
       // The next start of the service stops the container.
-      this.#deps.log.error({ ...fields, reason: messageOf(failure) }, 'a container runs on')
+      this.#deps.log.error(
+        { ...fields, reason: messageOf(failure) },
+        'cannot stop a container; it is still running',
+      )
     }
     if (signal === 'SIGKILL') this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
   }
@@ -401,10 +404,10 @@ export class ContainerRuntime implements Runtime {
       if (result.ExitCode === 0) return undefined
       const { cannotRun, lastLine } = checkFailureOf(result)
       return cannotRun
-        ? `its health check cannot run: ${quoteLine(lastLine) ?? 'no output'}. Correct the check, or remove it`
-        : `its health check ended with status ${result.ExitCode}`
+        ? `its health check cannot run: ${quoteLine(lastLine) ?? 'no output'}. Fix or remove the check`
+        : `its health check exited with status ${result.ExitCode}`
     } catch (failure) {
-      if (signal.aborted) return `its health check did not end within ${timeoutMs / 1000} s`
+      if (signal.aborted) return `its health check did not finish within ${timeoutMs / 1000} s`
       throw failure
     }
   }

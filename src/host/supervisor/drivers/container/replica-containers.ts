@@ -120,7 +120,7 @@ export class ReplicaContainers {
         )
           await this.#removeUnlessNeeded(spec, container, next, container.Id === copied)
     } catch (failure) {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot remove a container that has ended')
+      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot remove a stopped container')
     }
   }
 

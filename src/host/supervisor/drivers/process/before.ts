@@ -118,5 +118,5 @@ async function lockAfterLastStep(
   const lock = await waitForLock(path, timeout, clock, signal)
   if (lock !== undefined) return lock
   for (const holder of lockHolders(path).map(identify)) if (holder) signalProcess(holder, 'SIGKILL')
-  throw new Error('a step that an earlier agent had started did not end, and was killed')
+  throw new Error('a step that was started by a previous agent did not finish, and was killed')
 }

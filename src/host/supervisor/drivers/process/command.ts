@@ -58,7 +58,7 @@ export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): Spawn
   }
   const { user, cwd, port, writableLayer } = spec
   if (cwd !== undefined && writableLayer === undefined && isMissing(cwd))
-    throw new LaunchError(`the directory ${cwd} is missing. Make it, or change \`cwd\``)
+    throw new LaunchError(`the directory ${cwd} is missing. Create it, or change \`cwd\``)
   const argv = spec.ignore_sigpipe ? ([...WITHOUT_SIGPIPE, ...argvOf(spec)] as const) : argvOf(spec)
   const own = { ...(port !== undefined && { PORT: String(port) }), ...variablesOf(spec) }
   if (user === undefined) {

@@ -159,8 +159,8 @@ async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Pr
   if (interpreter === undefined || existsSync(resolve(cwd, interpreter))) return
   throw new Error(
     interpreter.endsWith('\r')
-      ? 'the script has the line ends of Windows. Convert it, for example with dos2unix'
-      : `its first line names ${interpreter}, which is missing`,
+      ? 'the script has Windows line endings. Convert it, for example with dos2unix'
+      : `its first line names the interpreter ${interpreter}, which is missing`,
   )
 }
 
@@ -175,6 +175,6 @@ async function takeLock(path: string, clock: Clock): Promise<FileLock> {
   if (lock !== undefined) return lock
   const holders = lockHolders(path).join(', ') || 'a process of another user'
   throw new LaunchError(
-    `the service already runs: ${holders} holds ${path}. End that process; the agent then starts the service`,
+    `the service is already running: ${holders} holds the lock ${path}. Stop that process, and the agent will start the service`,
   )
 }

@@ -110,7 +110,7 @@ export class ProcessRuntime implements Runtime {
     if (record !== undefined && (isAlive(record) || isAlive(record.shim ?? record)))
       return this.#adopt(record)
     if (record !== undefined)
-      this.#deps.log.info({ pid: record.pid }, 'a service ended while no agent ran')
+      this.#deps.log.info({ pid: record.pid }, 'a service exited while the agent was down')
     // After a recorded process has ended, a holder of the lock is a leftover, unless it is a new HAProxy.
     const mayBeUnrecorded = record === undefined || this.#spec.keepWhenChanged === true
     const holder = mayBeUnrecorded ? await this.#lockHolder() : undefined
@@ -174,10 +174,10 @@ export class ProcessRuntime implements Runtime {
     const { clock, log } = this.#deps
     try {
       const status = await runFinish(spec, finish, reason, this.#paths.log, clock, signal)
-      if (status === null) log.warn({ timeoutMs: finish.timeout }, 'the command finish was killed')
+      if (status === null) log.warn({ timeoutMs: finish.timeout }, 'the finish command was killed')
       return status ?? undefined
     } catch (failure) {
-      log.warn({ error: messageOf(failure) }, 'cannot run the command finish of a service')
+      log.warn({ error: messageOf(failure) }, 'cannot run the finish command of a service')
       return undefined
     }
   }

@@ -55,7 +55,7 @@ export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentit
   }
   socket.destroy()
   if (shim.exitCode === null && shim.signalCode === null) await once(shim, 'exit')
-  throw new Error('setsid has failed. It is in the package util-linux')
+  throw new Error('setsid failed. It is provided by the util-linux package')
 }
 
 /** Reads and deletes the shim's file. @returns undefined if it has no status */

@@ -11,11 +11,11 @@ const FAILURES = {
   refused: about =>
     say`nothing listens on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
   timeout: about =>
-    say`${request(about)} was not answered within the check's timeout${howOften(about)}: the process is frozen or overloaded, or its host is off or cut off`,
+    say`${request(about)} timed out${howOften(about)}: the process is frozen or overloaded, or its host is down or unreachable`,
   unreachable: about =>
-    say`no connection to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be off or disconnected, or packets are dropped on the way`,
+    say`cannot connect to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be down or disconnected, or the network may be dropping packets`,
   tls: about => say`TLS fails${haproxyWords(about)}${howOften(about)}`,
-  socket: about => say`HAProxy cannot make a connection${haproxyWords(about)}${howOften(about)}`,
+  socket: about => say`HAProxy cannot open a connection${haproxyWords(about)}${howOften(about)}`,
   response: about => {
     const { server, facts } = about
     const expected = facts.pools.find(({ name }) => name === server.pool)?.expects
@@ -45,13 +45,13 @@ const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
  * specific message, such as `Connection refused`.
  */
 const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
-  ['Layer4 timeout', 'the attempt to connect got no response'],
+  ['Layer4 timeout', 'the connection attempt timed out'],
   ['Layer4 connection problem', 'the connection failed'],
   ['Layer6 timeout', 'the TLS handshake got no response'],
   ['Layer6 invalid response', 'the response is not TLS'],
   ['Layer7 timeout', 'the response came too late'],
   ['Layer7 invalid response', 'the response is not what the check expects'],
-  ['Layer7 wrong status', 'the response has a wrong status'],
+  ['Layer7 wrong status', 'the response has the wrong status'],
 ])
 /** Values of `check_status` for a check that has passed, or that has no result yet. */
 const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
@@ -103,11 +103,11 @@ function haproxyWords({ server }: ServerCase): string {
 function loopbackHint({ server, service }: ServerCase): string {
   const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
   return answersAtHome && server.probe?.failure === 'refused'
-    ? '; it answers only on its own host, so let it listen on 0.0.0.0. If it does, firewall.allow on that host needs the address from which this balancer connects'
+    ? '; the service only answers local connections, so make it listen on 0.0.0.0. If it already does, add the source address of this load balancer to firewall.allow on that host'
     : ''
 }
 
 function howOften({ server }: ServerCase): string {
   const failed = server.check?.failed ?? 0
-  return failed > 1 ? `, ${failed} checks failed` : ''
+  return failed > 1 ? ` (${failed} checks failed)` : ''
 }

@@ -33,7 +33,7 @@ const REFUSED = {
   topic: 'container',
   severity: 'warning',
   subject: nameIn,
-  summary: (about: ContainerCase) => say`The balancer refuses ${serverText(about)}`,
+  summary: (about: ContainerCase) => say`The load balancer refuses ${serverText(about)}`,
 } as const
 
 export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
@@ -46,10 +46,10 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
     description: containerState,
     next: ({ labeled: { pool, container, unlistedHost } }) => {
       if (unlistedHost !== undefined)
-        return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts: until then, this balancer treats it like any unknown name`
+        return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts. Until then, this load balancer treats it like any unknown domain`
       if (pool === undefined) return 'See docs/reference/labels.md'
       return [
-        say`To read its log, on ${container.host}`,
+        say`To read its log, run this on ${container.host}`,
         shell`docker logs --tail 50 ${container.name}`,
       ]
     },
@@ -63,7 +63,7 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
     ...REFUSED,
     description: about =>
       say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not accepted its route labels`,
-    next: ['To see why, on that balancer', 'muster doctor'],
+    next: ['To see why, run this on that load balancer', 'muster doctor'],
   },
 }
 
@@ -82,7 +82,7 @@ export function containerRule(about: ContainerCase): ContainerAlert | undefined 
 export function containerState(about: ContainerCase): string {
   const { reason } = about.labeled
   return reason === undefined
-    ? say`${containerText(about)} is ready for ${wantedText(about)}. \`muster why\` on a balancer says whether it gets requests`
+    ? say`${containerText(about)} is ready for ${wantedText(about)}. To see whether it gets requests, run \`muster why\` on a load balancer`
     : say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${toSentence(reason)}`
 }
 

@@ -52,14 +52,16 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ member }) => say`${member.name} does not answer`,
     description: about => {
       const { member, server, facts } = about
-      const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`}, its agent or host does not respond`
+      const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`} (its agent or host does not respond)`
       if (sharedBy(about).length > 0 || poolsIn(member).length > 1)
         return say`${member.name} ${start}${ifKnown`; ${replacement(about)}`}`
       if (server === undefined) return say`${member.name} ${start}`
-      const checks = ifKnown`, and HAProxy's checks fail: ${checkFailureText(about)}`
+      const checks = ifKnown`, and HAProxy's health checks fail: ${checkFailureText(about)}`
       const probes =
-        server.why === 'failed-silent' ? say`, and the server does not answer ${facts.node}` : ''
-      return say`${about.name} ${trafficState(about)}: its member ${start}${checks}${probes}`
+        server.why === 'failed-silent'
+          ? say`, and the server does not answer probes from ${facts.node}`
+          : ''
+      return say`${about.name} ${trafficState(about)}: its cluster member ${start}${checks}${probes}`
     },
     next: ({ member, facts }) => {
       const check = `Check that host${facts.cluster.hasTunnel ? ", and the tunnel's UDP port in both directions" : ''}. If it does not come back`
@@ -70,18 +72,18 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       return data === undefined
         ? [check, shell`muster force-leave ${member.name}`]
         : [
-            say`${check}, restore the data that it has. In the directory of ${data.application}`,
+            say`${check}, restore its data from a backup. In the directory of ${data.application}, run`,
             shell`muster restore ${data.application} --from ${data.host}`,
           ]
     },
   },
   'agent-silent': {
     ...MEMBER,
-    summary: ({ member }) => say`The agent of ${member.name} does not answer`,
+    summary: ({ member }) => say`The agent on ${member.name} does not answer`,
     description: about =>
       about.member.status === 'failed'
         ? say`${nameAndTraffic(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
-        : say`${nameAndTraffic(about)}, but the agent of ${about.member.name} does not answer: it is frozen, disconnected, or shutting down, or a firewall closes its port for other agents (api.peer_port)`,
+        : say`${nameAndTraffic(about)}, but the agent on ${about.member.name} does not answer. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
     next: ({ member }) => say`Restart the agent on ${member.name}. Its services keep running`,
   },
   'member-flaps': {
@@ -90,35 +92,35 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ member }) => say`${member.name} keeps failing`,
     description: about =>
       about.member.isUnstable
-        ? say`${nameAndTraffic(about)}: its member had ${count(about.member.failures, 'failure')} recently, and counts as failed until it is stable`
-        : say`${nameAndTraffic(about)}, but it flaps: its member failed and came back ${recentFailures(about)} times in 10 m`,
+        ? say`${nameAndTraffic(about)}: its cluster member had ${count(about.member.failures, 'failure')} recently, so it is treated as failed until it is stable`
+        : say`${nameAndTraffic(about)}, but it is flapping: its cluster member failed and came back ${recentFailures(about)} times in 10 minutes`,
     next: ({ member }) => [
-      'Check the load and the network of that host. To see the times',
+      'Check the load and the network on that host. To see when it failed',
       shell`muster history ${member.name}`,
     ],
   },
   'tags-refused': {
     ...MEMBER,
     code: 'refused',
-    summary: ({ member }) => say`The balancer refuses ${member.name}`,
+    summary: ({ member }) => say`The load balancer refuses ${member.name}`,
     description: about => {
       const { refused, rival } = about.member
       return refused.length > 0
-        ? say`${about.name} is in no pool: balancers refuse its announcement: ${refused[0]}`
-        : say`${nameAndTraffic(about)}: ${rival?.name} already has ${rival?.endpoint}; one of the two announces a wrong address or port`
+        ? say`${about.name} is not in any pool, because the load balancers refuse its announcement: ${refused[0]}`
+        : say`${nameAndTraffic(about)}: ${rival?.name} already uses ${rival?.endpoint}, so one of the two announces the wrong address or port`
     },
     next: 'Correct its address, name or tags',
   },
   'no-balancer': {
     ...MEMBER,
-    summary: ({ facts }) => say`${facts.node} hears no balancer`,
+    summary: ({ facts }) => say`${facts.node} cannot reach any load balancer`,
     description: ({ name, facts }) =>
       facts.cluster.isAlone
-        ? say`${name} gets no traffic: ${facts.node} has found no member to join`
+        ? say`${name} gets no traffic: ${facts.node} has not found a cluster member to join`
         : facts.members.some(({ status, tags }) => status === 'failed' && isBalancer(tags))
-          ? say`${name} may get no traffic: ${facts.node} hears no balancer. One that still runs keeps its servers`
-          : say`${name} gets no traffic: no balancer is alive in the cluster`,
-    next: 'Start a balancer, or check the network to it',
+          ? say`${name} may not be getting traffic: ${facts.node} cannot reach any load balancer. If a load balancer is still running, it keeps using the servers that it knows`
+          : say`${name} gets no traffic: no load balancer is alive in the cluster`,
+    next: 'Start a load balancer, or check the network connection to it',
   },
   withdrawn: {
     ...MEMBER,
@@ -128,7 +130,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ name }) => say`${name} is not ready`,
     description: about =>
       say`${about.name} is not in pool ${unreadyPool(about)}: its service is not ready, so it gets no traffic`,
-    next: ({ member }) => [say`Ask on ${member.name}`, 'muster doctor'],
+    next: ({ member }) => [say`For details, run this on ${member.name}`, 'muster doctor'],
   },
   'no-route': {
     topic: 'pool',
@@ -139,13 +141,13 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       say`${unroutedApplication(about) ?? `Pool ${about.pool}`} has no route on ${balancerOf(about)}`,
     description: about => {
       const known = [...new Set(about.facts.pools.map(({ name }) => name))]
-      return say`${about.member.name} gets no requests for pool ${about.pool}, because ${balancerOf(about)} does not have it${ifKnown`; its pools are ${known}`}`
+      return say`${about.member.name} gets no requests for pool ${about.pool}, because ${balancerOf(about)} does not have that pool${ifKnown`; its pools are ${known}`}`
     },
     // A host does not know whether `muster deploy` needs `--file`, so this names no command.
     next: ({ facts, pool }) =>
       facts.cluster.applications.includes(applicationOf(pool))
-        ? say`Deploy ${applicationOf(pool)} again, with that balancer in its file. That brings its routes and certificates`
-        : 'Add the pool to balancer.pools, or correct the pool of the service',
+        ? say`Deploy ${applicationOf(pool)} again with that load balancer listed in its muster.yaml, so that the load balancer gets its routes and certificates`
+        : 'Add the pool to balancer.pools, or correct the pool setting of the service',
   },
 }
 

@@ -39,35 +39,37 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
       say`HAProxy on ${node} ${isHalted ? 'is down' : 'does not answer'}`,
     description: ({ node, isHalted, state }) =>
       isHalted
-        ? say`the process of HAProxy on ${node} has ended, or is frozen${ifKnown`; it is ${state}`}`
-        : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'runs, but does not report its counts in time. The host may be overloaded'}`,
-    next: ({ node }) => [say`To read its log, on ${node}`, 'muster logs haproxy'],
+        ? say`the HAProxy process on ${node} exited or is frozen${ifKnown`; it is ${state}`}`
+        : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'is running, but does not report its statistics in time. The host may be overloaded'}`,
+    next: ({ node }) => [say`To read its log, run this on ${node}`, 'muster logs haproxy'],
   },
-  'partitioned': {
+  partitioned: {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`${node} hears no other host`,
-    description: ({ node, evidence }) => say`${node} is likely cut off by ${evidence}`,
-    next: ({ node }) => say`Check the network of ${node}, and its gossip port for UDP and TCP`,
+    summary: ({ node }) => say`${node} cannot reach any other host`,
+    description: ({ node, evidence }) => say`${node} is probably isolated by ${evidence}`,
+    next: ({ node }) =>
+      say`Check the network on ${node}, and that its gossip port is open for both UDP and TCP`,
   },
   alone: {
     topic: 'member',
     severity: 'warning',
     forMs: USUAL_START_MS,
-    summary: ({ node }) => say`${node} is alone`,
-    description: ({ node }) => say`${node} is alone: no address in its join list has answered`,
-    next: ({ node }) => say`Check cluster.join in muster.yaml on ${node}`,
+    summary: ({ node }) => say`${node} has not joined a cluster`,
+    description: ({ node }) =>
+      say`${node} is alone, because none of the addresses in its join list answered`,
+    next: ({ node }) => say`Check cluster.join in the agent's configuration on ${node}`,
   },
   'host-absent': {
     code: 'host-failed',
     topic: 'host',
     severity: 'warning',
     subject: ({ name }) => name,
-    summary: ({ name }) => say`${name} has shut down, and has not come back`,
+    summary: ({ name }) => say`${name} shut down and has not come back`,
     description: ({ name, goneMs, applications }) =>
       say`${name} shut down cleanly ${age(goneMs)} ago, and is still off. It is a host of ${applications}`,
     next: ({ name }) => [
-      'Start that host. If it is gone for good, take it out of "hosts", deploy, and run',
+      'Start that host. If it is gone for good, remove it from "hosts", deploy, and run',
       shell`muster force-leave ${name} --prune`,
     ],
   },
@@ -78,9 +80,9 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     subject: ({ name }) => name,
     summary: ({ name }) => say`${name} is overloaded`,
     description: ({ name }) =>
-      say`within the last 5 minutes, the agent of ${name} repeatedly waited a second or more for a CPU, so it answers other hosts late`,
+      say`within the last 5 minutes, the agent on ${name} repeatedly waited a second or more for a CPU, so it is slow to answer other hosts`,
     next: ({ name }) => [
-      say`Give ${name} more CPUs, or less work. To see what uses them, there`,
+      say`Give ${name} more CPUs or less work. To see what is using the CPUs, run this on that host`,
       'top',
     ],
   },
@@ -88,10 +90,10 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     topic: 'host',
     severity: 'critical',
     subject: () => 'balancers', // all hosts have the same alert
-    summary: 'No balancer is left',
+    summary: 'No load balancer is reachable',
     description: ({ balancers, node }) =>
-      say`${node} hears no balancer, so all sites may be down. The last ones were ${balancers}`,
-    next: 'Start a balancer again. If none comes back, take it out of "hosts" and "balancers" in the file of an application, and deploy that',
+      say`${node} cannot reach any load balancer, so all sites may be down. Last known load balancers: ${balancers}`,
+    next: 'Start a load balancer again. If none comes back, remove the lost ones from "hosts" and "balancers" in the muster.yaml of an application, and deploy that application',
   },
   'event-log': {
     ...UNWRITABLE_DISK,
@@ -100,25 +102,25 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   drift: {
     topic: 'server',
     severity: ({ drift }) => (drift.outcome === 'restored' ? 'info' : 'warning'),
-    summary: ({ node }) => say`Somebody has changed HAProxy on ${node} by hand`,
+    summary: ({ node }) => say`HAProxy on ${node} was changed manually`,
     description: ({ drift }) =>
-      say`somebody changed ${drift.what} by hand ${age(drift.agoMs)} ago: ${toSentence(drift)}`,
+      say`someone manually changed ${drift.what} ${age(drift.agoMs)} ago: ${toSentence(drift)}`,
     next: 'Change muster.yaml or the template instead',
   },
   'vip-no-standby': {
     topic: 'host',
     severity: 'info', // a balancer leaves on purpose
-    summary: ({ ips }) => say`${ips} has no backup`,
+    summary: ({ ips }) => say`${ips} has no standby`,
     description: ({ ips, left, node }) =>
-      say`${ips} has no backup, because ${left} has left the cluster. If ${node} fails now, no balancer holds it`,
-    next: 'Start another balancer',
+      say`${ips} has no standby, because ${left} left the cluster. If ${node} fails now, no load balancer can take over the virtual IP`,
+    next: 'Start another load balancer',
   },
   'missing-setting': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`The template of ${node} lacks a setting`,
+    summary: ({ node }) => say`The template on ${node} is missing a setting`,
     description: ({ settings }) => settings.map(toSentence).join('; '),
-    next: ['After you have made the change, activate it', 'muster apply'],
+    next: ['Edit the template, then apply the change', 'muster apply'],
   },
 }
 
@@ -145,7 +147,7 @@ export function nodeRule(facts: Facts): NodeAlert[] {
     alerts.push({ code: 'haproxy-down', isHalted: false, state })
   }
   if (isPartition(facts)) {
-    const evidence = say`${hasOtherKey ? 'another cluster key' : 'the network'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
+    const evidence = say`${hasOtherKey ? 'a different cluster key' : 'a network partition'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
     alerts.push({ code: 'partitioned', evidence })
   }
   // A response with a wrong cluster key is a response, too.

@@ -12,7 +12,7 @@ export function nameIn({ name }: Named): string {
 
 /** Adds the command that shows all about a subject to some advice. */
 export function withWhy(advice: string, { name, facts }: Named): NextStep {
-  return [`${advice}. To see all that is known`, shell`muster why ${titleOf(facts, name)}`]
+  return [`${advice}. For details`, shell`muster why ${titleOf(facts, name)}`]
 }
 
 /** Names a server for a summary. A host can serve many pools, so the name says which one is meant. */
@@ -44,9 +44,9 @@ export function trafficState(about: Case): string | undefined {
   }
   const pool = `${poolText(facts, server.pool)}${server.balancer === facts.node ? '' : ` on ${server.balancer}`}`
   if (server.state === 'ready')
-    return server.why === 'backup-line' ? `is a backup in ${pool}` : `takes traffic in ${pool}`
+    return server.why === 'backup-line' ? `is a backup server in ${pool}` : `is in rotation in ${pool}`
   if (server.state === 'entering') return `is not in ${pool} yet`
-  if (server.state === 'drain') return `takes no new clients in ${pool}`
+  if (server.state === 'drain') return `gets no new clients in ${pool}`
   if (server.statusAgeMs === undefined) return `is out of ${pool}`
   return `has been out of ${pool} for ${age(server.statusAgeMs)}`
 }

@@ -33,12 +33,12 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
     description: about => {
       const { backup, holdMs, servers } = about.counts
       const requests =
-        ifKnown`, requests go to the backup server ${backup}` ||
-        ifKnown`, requests wait up to ${age(holdMs)}`
+        ifKnown`, so requests go to the backup server ${backup}` ||
+        ifKnown`, so requests wait for up to ${age(holdMs)}`
       const cause = !about.hasMembers && servers === 0 ? ': no member announces it' : ''
-      return say`${poolText(about.facts, about.name)} has no server in traffic${onOtherBalancer(about)}${requests}${cause}`
+      return say`${poolText(about.facts, about.name)} has no server in rotation${onOtherBalancer(about)}${requests}${cause}`
     },
-    next: about => withWhy(about.hasFault ? 'Repair its servers' : 'Start a server', about),
+    next: about => withWhy(about.hasFault ? 'Fix its servers' : 'Start a server', about),
   },
   'too-few-servers': {
     topic: 'pool',
@@ -47,7 +47,7 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
     subject: nameIn,
     summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has too few servers`,
     description: about =>
-      say`${poolSummary(about)} and should have ${about.counts.minServers} (min_servers)`,
+      say`${poolSummary(about)}, but should have at least ${about.counts.minServers} (min_servers)`,
     next: about => withWhy('Start another server', about),
   },
 }
@@ -67,7 +67,7 @@ function isInFirstDeploy({ facts, name }: Named): boolean {
 /** Returns for example `pool web has 1 of 2 servers in traffic`. */
 export function poolSummary(about: Named & Pick<PoolCase, 'counts'>): string {
   const { name, counts } = about
-  return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in traffic${onOtherBalancer(about)}`
+  return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in rotation${onOtherBalancer(about)}`
 }
 
 function onOtherBalancer({ counts, facts }: Named & Pick<PoolCase, 'counts'>): string {

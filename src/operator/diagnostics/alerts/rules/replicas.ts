@@ -40,7 +40,7 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     code: 'crashed',
     summary: about => say`Replicas of ${about.name} keep failing on ${failingHosts(about)}`,
     description: about =>
-      say`replicas of ${about.name} keep failing on ${failingHosts(about)}${detailOf(hostsWith(about, 'starts-fail'))}; Muster tries again`,
+      say`replicas of ${about.name} keep failing on ${failingHosts(about)}${detailOf(hostsWith(about, 'starts-fail'))}; Muster keeps retrying`,
     next: ({ name }) => ['To see the output', shell`muster logs ${name} --all-hosts`],
   },
   'no-image': {
@@ -49,16 +49,17 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
       say`The image of ${about.name} is missing on ${namesOf(hostsWith(about, 'no-image'))}`,
     description: about => {
       const hosts = hostsWith(about, 'no-image')
-      return say`${namesOf(hosts)} cannot get the image of ${about.name}, so no replica starts there${detailOf(hosts)}`
+      return say`${namesOf(hosts)} cannot get the image of ${about.name}, so no replica can start there${detailOf(hosts)}`
     },
-    next: ({ name }) => say`Check services.${name}.image, and the engine and its login there`,
+    next: ({ name }) =>
+      say`Check services.${name}.image, and check Docker and its registry login on the affected hosts`,
   },
   'missed-deploy': {
     ...REPLICAS,
     code: 'release-outdated',
     summary: about => say`${outdatedHosts(about)} missed a deploy of ${about.name}`,
     description: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica starts there while another host serves`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica starts there as long as another host is serving`,
     next: ({ name }) => deployAgain(applicationOf(name)),
   },
   'too-few-replicas': {
@@ -71,60 +72,60 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
   'no-other-place': {
     ...REPLICAS,
     code: 'drain-held-back',
-    summary: ({ name }) => say`${name} has no other place`,
+    summary: ({ name }) => say`No other host can run ${name}`,
     description: about =>
-      say`${about.name} has no other place, so replicas stay on the drained ${namesOf(stuckHosts(about.replicas))}: ${whyNoCapacity(about)}`,
+      say`no other host can run ${about.name}, so its replicas stay on ${namesOf(stuckHosts(about.replicas))} despite the drain: ${whyNoCapacity(about)}`,
     next: wayOut,
   },
   'at-max': { ...OVERLOADED, description: atMaximum, next: raiseIt },
   'needs-concurrency': {
     ...OVERLOADED,
     description: ({ name }) =>
-      say`requests for ${name} wait while its CPUs idle, so no replica is added`,
+      say`requests for ${name} are queuing while its CPUs are idle, so Muster does not add replicas`,
     next: addConcurrency,
   },
   'replicas-no-help': {
     ...OVERLOADED,
     description: ({ name, replicas }) =>
-      say`more replicas of ${name} have not answered more requests, so the number stays at ${replicas.desired}`,
+      say`adding replicas of ${name} did not increase its throughput, so the replica count stays at ${replicas.desired}`,
     next: ({ name }) => [
-      'Look at what they wait for, such as a database. To try more anyway',
+      'Find out what the replicas are waiting for, such as a database. To add replicas anyway',
       shell`muster scale ${name} NUMBER`,
     ],
   },
   'hosts-busy': {
     ...OVERLOADED,
     description: ({ name }) =>
-      say`requests for ${name} wait, and the CPUs of all its hosts are busy, so more replicas would not help`,
+      say`requests for ${name} are queuing, and the CPUs of all its hosts are busy, so more replicas would not help`,
     next: 'Add a host',
   },
   'number-stays': {
     ...REPLICAS,
     code: 'not-scaled',
     severity: 'info',
-    summary: ({ name }) => say`${name} is not scaled`,
+    summary: ({ name }) => say`${name} is not being autoscaled`,
     description: ({ name, replicas }) =>
-      say`no balancer is alive, so ${name} stays at ${count(replicas.desired, 'replica')} until one is back`,
-    next: ({ name }) => ['To change that', shell`muster scale ${name} NUMBER`],
+      say`no load balancer is alive, so ${name} stays at ${count(replicas.desired, 'replica')} until a load balancer is back`,
+    next: ({ name }) => ['To set the replica count manually', shell`muster scale ${name} NUMBER`],
   },
   'scale-differs': {
     ...REPLICAS,
     code: 'scale-conflict',
     severity: 'info',
-    summary: ({ name }) => say`${name} has a different scale on its hosts`,
+    summary: ({ name }) => say`The hosts of ${name} have different scale settings`,
     description: ({ name, replicas }) => {
       const groups = [...groupBy(replicas.hosts, limitsOf)].slice(0, GROUPS_MAX)
       const settings = groups.map(([limits, hosts]) => say`${limits} on ${namesOf(hosts)}`).join('; ')
-      return say`hosts have different services.${name}.scale (${settings}). The highest limits count: ${limitsOf(replicas)}`
+      return say`services.${name}.scale differs between hosts (${settings}). The highest limits apply: ${limitsOf(replicas)}`
     },
-    next: 'Write the same on all hosts',
+    next: 'Use the same setting on all hosts',
   },
   'scale-overridden': {
     ...REPLICAS,
     severity: 'info',
-    summary: ({ name }) => say`${name} is scaled by hand`,
+    summary: ({ name }) => say`${name} is scaled manually`,
     description: ({ name, replicas }) =>
-      say`${name} is set to ${count(replicas.desired, 'replica')} by hand`,
+      say`${name} was manually set to ${count(replicas.desired, 'replica')}`,
     next: ({ name }) => ['To undo', shell`muster scale ${name} --auto`],
   },
 }
@@ -138,9 +139,9 @@ const GROUPS_MAX = 4
 
 const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   full: 'at its limit',
-  'no-memory': 'no memory for more',
+  'no-memory': 'not enough memory',
   'no-image': 'no image',
-  'starts-fail': 'replicas fail',
+  'starts-fail': 'replicas keep failing',
   'hosts-missing': 'at twice its usual load, while most hosts are missing',
 }
 
@@ -158,19 +159,19 @@ function whyNoCapacity({ replicas }: ReplicasCase): string {
     ...groupBy(hosts, hostNote),
     ...(lostHosts.length > 0 ? [['lost', lostHosts] as const] : []),
   ]
-  return `no more can start on ${groups.map(([note, same]) => say`${namesOf(same)} (${note})`).join(', ')}`
+  return `no more replicas can start on ${groups.map(([note, same]) => say`${namesOf(same)} (${note})`).join(', ')}`
 }
 
 function wayOut(about: ReplicasCase): string {
   const { name, replicas } = about
-  if (failsEverywhere(about) && replicas.hosts.length) return 'Repair the service'
+  if (failsEverywhere(about) && replicas.hosts.length) return 'Fix the service'
   const lower = isSetByHand(replicas)
     ? say`run ${shell`muster scale ${name}`} with a lower number`
     : replicas.desired === replicas.min && say`lower services.${name}.scale`
   const ways = [
     hostsWith(about, 'no-memory').length > 0 && 'free some memory',
     hostsWith(about, 'full').length > 0 &&
-      say`allow more on a host (\`port: auto\`, scale.max_per_host)`,
+      say`allow more replicas per host (\`port: auto\`, scale.max_per_host)`,
     lower,
   ].filter(Boolean)
   return ['Add a host', ...ways].join(', or ')
@@ -198,8 +199,8 @@ function limitsOf({ min, max }: Pick<Replicas, 'min' | 'max'>): string {
 }
 
 function atMaximum({ name, replicas }: ReplicasCase): string {
-  const limit = isSetByHand(replicas) ? 'is set by hand to' : 'is at its maximum of'
-  return say`${name} ${limit} ${count(replicas.desired, 'replica')}, and requests wait`
+  const limit = isSetByHand(replicas) ? 'was manually set to' : 'is at its maximum of'
+  return say`${name} ${limit} ${count(replicas.desired, 'replica')}, and requests are queuing`
 }
 
 function raiseIt(about: ReplicasCase): string {
@@ -209,7 +210,7 @@ function raiseIt(about: ReplicasCase): string {
 }
 
 function addConcurrency(about: ReplicasCase): string {
-  return say`Add \`concurrency: N\` to ${settingOf(about)}, where N is the workers × threads of one replica`
+  return say`Add \`concurrency: N\` to ${settingOf(about)}, where N is the number of workers × threads in one replica`
 }
 
 function settingOf({ name, replicas }: ReplicasCase): string {

@@ -23,17 +23,17 @@ type Cause = RequestCause & { readonly facts: Facts }
 const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'description' | 'next'>>> = {
   'request-crashes': {
     description: ({ requests, pool }) =>
-      say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without a response. Muster does not retry such a request for ten minutes`,
+      say`${requests} may be crashing the servers of pool ${pool}: on two occasions, a server closed the connection without responding. Muster will not retry such requests for ten minutes`,
     next: lookAtRequests,
   },
   'request-timed-out': {
     description: ({ requests, tookMs }) =>
-      say`${requests} got no response in ${age(tookMs)}, so the client got a 504`,
+      say`${requests} got no response within ${age(tookMs)}, so the client got a 504`,
     next: raiseTimeout,
   },
   'response-timed-out': {
     description: ({ requests, tookMs }) =>
-      say`${requests} was cut after ${age(tookMs)}, because the server paused in its response`,
+      say`${requests} was aborted after ${age(tookMs)}, because the server stalled in the middle of its response`,
     next: raiseTimeout,
   },
   'upload-timed-out': {
@@ -44,10 +44,10 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   'response-refused': {
     description: ({ requests }) => say`${requests} got a 502, because HAProxy refused the response`,
     next: ({ pool }) =>
-      say`If its headers have more than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
+      say`If the response headers are larger than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
   },
   'response-broken': {
-    description: ({ requests }) => say`The server broke off its response to ${requests}`,
+    description: ({ requests }) => say`The server aborted its response to ${requests}`,
     next: lookAtRequests,
   },
   'call-failed': {
@@ -56,7 +56,7 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   },
   'request-abandoned': {
     description: ({ requests, tookMs }) =>
-      say`Clients gave up on ${requests} after ${age(tookMs)} without a response. The application hangs, or is too slow`,
+      say`Clients gave up on ${requests} after ${age(tookMs)} without a response. The application is hanging or too slow`,
     next: lookAtRequests,
   },
   'error-response': {
@@ -76,7 +76,7 @@ const LASTING = { ...OF_POOL, severity: 'info' } as const
 const TIMED_OUT = {
   ...LASTING,
   code: 'request-timed-out',
-  summary: ({ facts, pool }: Cause) => say`Requests for ${titleOf(facts, pool)} have timed out`,
+  summary: ({ facts, pool }: Cause) => say`Requests for ${titleOf(facts, pool)} timed out`,
 } as const
 
 export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }> = {
@@ -84,16 +84,16 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     ...OF_POOL,
     severity: ({ isWidespread }) => (isWidespread ? 'critical' : 'warning'),
     forMs: 5_000,
-    summary: ({ facts, pool }) => say`Requests for ${titleOf(facts, pool)} fail`,
+    summary: ({ facts, pool }) => say`Requests for ${titleOf(facts, pool)} are failing`,
     description: ({ facts, pool, failed, requests, cause }) =>
-      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the balancer ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
+      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
     next: ({ cause, facts, pool }) =>
       cause ? valueFor(CAUSES[cause.code].next, { ...cause, facts }) : lookAtRequests({ facts, pool }),
   },
   'request-crashes': {
     ...LASTING,
     ...CAUSES['request-crashes'],
-    summary: ({ facts, pool }) => say`A request may crash the servers of ${titleOf(facts, pool)}`,
+    summary: ({ facts, pool }) => say`A request may be crashing the servers of ${titleOf(facts, pool)}`,
   },
   'request-timed-out': { ...TIMED_OUT, ...CAUSES['request-timed-out'] },
   'upload-timed-out': { ...TIMED_OUT, ...CAUSES['upload-timed-out'] },
@@ -101,7 +101,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   'response-refused': {
     ...LASTING,
     ...CAUSES['response-refused'],
-    summary: ({ facts, pool }) => say`HAProxy has refused responses of ${titleOf(facts, pool)}`,
+    summary: ({ facts, pool }) => say`HAProxy refused responses from ${titleOf(facts, pool)}`,
   },
   'requests-queue': {
     ...OF_POOL,
@@ -110,55 +110,55 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     forMs: 3_000, // each short peak makes a queue
     summary: ({ facts, pool }) => say`Pool ${titleOf(facts, pool)} is overloaded`,
     description: ({ facts, pool, queued }) =>
-      say`all servers of ${poolText(facts, pool)} are full, and its queue has ${count(queued, 'request')}`,
-    next: 'Add servers. If they can take more, raise max_connections or concurrency',
+      say`all servers of ${poolText(facts, pool)} are at their connection limit, and its queue holds ${count(queued, 'request')}`,
+    next: 'Add servers. If the existing servers can handle more requests, raise max_connections or concurrency',
   },
   'request-too-large': {
     topic: 'server',
     severity: 'info',
-    summary: ({ node }) => say`HAProxy on ${node} has refused large requests`,
+    summary: ({ node }) => say`HAProxy on ${node} refused oversized requests`,
     description: ({ refused }) =>
-      say`HAProxy has refused ${count(refused, 'request')} in the last ten minutes, because they were too large, or not HTTP. The headers of a request can have 15 kB by default`,
-    next: 'If visitors with a large cookie get a 400, add tune.bufsize 32768 to balancer.extra.global',
+      say`HAProxy refused ${count(refused, 'request')} in the last ten minutes for being too large or not valid HTTP. By default, request headers are limited to 15 kB`,
+    next: 'If users with large cookies get a 400, add tune.bufsize 32768 to balancer.extra.global',
   },
   'connections-full': {
     topic: 'server',
     // One address cannot take the last connections.
     severity: ({ full }) => (full !== undefined && full.used >= full.max ? 'critical' : 'warning'),
     summary: ({ node, refused }) =>
-      say`HAProxy on ${node} ${refused > 0 ? 'refuses connections' : 'has few free connections'}`,
+      say`HAProxy on ${node} ${refused > 0 ? 'is refusing connections' : 'is close to its connection limit'}`,
     description: ({ full, refused }) => {
       const { used, max, largest } = full ?? {}
       const facts = [
-        ifKnown`HAProxy has ${used} of its ${max} connections${ifKnown`, and ${largest?.address} has ${largest?.connections} of them` || ' in use'}`,
-        refused > 0 && say`HAProxy has refused ${count(refused, 'connection')} in the last 10 s`,
-        'An address gets no more connections than are free, unless it is in balancer.trusted_proxies',
+        ifKnown`HAProxy is using ${used} of its ${max} connections${ifKnown`, and ${largest?.address} holds ${largest?.connections} of them`}`,
+        refused > 0 && say`HAProxy refused ${count(refused, 'connection')} in the last 10 s`,
+        'A single client address cannot hold more connections than remain free, unless it is in balancer.trusted_proxies',
       ]
       return facts.filter(Boolean).join('. ')
     },
     next: ({ full }) =>
-      ifKnown`If these are your users, raise the limit of open files, which is ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
+      ifKnown`If these are your users, raise the open file limit, currently ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
       'If these are your users, raise balancer.max_connections',
   },
   'client-limited': {
     topic: 'server',
     // The application had stopped. Mere refusals harm nobody else, so a scanner cannot wake anybody.
     severity: ({ offence }) => (offence === 'blocked' ? 'warning' : 'info'),
-    summary: ({ node, address }) => say`HAProxy on ${node} limits the visitor ${address}`,
+    summary: ({ node, address }) => say`HAProxy on ${node} is limiting the client ${address}`,
     description: ({ facts, pool, address, offence, others }) =>
       ({
-        blocked: say`slow uploads or downloads of ${address} have blocked a server of ${poolText(facts, pool)}. Muster has ended them, and that address gets one at a time for ${LIMITED_MINUTES} minutes`,
+        blocked: say`slow uploads or downloads by ${address} blocked a server of ${poolText(facts, pool)}. Muster aborted them, and limits that address to one transfer at a time for ${LIMITED_MINUTES} minutes`,
         flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, its requests wait in HAProxy whenever the servers are slow`,
-        refused: say`${address} had many open requests, and ${poolText(facts, pool)} showed no room for more. Further ones waited in vain, or got 429`,
+        refused: say`${address} had many open requests, and ${poolText(facts, pool)} had no capacity for more. Its further requests waited without being served, or got a 429`,
       })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
-    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address take all workers, set client_limits: false for the service or its pool',
+    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address occupy all workers, set client_limits: false for the service or its pool',
   },
   'unlisted-proxy': {
     topic: 'server',
     severity: 'info',
     summary: ({ node }) => say`A proxy in front of ${node} is not trusted`,
     description: ({ addresses }) =>
-      say`most requests come with X-Forwarded-For, from ${addresses}. Muster ignores that header, so applications see the sender as the visitor`,
+      say`most requests come from ${addresses} and have an X-Forwarded-For header. Muster ignores that header, so applications see the sender's address instead of the client's`,
     next: 'If the sender is your own proxy or CDN, add its addresses to balancer.trusted_proxies',
   },
 }

@@ -90,8 +90,8 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
       say`${nameAndTraffic(about)}: ${(isLostByList(about) ? undefined : checkFailureText(about)) ?? about.server.reason}`,
     next: about =>
       checkFailureOf(about) === 'unreachable'
-        ? withWhy('Check that its host is on, and its network', about)
-        : withWhy('Repair or restart the application, or correct its health check', about),
+        ? withWhy('Check that its host is running and reachable', about)
+        : withWhy('Fix or restart the application, or correct its health check', about),
   },
   entering: {
     ...SERVER,
@@ -99,15 +99,15 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     forMs: USUAL_START_MS,
     summary: about => say`${serverText(about)} is not ready`,
     description: enteringText,
-    next: about => withWhy('If that lasts, look at the application', about),
+    next: about => withWhy('If this persists, check the application', about),
   },
   unclaimed: {
     ...SERVER,
     code: 'agent-silent',
     forMs: USUAL_START_MS,
-    summary: ({ name }) => say`The agent of ${name} is not found`,
+    summary: ({ name }) => say`No agent was found for ${name}`,
     description: about =>
-      say`${nameAndTraffic(about)}, and no member announces it: ${about.server.reason}`,
+      say`${nameAndTraffic(about)}, but no member announces it: ${about.server.reason}`,
     next: about => withWhy('Start the agent on that host', about),
   },
   flapping: {
@@ -117,9 +117,9 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
       const { name, server, facts } = about
       return server.state === 'drain'
         ? say`${name} is kept out of ${poolText(facts, server.pool)}: ${server.reason}${ifKnown`; now ${checkFailureText(about)}`}`
-        : say`${nameAndTraffic(about)}, but it flaps: HAProxy's checks failed and passed again ${server.downs} times, last ${age(server.statusAgeMs)} ago`
+        : say`${nameAndTraffic(about)}, but it is flapping: HAProxy's health checks failed and recovered ${server.downs} times, most recently ${age(server.statusAgeMs)} ago`
     },
-    next: about => withWhy('Look at the application and its host', about),
+    next: about => withWhy('Check the application and its host', about),
   },
   outlier: {
     ...SERVER,
@@ -127,8 +127,11 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     description: outlierText,
     next: about =>
       about.detection?.detector === 'slow server'
-        ? withWhy('Look at its host and its data', about)
-        : withWhy('Muster replaces a service that it runs. Restart any other server yourself', about),
+        ? withWhy('Check its host and its data', about)
+        : withWhy(
+            'If Muster runs this service, it replaces the instance automatically. Otherwise, restart the server yourself',
+            about,
+          ),
   },
   errors: {
     ...SERVER,
@@ -136,18 +139,18 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     summary: about => say`${serverText(about)} answers with errors`,
     description: about => {
       const { errors5xx, requests, connectErrors } = about.server.traffic ?? {}
-      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its checks pass'}, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
+      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its health checks pass'}, but it answered ${errors5xx} of ${requests} requests with 5xx, and ${count(connectErrors, 'connection')} failed (counted since the server or the load balancer's agent started)`
     },
     next: about =>
       checksOnlyPort(about.server, about.facts)
         ? say`The health check only tests the port; to test a page, set balancer.pools.${about.server.pool}.check.http`
-        : withWhy('Look at the requests that fail', about),
+        : withWhy('Check the failing requests', about),
   },
   'changed-by-hand': {
     ...SERVER,
     code: 'drift',
     severity: about => (isOutByHand(about) ? 'warning' : 'info'),
-    summary: about => say`Somebody has changed ${serverText(about)} in HAProxy`,
+    summary: about => say`${serverText(about)} was changed manually in HAProxy`,
     description: byHandText,
     next: ['Change muster.yaml or the template instead. To restore HAProxy', 'muster apply'],
   },
@@ -225,8 +228,8 @@ function enteringText(about: ServerCase): string {
       say`${nameAndTraffic(about)}: ${server.reason}`
     )
   return isPlaced(about)
-    ? say`${nameAndTraffic(about)}: it answers again, and gets traffic after HAProxy's next good checks`
-    : say`${name} is not in HAProxy yet for ${poolText(facts, server.pool)}: ${facts.balancer?.problem?.message || server.reason}`
+    ? say`${nameAndTraffic(about)}: it is answering again, and will get traffic once it passes HAProxy's next health checks`
+    : say`${name} has not been added to ${poolText(facts, server.pool)} in HAProxy yet: ${facts.balancer?.problem?.message || server.reason}`
 }
 
 /** True if somebody took the server out of traffic by hand, and Muster has not restored it. */
@@ -241,11 +244,11 @@ function isOutByHand({ server }: ServerCase): boolean {
 
 function byHandText(about: ServerCase): string {
   const { name, server, facts } = about
-  const when = ifKnown`, ${age(server.drift?.agoMs)} ago, ${server.drift?.outcome}`
+  const when = ifKnown` ${age(server.drift?.agoMs)} ago (${server.drift?.outcome})`
   if (!isOutByHand(about))
-    return say`${nameAndTraffic(about)}: somebody changed it in HAProxy by hand${when}`
-  const what = haproxyState(server) === 'maint' ? 'switched it off' : 'drained it'
-  return say`${name} gets no traffic in ${poolText(facts, server.pool)}: somebody has ${what} in HAProxy by hand${when}`
+    return say`${nameAndTraffic(about)}: someone manually changed it in HAProxy${when}`
+  const what = haproxyState(server) === 'maint' ? 'disabled it' : 'drained it'
+  return say`${name} gets no traffic in ${poolText(facts, server.pool)}: someone manually ${what} in HAProxy${when}`
 }
 
 /**
@@ -312,6 +315,6 @@ function silenceAdvice({ facts, server }: ServerCase): NextStep {
   const hasLimit = facts.pools.some(({ name, hasLimit }) => name === server.pool && hasLimit)
   const remedy = hasLimit
     ? ''
-    : '. Against overload, set scale.concurrency of the service, or max_connections of the pool'
-  return [`Look at the database${remedy}. To see the requests`, 'muster logs access']
+    : '. To prevent overload, set scale.concurrency for the service, or max_connections for the pool'
+  return [`Check the database${remedy}. To see the requests`, 'muster logs access']
 }

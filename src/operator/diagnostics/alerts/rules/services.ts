@@ -52,17 +52,17 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     description: about => {
       const { name, node, state } = about.service
       const isLoop = state === 'ready' && keepsCrashing(about)
-      const end = isLoop ? say`. This alert ends after ${age(calmMsOf(about))} without a crash` : ''
+      const end = isLoop ? say`. This alert clears after ${age(calmMsOf(about))} without a crash` : ''
       return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${end}`
     },
     next: about =>
       isKilledSilently(about)
-        ? [say`To read the system's log, on ${about.service.node}`, 'sudo journalctl -e']
+        ? [say`To read the system log, run this on ${about.service.node}`, 'sudo journalctl -e']
         : readTheLog(about),
   },
   exited: {
     ...SERVICE,
-    summary: about => onItsHost(about, 'does not run'),
+    summary: about => onItsHost(about, 'is not running'),
     description: endedText,
     next: ({ service, facts }) => [
       'Read its log. To start it',
@@ -74,8 +74,11 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     ...SERVICE,
     summary: about => onItsHost(about, 'is frozen'),
     description: about =>
-      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) is stopped by a signal or a debugger`,
-    next: ({ service }) => [say`To continue it, on ${service.node}`, shell`kill -CONT ${service.pid}`],
+      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) was suspended by a signal or a debugger`,
+    next: ({ service }) => [
+      say`To resume it, run this on ${service.node}`,
+      shell`kill -CONT ${service.pid}`,
+    ],
   },
   'not-ready': {
     ...SERVICE,
@@ -85,12 +88,12 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
       const { probe, stateAgeMs } = about.service
       // Without a problem, the response has come after the service's reason, and does not explain it.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
-      return say`${theService(about)} has run for ${age(stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
+      return say`${theService(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
     },
     next: about => {
       const { probe, listens, port = 0 } = about.service
       return probe?.failure === 'refused' && listens?.includes(port)
-        ? say`It listens on port ${port} only for this host, so let it listen on 0.0.0.0`
+        ? say`The service only accepts local connections on port ${port}. Make it listen on 0.0.0.0`
         : readTheLog(about)
     },
   },
@@ -99,7 +102,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     summary: about => onItsHost(about, 'listens on the wrong port'),
     description: about => {
       const { port, pid, listens } = about.service
-      return say`${theService(about)} is configured for port ${port}, and its process (pid ${pid}) listens on port ${listens}`
+      return say`${theService(about)} is configured for port ${port}, but its process (pid ${pid}) listens on port ${listens}`
     },
     next: 'Correct the port in the application, or in muster.yaml',
   },
@@ -112,7 +115,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   replaced: {
     ...SERVICE,
     severity: 'info',
-    summary: about => onItsHost(about, 'is replaced'),
+    summary: about => onItsHost(about, 'is being replaced'),
     description: ({ service }) => say`${service.name} on ${service.node} ${service.replacement}`,
     next: readTheLog,
   },
@@ -120,11 +123,11 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     topic: 'service',
     severity: 'info', // some variables are meant to differ, and Muster cannot know which
     subject: ({ name }) => name,
-    summary: ({ name }) => say`${name} has different variables on its hosts`,
+    summary: ({ name }) => say`${name} has different environment variables on its hosts`,
     description: ({ name, variables, groups }) =>
       say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}`,
     next: ({ name }) => [
-      'If they should be equal, correct env or env_file, then run',
+      'If they should be the same, correct env or env_file, then run',
       shell`muster restart ${name} --all-hosts`,
     ],
   },
@@ -198,9 +201,9 @@ function onItsHost({ service }: ServiceCase, words: string): string {
 
 function crashWords(about: ServiceCase): string {
   const { failureCode } = about.service
-  if (failureCode === 'out-of-memory') return 'runs out of memory'
-  if (failureCode === 'ready-timeout') return 'does not get ready'
-  return keepsCrashing(about) ? 'keeps crashing' : 'has crashed'
+  if (failureCode === 'out-of-memory') return 'ran out of memory'
+  if (failureCode === 'ready-timeout') return 'did not become ready'
+  return keepsCrashing(about) ? 'keeps crashing' : 'crashed'
 }
 
 /** Returns for example `web-2 is not in pool web: its service app`. */
@@ -223,20 +226,20 @@ function lastOutput({ service }: ServiceCase): string {
 export function endedText(about: ServiceCase): string {
   const { name, state, pool, reason, restarts, stateAgeMs } = about.service
   if (state === 'quarantined')
-    return say`${theService(about)} was given up after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
+    return say`${theService(about)} was quarantined after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
   if (state === 'stopped')
     return say`${theService(about)} has been stopped for ${age(stateAgeMs)}${ifKnown`: ${reason}`}`
-  return say`${pool === undefined ? name : theService(about)} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself`
+  return say`${pool === undefined ? name : theService(about)} exited ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it will not be restarted automatically`
 }
 
 function restartText(about: ServiceCase): string {
   const { state, failure, reason, stateAgeMs, restarts } = about.service
   const soFar = ifKnown`, ${count(restarts || undefined, 'restart')} so far`
   if (state === 'backoff')
-    return say`ended ${age(stateAgeMs)} ago and will be started again${ifKnown`: ${reason}`}${soFar}${lastOutput(about)}`
+    return say`exited ${age(stateAgeMs)} ago and will be restarted${ifKnown`: ${reason}`}${soFar}${lastOutput(about)}`
   const pause = about.server?.why === 'ejected-flapping' ? ifKnown` (${about.server.reason})` : ''
   const notReady = state === 'ready' ? '' : '; it is not ready yet'
-  return say`ended and was started again ${age(stateAgeMs)} ago${ifKnown`: ${failure}`}${soFar}${pause}${notReady}`
+  return say`exited and was restarted ${age(stateAgeMs)} ago${ifKnown`: ${failure}`}${soFar}${pause}${notReady}`
 }
 
 function whyNotReady({ service }: ServiceCase): string | undefined {

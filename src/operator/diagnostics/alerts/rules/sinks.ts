@@ -21,37 +21,37 @@ const SINK = { topic: 'host', severity: 'warning', subject: ({ sink }: OfSink) =
 const FAILS = {
   ...SINK,
   code: 'sink-fails',
-  summary: ({ sink, hosts }: OfSink) => say`Shipping logs to ${sink} fails on ${hosts}`,
-  next: ({ sink }: OfSink) => say`Check the sink, and log.ship.${sink}`,
+  summary: ({ sink, hosts }: OfSink) => say`Shipping logs to ${sink} is failing on ${hosts}`,
+  next: ({ sink }: OfSink) => say`Check the log sink and the setting log.ship.${sink}`,
 } as const
 const BEHIND = {
   ...SINK,
   code: 'sink-behind',
   summary: ({ sink, hosts }: OfSink) => say`Shipping logs to ${sink} is behind on ${hosts}`,
-  next: 'Make the sink faster, or let the services write less. To keep more lines, raise log.ship_max_bytes',
+  next: 'Speed up the log sink, or make the services log less. To keep more lines, raise log.ship_max_bytes',
 } as const
 
 export const SINK_ALERTS: AlertTypes<SinkAlert> = {
   'sink-fails': {
     ...FAILS,
     description: ({ sink, hosts, problem, forMs }) =>
-      say`log.ship.${sink} on ${hosts} has failed for ${age(forMs)}: ${problem}. The lines wait on the disk, up to log.ship_max_bytes for each log`,
+      say`log.ship.${sink} on ${hosts} has been failing for ${age(forMs)}: ${problem}. Log lines are buffered on disk, up to log.ship_max_bytes per log`,
   },
   'sink-rejects': {
     ...FAILS,
     description: ({ sink, hosts, records, problem }) =>
-      say`log.ship.${sink} on ${hosts} has rejected ${count(records, 'record')} for good: ${problem}. The other lines go on, and muster logs shows what the host still has`,
+      say`log.ship.${sink} on ${hosts} permanently rejected ${count(records, 'record')}: ${problem}. Other lines are still being shipped, and muster logs shows what the host still has`,
   },
   'sink-behind': {
     ...BEHIND,
     description: ({ sink, hosts, behindMs, bytes }) =>
-      say`log.ship.${sink} on ${hosts} is ${age(behindMs)} behind${ifKnown` (${size(bytes)})`}. If that grows, the oldest lines will be lost`,
+      say`log.ship.${sink} on ${hosts} is ${age(behindMs)} behind${ifKnown` (${size(bytes)})`}. If the backlog grows, the oldest lines will be lost`,
   },
   'sink-lost': {
     ...BEHIND,
     description: ({ sink, hosts, bytes }) =>
       bytes === 0
-        ? say`log.ship.${sink} on ${hosts} may lack lines, because a log was emptied or shortened, for example by a power failure. The sink gets a record that names the log`
-        : say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap`,
+        ? say`log.ship.${sink} on ${hosts} may be missing lines, because a log was emptied or truncated, for example by a power failure. The sink gets a record that names the log`
+        : say`log.ship.${sink} on ${hosts} lost lines${ifKnown` (${size(bytes)})`}, because they were deleted before they could be shipped. The sink gets a record for every gap`,
   },
 }

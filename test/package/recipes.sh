@@ -1,21 +1,27 @@
 #!/bin/sh
-# sh test/package/postgres-tls.sh        (npm run test:slow -- postgres-tls)
+# sh test/package/recipes.sh        (npm run test:slow -- recipes)
 #
-# Follows "If your application insists on TLS" in docs/guides/data.md, on the machines of gallery.sh. The clients append
-# ?sslmode=require to their URL, as starter projects for hosted databases do.
+# Follows the manual's recipes on the machines of gallery.sh: TLS for PostgreSQL, a database console, a response header
+# for one application, and uninstalling Muster. The commands and settings come from the pages themselves.
 set -eu
 cd "$(dirname "$0")/../.."
-[ -n "${SITE_FILES:-}" ] || exec sh test/package/gallery.sh -- sh test/package/postgres-tls.sh
+[ -n "${SITE_FILES:-}" ] || exec sh test/package/gallery.sh -- sh test/package/recipes.sh
 
 laptop() { "$SITE_FILES/laptop" "mkdir -p tls && cd tls && $1" 2>&1 | tee "$SITE_FILES/output"; }
 says() { for text; do grep -q "$text" "$SITE_FILES/output" || { echo "FAILED: the output lacks: $text" && exit 1; }; done; }
+
+# Prints the code blocks with this fence from one section of a page.
+blocks() { # blocks PAGE HEADING FENCE
+  awk -v heading="$2" -v fence='```'"$3" '/^##/ { is_inside = index($0, heading) > 0 }
+    $0 == "```" { is_code = 0 } is_inside && is_code { print } $0 == fence { is_code = 1 }' "docs/guides/$1"
+}
 
 "$SITE_FILES/on" lb-1 'apt-get install -qq -y --no-install-recommends docker.io >/dev/null 2>&1'
 sh test/package/deploy/make-image.sh postgresql |
   "$SITE_FILES/on" lb-1 "docker import $(cat test/package/deploy/postgres.options) - postgres:17"
 
 laptop 'cat >muster.yaml' <<'END'
-name: tls
+name: shop
 hosts: [lb-1]
 runtimes: { node: "20" }
 packages: [postgresql-client]
@@ -32,6 +38,7 @@ services:
     volumes: [pgdata:/var/lib/postgresql/data]
     env: { POSTGRES_PASSWORD: "${TLS_DB_PASSWORD}" }
 END
+# These clients append ?sslmode=require to their URL, as starter projects for hosted databases do.
 laptop 'cat >clients.cjs' <<'END'
 const url = end => `${process.env.DATABASE_URL}${end}?sslmode=require`
 const clients = {
@@ -56,4 +63,25 @@ laptop 'muster deploy $(muster deploy 2>&1 | grep -o -- "--accept [0-9a-f]*") &&
 says 'libpq connects' '^postgres connects' 'pg fails: self-signed certificate' 'pg with # connects'
 laptop 'muster backup && muster volumes export pgdata ../tls-dump && ls ../tls-dump'
 says 'server.sql'
+
+echo '== The database console runs SQL'
+laptop "echo 'SELECT 6 * 7' | $(blocks data.md 'Open a database console' sh)"
+says ' 42$'
+
+echo '== A response header applies to one application only'
+blocks load-balancing.md 'Add a response header' 'yaml application' | sed -n '/^balancer:/,$p' | laptop 'cat >>muster.yaml'
+laptop 'muster deploy && mkdir ../blog && cd ../blog && echo blog >index.html && git init -q && git add . && git commit -qm first &&
+  muster deploy --hosts lb-1 --domain http://blog.example.org'
+for name in tls blog; do curl -fsSi -H "Host: $name.example.org" http://10.0.0.1/ | grep -ci '^x-frame-options' || :; done | xargs >"$SITE_FILES/output"
+says '^1 0$'
+
+echo '== Uninstalling leaves nothing of Muster on the host'
+laptop "$(blocks uninstall.md '1. Export' sh) && ls ../pgdata-export"
+says 'server.sql'
+for directory in . ../blog; do laptop "cd $directory && $(blocks uninstall.md '2. Remove' sh)"; done
+"$SITE_FILES/on" lb-1 "set -e; $(blocks uninstall.md '3. Uninstall' 'sh host')"
+left=$("$SITE_FILES/on" lb-1 'find /etc /opt /usr /var /run/muster* /run/systemd/transient -iname "*muster*" ! -name "*.lock" ! -path "/var/lib/docker/*" 2>/dev/null
+  grep muster /etc/passwd /etc/group; nft list tables | grep muster; pgrep -a "haproxy|muster|node|nginx|postgres"
+  docker ps --all --quiet; docker volume ls --quiet; docker network ls --quiet --filter type=custom; :')
+[ -z "$left" ] || { printf 'FAILED: this is left:\n%s\n' "$left" && exit 1; }
 echo 'muster: all is right'
