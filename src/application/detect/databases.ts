@@ -155,16 +155,20 @@ export async function addDatabase(
   const { image, port: inside, folder, env: envOf } = SERVERS[kind]
   const service = (draft.services['db']?.['image'] ?? image) === image ? 'db' : kind
   const password = draft.newSecret('DB_PASSWORD')
+  const prefix = `${service.toUpperCase()}_SERVICE`
   draft.services[service] ??= {
     image,
     port: inside,
     volumes: [`${service}:${folder}`],
     env: envOf(password),
   }
-  draft.comment(service, 'image', 'A new, empty database. It stays on one host, and is backed up.')
-  const [host = '', port = ''] = ['HOST', 'PORT'].map(
-    field => `\${${service.toUpperCase()}_SERVICE_${field}}`,
+  draft.comment(
+    service,
+    'image',
+    `A new, empty database called "app", at \${${prefix}_HOST}:\${${prefix}_PORT}. It stays on one host, and is backed up.`,
   )
+  const host = `\${${prefix}_HOST}`
+  const port = `\${${prefix}_PORT}`
   for (const [name, { value }] of own) {
     const field = fieldOf(name) ?? ''
     if (field === 'URL') env[name] = urlOf(kind, value, part, `app:${password}`, `${host}:${port}`)
@@ -174,7 +178,7 @@ export async function addDatabase(
   draft.comment(
     service,
     'ports',
-    'No variable takes its port, so it has the usual one. Only your hosts can connect.',
+    'No environment variable sets its port, so it uses the usual one. Only your hosts can connect.',
   )
   if (!own.some(([name]) => ['URL', 'PORT'].includes(fieldOf(name) ?? '')))
     Object.assign(draft.services[service], { ports: [`${inside}:${inside}`] })
@@ -230,6 +234,10 @@ export async function addRedis(
     all.some(([, { value }]) => value === 'redis')
   if (!isNeeded && !part.libraries.some(name => name.endsWith('redis'))) return {}
   const isElsewhere = all.some(([name, variable]) => /REDIS|BROKER/.test(name) && isRemote(variable))
+  const isOff = all.some(
+    ([name, { value }]) => /REDIS/.test(name) && /ENABLE|USE_/.test(name) && /^(false|0)$/i.test(value),
+  )
+  if (isOff) return {}
   const isOpen = hasHost && !has(/REDIS_PASS/)
   const warning = isOpen
     ? ' It has no setting for a password, so other applications on these hosts could use it too.'

@@ -74,8 +74,8 @@ async function addSettings(
   )
   const hasUploads = code.has('media') || python.libraries(project).includes('pillow')
   const choices = {
-    public: 'Yes, and anyone may download them at /media',
-    private: 'Yes, but only the application may read them',
+    public: 'Yes, and pages link to them, as with profile pictures. Anyone can download them',
+    private: "Yes, but they are private. Links to /media won't work",
     no: 'No',
   }
   const uploads = await draft.ask(

@@ -189,14 +189,15 @@ const FRAMEWORKS: readonly Framework[] = [
     name: 'Go',
     language: go,
     isBackend: true,
-    plan(project) {
+    plan(project, site) {
       const mainsIn = (folder: string) =>
         project
           .in(folder)
           .search(/^func main\(\)/m)
           .map(({ file }) => posix.join(folder, posix.dirname(file)))
       const folders = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
-      const main = folders.find(folder => /^\.$|(server|web|api)$/.test(folder)) ?? folders[0]
+      const likely = new RegExp(`^\\.$|(${site.name}|server|web|api)$`)
+      const main = folders.find(folder => likely.test(folder)) ?? folders[0]
       if (main === undefined) return undefined
       const hasProcfile = project.has('Procfile')
       const libraries = go.libraries(project)
@@ -486,12 +487,12 @@ function configOf(project: Project, tool: string): string {
 /** Adds the build, the migration and the workers, which each Node application has in the same place. */
 function nodePlan(project: Project, web: Service): Plan {
   const { scripts = {} } = project.manifest
-  const hasPrisma = node.libraries(project).includes('prisma')
   const scriptOf = (...names: string[]) => {
     const script = names.find(name => scripts[name] && !/\b(dev|reset|drop)\b/.test(scripts[name]))
     return script && scriptCommand(project, script)
   }
   const schema = project.text(...project.find(/\.prisma$/))
+  const hasPrisma = schema !== '' && node.libraries(project).includes('prisma')
   const ofPrisma = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
   return {
     generate: hasPrisma && 'prisma generate',
@@ -551,8 +552,6 @@ function nodeServerPlan(project: Project): Plan {
       command:
         (!isDeclared || !script.startsWith('start')) &&
         'package.json has no "start" script for production.',
-      build:
-        Object.keys(scripts).some(name => /build|compile/.test(name)) && (plan.unknown?.build ?? false),
     },
   }
 }
@@ -576,13 +575,15 @@ function pythonPlan(
   if (found === undefined) return undefined
   // A folder that is no package is the place from which the modules import each other.
   const [, top = ''] = /^([^/]+)\//.exec(found.file) ?? []
-  const paths = top && !project.has(`${top}/__init__.py`) ? { PYTHONPATH: `.:${top}` } : {}
-  const target = `${moduleOf(found.file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
+  const isPackage = project.path !== '.' && project.has('__init__.py')
+  const path = isPackage ? '..' : top && !project.has(`${top}/__init__.py`) && top
+  const file = posix.join(isPackage ? posix.basename(project.path) : '', found.file)
+  const target = `${moduleOf(file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
   // No server runs the lines that are only for `python app.py`. They often make the tables.
   const main = project.search(/^if __name__ == .__main__.:[^]*\.run\(/m)[0]?.match[0] ?? ''
   return {
     migration: project.has('alembic.ini') ? 'alembic upgrade head' : undefined,
-    env: paths,
+    env: path ? { PYTHONPATH: `.:${path}` } : {},
     workers: celeryOf(project),
     unknown: {
       command:

@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { shell } from '../../base/tools/index.ts'
 import type { RuntimeName } from '../file/runtimes.ts'
-import { instructionsIn, type Manifest, type Project } from './project.ts'
+import type { Manifest, Project } from './project.ts'
 
 export interface Language {
   readonly runtime?: RuntimeName
@@ -24,7 +24,7 @@ export interface Language {
 
 export const GUNICORN = 'gunicorn --bind 0.0.0.0:$PORT --workers 2 --threads 16'
 
-const PHP_EXTENSIONS = ['bcmath', 'gd', 'gmp', 'imagick', 'intl', 'redis', 'soap', 'zip']
+const PHP_EXTENSIONS = ['bcmath', 'gmp', 'imagick', 'redis', 'soap']
 const GYP = ['build-essential', 'python3']
 const PYTHON_C = ['build-essential', 'python3-dev']
 const REQUIREMENTS = ['requirements/production.txt', 'requirements/prod.txt', 'requirements.txt']
@@ -201,17 +201,8 @@ export const php: Language = {
       : undefined,
   packages: project => [
     ...(project.has('composer.json') ? ['composer', 'unzip'] : []),
-    'php-curl',
-    'php-mbstring',
-    'php-xml',
-    'php-sqlite3',
-    ...PHP_EXTENSIONS.flatMap(name =>
-      instructionsIn(project.dockerfileText, 'RUN').some(line =>
-        new RegExp(`php.*\\b${name}\\b`).test(line),
-      )
-        ? `php-${name}`
-        : [],
-    ),
+    // Shared hosts have these, so applications assume them without saying so.
+    ...['curl', 'gd', 'intl', 'mbstring', 'sqlite3', 'xml', 'zip'].map(name => `php-${name}`),
   ],
   native: Object.fromEntries(PHP_EXTENSIONS.map(name => [`ext-${name}`, [`php-${name}`]])),
 }

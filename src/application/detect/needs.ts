@@ -70,15 +70,16 @@ export async function needsOf(
   for (const [name, value] of Object.entries(plan.databaseVariables?.(database) ?? {}))
     if (!variables[name]?.isPrivate) variables[name] = { value }
   const lacksAddress = hasServer && !hasAddress(variables)
+  const usualNames = 'DB_PASSWORD' in variables ? 'DB_HOST DB_PORT DB_USER DB_NAME' : 'DATABASE_URL'
   const lacksExample =
     Object.keys(declared).length === 0 && libraries.some(name => NEEDS_VARIABLES.test(name))
   const reason = lacksAddress
-    ? `Muster doesn't know in which environment variables ${service} expects the database's address. Name them, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME, and Muster fills in the values. You can add others too.`
+    ? `Muster doesn't know in which environment variables ${service} expects the database's address. Name them, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME, and Muster fills in the values of such common names. You can add others too.`
     : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
   const answer = await draft.ask(
     {
       text: `${reason} Write NAME=VALUE, or only NAME for a secret, with spaces between them.`,
-      default: lacksAddress ? 'DATABASE_URL' : '',
+      default: lacksAddress ? usualNames : '',
       isAboutVariables: true,
       check: text =>
         /^(\s*[A-Za-z_]\w*(=([^\s"'\\]|"[^"\\]*"|'[^']*')*)?(\s|$))*$/.test(text.trimEnd())
@@ -233,14 +234,17 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
 export function publicDataQuestion(root: unknown, data: readonly string[]): Question | undefined {
   const served = data.filter(
     path =>
-      typeof root === 'string' && isWithin(root, path) && /^[^~]/.test(path) && !posix.extname(path),
+      typeof root === 'string' &&
+      isWithin(root, path) &&
+      /^[^~]/.test(path) &&
+      !posix.basename(path).includes('.'),
   )
   if (served.length === 0) return undefined
   return {
-    text: 'Which of these directories have files that anyone may download by URL, such as uploaded images? Only the application can read the others.',
+    text: 'Which of these directories have files that anyone may download by URL, such as uploaded images? Links to files in the others will get a 403 error.',
     choices: Object.fromEntries(served.map(path => [path, path])),
     isMany: true,
-    default: served.filter(path => /(uploads?|media|images?|avatars)$/.test(path)).join(' '),
+    default: served.filter(path => /(^|\/)(uploads?|media|images?|avatars)(\/|$)/.test(path)).join(' '),
   }
 }
 

@@ -336,7 +336,7 @@ export async function askDomains(
       word.startsWith('/') ? draft.site.domain + word.replace(/\/$/, '') : word,
     )
   const answer = await draft.ask({
-    text: `Which requests should go to ${service}? Name the beginnings of their paths, or a separate domain, for example: /api /uploads admin.example.org`,
+    text: `Which requests should go to the service "${service}"? Name the beginnings of their paths, or a separate domain, for example: /api /uploads admin.example.org`,
     default: likely,
     check: text =>
       entriesOf(text).every(isDomainWithPath) ? undefined : 'Write paths that begin with /, or domains',

@@ -128,10 +128,6 @@ export class Project {
     })
   }
 
-  get dockerfileText(): string {
-    return this.text(this.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? '')
-  }
-
   get manifest(): Manifest {
     return this.json<Manifest>('package.json')
   }

@@ -433,11 +433,10 @@ test('the name of a folder gets no variable of the shell unnoticed', async () =>
   expect(open).toContain('would take TOKEN from your shell')
 })
 
-test('a Dockerfile that is passed over still declares variables and extensions', async () => {
+test('a Dockerfile that is passed over still declares variables', async () => {
   const Dockerfile = 'FROM php\nENV NOTES_PATH=/data LANG=C\nRUN docker-php-ext-install \\\n gd'
-  const { web, text } = await offerFor({ 'index.php': '', 'docker/Dockerfile': Dockerfile })
+  const { web } = await offerFor({ 'index.php': '', 'docker/Dockerfile': Dockerfile })
   expect([web?.['data'], web?.['env']]).toEqual([true, { NOTES_PATH: '${DATA_DIR}' }])
-  expect(text).toContain('php-gd')
 })
 
 test("Flask's manage.py makes no Django", async () => {
@@ -457,7 +456,8 @@ test('requirements with hashes are installed by a command of their own', async (
 })
 
 test('a crontab does not vanish', async () => {
-  expect((await offerFor({ ...FLASK, crontab: '' })).open).toContain('The jobs in crontab do not run')
+  const { text, open } = await offerFor({ ...FLASK, crontab: '* * * * * a', 'api/cronjobs/a.py': '' })
+  expect([open, text.match(/The cron jobs in \S+/g)]).toEqual(['', ['The cron jobs in crontab']])
 })
 
 test('an example that contradicts the driver is a question', async () => {
@@ -545,4 +545,36 @@ test("Django's check in an image says that it stopped before the migration (P34)
     1,
     expect.stringMatching(/W018.*\nStopped before any migration.*\n$/),
   ])
+})
+
+test.for([
+  ['PHP gets the extensions that shared hosts have', { 'index.php': '' }, /php-gd.*php-zip/s],
+  [
+    'a Python directory that is itself a package is imported as one',
+    { 'backend/requirements.txt': 'flask', 'backend/__init__.py': 'def create_app():' },
+    /'backend:create_app\(\)'.*PYTHONPATH: \.:\.\./s,
+  ],
+  [
+    "the Dockerfile's Python version also applies without Docker",
+    { ...FLASK, Dockerfile: 'FROM python:3.12-slim' },
+    /python: "3.12"/,
+  ],
+  [
+    'the Go program with the name of the repository is the default',
+    { 'go.mod': '', 'cmd/import/main.go': GO['main.go'], 'cmd/shop/main.go': GO['main.go'] },
+    /build: go build .*cmd\/shop/,
+  ],
+  [
+    'a declared DB_PASSWORD suggests the other names',
+    express('express pg', { '.env.example': 'DB_PASSWORD=' }),
+    /DB_HOST: \$/,
+  ],
+  ['Prisma without a schema adds no command', express('express prisma'), /^(?!.*prisma)/s],
+  [
+    'a Redis that is switched off is not started',
+    express('express ioredis bull', { '.env.example': 'REDIS_ENABLED=false\nREDIS_HOST=localhost' }),
+    /^(?!.*redis:7)/s,
+  ],
+] as const)('%s', async ([, files, pattern]) => {
+  expect((await offerFor(files, undefined, { docker: undefined })).text).toMatch(pattern)
 })

@@ -70,7 +70,10 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
   for (const name of project.list().filter(each => OF_OTHER_TOOLS.test(each)))
     draft.notes.add(`Not used: ${name}.`)
   for (const name of chosen.kind === 'code' ? project.find(/(^|\/)cron(tab|jobs)$/) : [])
-    await draft.warn(`The jobs in ${name} do not run. Each needs a service with a "schedule".`)
+    if (project.text(name))
+      draft.notes.add(
+        `The cron jobs in ${name} won't run until you add a service with a "schedule" for each.`,
+      )
   await chosen.add()
   for (const part of parts) if (chosen.builds && part.plan.check) await draft.warn(uncheckedText(part))
   if (draft.site.hasSubdomains) await addSubdomains(project, draft)

@@ -35,8 +35,6 @@ const LOCAL_URL =
   /\b(http|ws)s?:\/\/(localhost|127\.0\.0\.1|0\.0\.0\.0|([\w-]+\.)*(example|your-?domain)\.\w+)(:(\d+|\$\{\w+\}))?/g
 const OWN_URL =
   /ORIGIN|CORS|CALLBACK|REDIRECT|^((APP|SITE|BASE|ROOT|WEB|WEBSITE|NEXT|NUXT|PUBLIC|VITE|REACT|VUE|NEXTAUTH|BETTER|AUTH|API|SERVER|SOCKET|WS|CLIENT|FRONTEND|BACKEND|EXTERNAL|DOMAIN|HOST|URL|ENDPOINT)(_|$))+$/
-const PLACEHOLDER =
-  /^$|localhost|127\.0\.0\.1|\bexample\.|your|change.?(me|this)|xxx|^<.*>$|\/path\/to|\$([A-Z]|\{PORT)/i
 
 export function isSecret(name: string, value: string): boolean {
   return (
@@ -80,7 +78,8 @@ export function variablesIn(project: Project, path: string, { laptop }: Draft): 
 
 /** Reads the `ENV` of a Dockerfile. It leaves out what is only about the image: its tools, its user, its port and its folders of code. */
 export function variablesOfDockerfile(project: Project): Variables {
-  const pairs = DockerfileParser.parse(project.dockerfileText)
+  const path = project.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
+  const pairs = DockerfileParser.parse(project.text(path))
     .getENVs()
     .flatMap(env => env.getProperties())
     .map(property => [property.getName(), property.getValue() ?? ''] as const)
@@ -153,7 +152,6 @@ export async function envFor(
   const question = { text, choices: settable, isMany: true, isAboutVariables: true, default: '' }
   const chosen = wordsOf(unlessEmpty(settable) ? await draft.ask(question, false) : '')
   const random: string[] = []
-  const placeholders: string[] = []
   for (const name of Object.keys(settable)) {
     const { value = '' } = variables[name] ?? {}
     const before = env[name] ?? ''
@@ -165,16 +163,12 @@ export async function envFor(
       env[name] = before.replace(URL_PASSWORD, password =>
         password.includes('${') ? password : draft.newSecret(`${name}_PASSWORD`),
       )
-    if (chosen.includes(name)) continue
-    if (env[name] !== before) random.push(name)
-    else if (before === escaped(value) && PLACEHOLDER.test(value)) placeholders.push(name)
+    if (!chosen.includes(name) && env[name] !== before) random.push(name)
   }
   if (random.length > 0)
     draft.notes.add(
       `Random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
     )
-  if (placeholders.length > 0)
-    draft.notes.add(`Check whether ${owner} needs real values for: ${placeholders.join(', ')}.`)
   for (const [name, own] of Object.entries(env))
     if (!(name in decided))
       env[name] = own.replace(

@@ -64,6 +64,7 @@ const WISHES: Readonly<Record<LanguageName, readonly Reader[]>> = {
   ],
   python: [
     ...versionFiles('python', ['.python-version', 'runtime.txt']),
+    reader('Dockerfile', /^FROM\s+python:([\d.]+)/im),
     reader('Pipfile', /^python_(?:full_)?version\s*=\s*["']([\d.]+)/m),
   ],
   ruby: [

@@ -33,6 +33,8 @@ export const SITE_ALERTS: AlertTypes<SiteAlert> = {
       if (other !== undefined)
         return [say`${other} is answering. To send users there`, shell`muster move-address ${other}`]
       if (isOurs) return "See the other alerts and the application's log"
+      if (outcome === 'bad')
+        return "A server accepted the connection, so check the application's log first, and then the DNS records"
       return outcome === 'elsewhere'
         ? 'Point its DNS records, or the origin of its CDN, to a load balancer'
         : 'Its DNS records must point to a load balancer that is running and whose ports are open'

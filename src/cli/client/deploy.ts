@@ -206,14 +206,9 @@ async function answer(
     return undefined
   }
   const written = refusals.filter(isAboutWrittenFiles)
-  written.forEach(show)
   const setAside = canOfferToKeep(written, file) ? await offerToKeep(written, file) : undefined
   if (setAside !== undefined) return setAside
-  const tokens = await askForConsent(
-    refusals,
-    file,
-    refusal => isAboutWrittenFiles(refusal) || show(refusal),
-  )
+  const tokens = await askForConsent(refusals, file, show)
   if (tokens === undefined) printRefusals([], steps, options, terminal)
   return tokens
 }

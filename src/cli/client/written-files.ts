@@ -1,5 +1,6 @@
 /** Offers to keep the files that an application wrote outside its volumes, and puts the answer into `muster.yaml`. */
 import { readFileSync, writeFileSync } from 'node:fs'
+import { posix } from 'node:path'
 import { isMap, parseDocument } from 'yaml'
 import {
   APPLICATION_FILE,
@@ -10,7 +11,7 @@ import {
 } from '../../application/index.ts'
 import { formatBytes, groupBy } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
-import { compareImportance, type WrittenPath } from '../../host/volumes/index.ts'
+import { compareImportance, directoriesAbove, type WrittenPath } from '../../host/volumes/index.ts'
 import { adviceFor, PROCESSES } from '../../replicas/applications/index.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
@@ -134,7 +135,15 @@ async function settingsFor(
   const advise = (paths: readonly WrittenPath[]) => adviceFor([service], [], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
-  const question = publicDataQuestion(service.php, added)
+  // A directory often has both a database and uploads, so the subdirectory of its example can be chosen on its own.
+  const inside = kept.flatMap(({ path, example }) =>
+    directoriesAbove(example).filter(each => posix.dirname(each) === path && PLAIN_PATH.test(each)),
+  )
+  const candidates = [
+    ...added,
+    ...inside.map(path => posix.relative(service.settings.cwd ?? '.', path)),
+  ]
+  const question = publicDataQuestion(service.php, candidates)
   const served = question ? wordsOf(await ask(question)) : []
   return {
     ...(kept.length > 0 && { [replica === PROCESSES ? 'data' : 'volumes']: keep, hosts: [host] }),

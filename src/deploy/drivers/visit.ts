@@ -61,7 +61,9 @@ export async function visitSite(
     }
     const problem =
       failed.status === undefined
-        ? `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
+        ? failed.outcome === 'bad' && !lacksCertificate
+          ? `${failed.result}. A server accepted the connection, so the application may be hanging. To see why: muster logs`
+          : `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
         : `it answers ${failed.status === LOOP_STATUS ? `with ${failed.result}` : failed.result}. To see why: muster logs`
     work.output.say(`but ${address} does not work from your machine: ${problem}${fileOption}`)
     if (mustWork) works = false

@@ -597,7 +597,7 @@ const ROWS: Record<string, Row> = {
       public_data: ['web/photos'],
     }),
     notes: ['data-not-served', 'first-backup'],
-    says: 'public_data: [web/uploads]',
+    says: 'the data in web/uploads. ',
   },
   'an open service with the code of a protected one gets a warning': {
     command: admin({}),

@@ -218,7 +218,7 @@ const NOTES = {
   'whole-folder-served': ({ service, isPhp }: { service: string; isPhp: boolean }) =>
     `note: ${service} serves its whole directory. Anyone can ${isPhp ? 'run every PHP file outside vendor/, and ' : ''}download all HTML, CSS, JavaScript, images, fonts and media, and every ${isPhp ? '' : '.json, .xml, .csv, .md, '}.txt, .pdf and .zip. To choose the files yourself, move them into a directory, and name it in "${isPhp ? 'php' : 'static'}"`,
   'data-not-served': ({ service, paths }: { service: string; paths: Names }) =>
-    `note: ${service} does not serve the data in ${joinNames(paths)}. If users should be able to download these files, and none of them is a database, add: public_data: [${paths.join(', ')}]`,
+    `note: ${service} does not serve the data in ${joinNames(paths)}. If users must be able to download some of these files, such as uploaded images, list their directory in "public_data". Never list a directory that contains a database`,
   'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
     `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may be reachable there through another domain, or another spelling of the path. Protect them in the application as well`,
   'secrets-change': ({ settings }: { settings: Names }) =>
