@@ -14,8 +14,9 @@ export default defineConfig({
   title: 'Muster',
   description: 'A self-configuring load balancer and deployment tool for web applications',
   srcDir: '..',
-  srcExclude: ['src/**', 'test/**', 'test-logs/**', '**/dist*/**'],
+  srcExclude: ['test-logs/**', '**/dist*/**'],
   rewrites: pageOf,
+  ignoreDeadLinks: 'localhostLinks', // the lab links to its own dashboard
   markdown: {
     anchor: { slugify },
     attrs: { disable: true },
@@ -48,8 +49,8 @@ export default defineConfig({
       },
     },
   },
-  // Pages outside of docs/ would look for Vue in the project's own node_modules.
-  vite: { resolve: { dedupe: ['vue'], alias: { vue: join(ROOT, 'docs/node_modules/vue') } } },
+  // Vite looks for packages in `srcDir`, where the project's own node_modules has no Vue, and other versions of its dependencies.
+  vite: { resolve: { alias: { vue: join(ROOT, 'docs/node_modules/vue') } }, ssr: { noExternal: true } },
   buildEnd({ outDir }) {
     for (const file of linkedFiles) cpSync(join(ROOT, file), join(outDir, 'files', `${file}.txt`))
   },
@@ -64,9 +65,9 @@ function pageOf(file: string): string {
 /** Returns the site's address for a relative link. @throws if its target doesn't exist, which fails the build */
 function addressOf(link: string, page: string): string {
   const [path = '', anchor] = link.split('#')
-  const target = posix.join(posix.dirname(page), path)
+  const target = path === '' ? page : posix.join(posix.dirname(page), path)
   const isDirectory = statSync(join(ROOT, target), { throwIfNoEntry: false })?.isDirectory()
-  const file = isDirectory ? posix.join(target, 'README.md') : path === '' ? page : target
+  const file = isDirectory ? posix.join(target, 'README.md') : target
   if (!existsSync(join(ROOT, file))) throw new Error(`${page} has a dead link: ${link}`)
   if (!file.endsWith('.md')) {
     linkedFiles.add(file)

@@ -79,7 +79,8 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       )
       assert.match(await type('muster run web -- hostname'), /^lb-1$/m)
       const moved = `sed -i 's/^    hosts: .*/    hosts: [web-1]/' muster.yaml`
-      assert.match(await type(`${moved}; muster deploy`), /copy the volume DATA_DIR from lb-1 to web-1/)
+      const [accept] = /--accept \w+/.exec(await type(`${moved}; ! muster deploy`)) ?? []
+      assert.match(await type(`muster deploy ${accept}`), /copy the volume DATA_DIR from lb-1 to web-1/)
       assert.match((await ask('/notes')).body, /first/, 'the data has NOT followed its service')
     },
   },

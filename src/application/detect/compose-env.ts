@@ -63,7 +63,7 @@ export async function envFileFor(
       /URL|HOST|DOMAIN|USER|NAME|DB|PATH|DIR|PORT|TAG|VERSION/.test(name)
     )
       variables[name] = variable
-    else draft.notes.add(`${name} has no value. Muster takes none from your shell.`)
+    else draft.notes.add(`${name} has no value, because Muster doesn't read values from your shell.`)
   }
   const chosen = Object.entries(await envFor('the Compose file', variables, decided, draft)).filter(
     ([, text]) => text !== '',
@@ -107,14 +107,16 @@ export async function envsOf(
       const found = path.startsWith('/') ? {} : variablesIn(project, path, draft)
       if (required && Object.keys(found).length === 0)
         await draft.warn(
-          `${name} has no variable from ${path}: that file is empty, missing, a link, or outside of this folder.`,
+          `${name} has no variable from ${path}, because that file is empty, missing, a symlink or outside the repository.`,
         )
       Object.assign(variables, found)
     }
     for (const [key, text] of Object.entries(environment)) {
       const value = withServiceNames(key, unescaped(text ?? ''), services)
       if (text === null)
-        draft.notes.add(`${key} of ${name} is not set. Muster takes no value from your shell.`)
+        draft.notes.add(
+          `${key} of ${name} is not set, because Muster doesn't read values from your shell.`,
+        )
       else
         variables[key] = {
           value,

@@ -138,7 +138,7 @@ test.each([
   ['volumes: ["/:/host"]', 'OPEN: web mounts / from'],
   ['volumes: ["/run/docker.sock:/run/docker.sock"]', 'OPEN: web does not get /run/docker.sock'],
   ['env_file: /etc/os-release', 'OPEN: web has no variable from /etc/os-release'],
-  ['environment: [TOKEN]', 'TOKEN of web is not set. Muster takes no value from your shell'],
+  ['environment: [TOKEN]', 'TOKEN of web is not set'],
 ])('with %s, the file says: %s', async (key, words) => {
   expect((await offerFor(compose(`web: { image: x, ports: [80], ${key} }`))).text).toContain(words)
 })

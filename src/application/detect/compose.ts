@@ -107,7 +107,7 @@ async function writtenModelOf(
   { laptop }: Draft,
 ): Promise<Model> {
   if (laptop.docker === undefined)
-    throw new UsageError(`only Docker can read ${files[0]}, and it is not installed on this computer`)
+    throw new UsageError(`only Docker can read ${files[0]}, and it is not installed on your machine`)
   return (await laptop.docker.compose(files.map(file => copyComposeFile(project, file)))) as Model
 }
 
@@ -148,7 +148,7 @@ export async function addCompose(
   for (const path of new Set(shared))
     if (shared.some(other => other !== path && isWithin(other, path)))
       await draft.warn(
-        `${path} is inside of another mounted folder. As volumes, the two share no files.`,
+        `${path} is inside another mounted directory, but as separate volumes the two won't share any files.`,
       )
   await addJobs(readings)
   await connect(
@@ -229,7 +229,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     if (HARMLESS.test(key)) draft.notes.add(`${key} of ${name} is left out.`)
     else
       await draft.warn(
-        `${key} of ${name} is left out, because Muster has no such setting. It may not work without it.`,
+        `${key} of ${name} is left out, because Muster has no such setting. The service may not work without it.`,
       )
   if (aliasesOf(name, keys).length > 0)
     draft.notes.add(
@@ -237,14 +237,16 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     )
   const secrets = secretsPatternOf(draft)
   if (textsIn([args, labels]).join().search(secrets) !== -1)
-    await draft.warn(`The build and the labels of ${name} get no secret, because those would show it.`)
+    await draft.warn(
+      `The build and the labels of ${name} get no secrets, because anyone with the image could read them.`,
+    )
   if (
     /-[\w-]*(pass(word)?|secret|token|key)[= ](?![$/"'-])/.test(
       textsIn([command, entrypoint]).join(' ').replaceAll('_password', ''),
     )
   )
     await draft.warn(
-      `The command of ${name} seems to have a secret, which each reader of the repository knows.`,
+      `The command of ${name} seems to have a secret, which anyone who can read the repository knows.`,
     )
   // Only `env` has secrets. So a shell puts them into a command.
   const lineOf = (words: readonly string[]) =>
@@ -266,7 +268,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     env[variable] = `\${${variable}}`
   if (hasSecret(command) && command?.[0]?.startsWith('-'))
     await draft.warn(
-      `The command of ${name} has a secret, so a shell runs it. Write the name of its program behind "exec".`,
+      `The command of ${name} has a secret, so a shell runs it. Add the name of its program after "exec".`,
     )
   const mapOf = (entries: [string, string | null][]) =>
     unlessEmpty(
@@ -360,7 +362,7 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   const problem = source.endsWith('.sock')
     ? 'it could make the service root of the host'
     : /\.(db|sqlite3?)$/.test(target)
-      ? 'a volume cannot be a single file. Keep it in a folder'
+      ? 'a volume cannot be a single file. Keep it in a directory'
       : isFile && !isSent && 'git has no such file'
   if (problem) return draft.warn(`${name} does not get ${source}: ${problem}.`).then(() => [])
   const hasFiles =
@@ -394,7 +396,7 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   draft.notes.add(
     answer === 'none'
       ? `${name} does not mount ${source}.`
-      : `${source} is a volume now. It begins empty, on the host.`,
+      : `${source} becomes a volume, which starts empty on the host.`,
   )
   return answer === 'none' ? [] : [`${draft.volumeFor(source)}:${target}${mode}`]
 }
@@ -427,7 +429,7 @@ async function addJobs(readings: readonly Reading[]): Promise<void> {
         env: unlessEmpty({ ...(job['env'] as object), ...(heir['env'] as object) }),
       })
       delete draft.services[name]
-      draft.notes.add(`${name} is a pre_deploy now.`)
+      draft.notes.add(`${name} becomes a pre_deploy command.`)
     } else if (waiting.length > 0 || (restart === 'no' && !ports))
       await draft.warn(
         `${name} runs only once in Compose, but Muster would start it again. Remove it, and use pre_deploy or muster run.`,

@@ -102,7 +102,7 @@ async function addSettings(
   env['DJANGO_SETTINGS_MODULE'] = path.slice(0, -3).replaceAll('/', '.')
   const hasServer = database !== 'file' && database !== 'none'
   const lines = [
-    '"""The settings on the servers. `muster deploy` has written this file once, and it is yours now."""',
+    '"""Production settings. `muster deploy` generated this file once, and you can edit it."""',
     `from ${settings} import *`,
     hasServer ? 'import os, re, urllib.parse' : 'import os, re',
     '',

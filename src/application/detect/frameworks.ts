@@ -298,8 +298,7 @@ const FRAMEWORKS: readonly Framework[] = [
         ...nodePlan(project, { command: 'node dist/server/entry.mjs', assets: 'dist/client/_astro' }),
         env: { HOST: '0.0.0.0' },
         problem:
-          !isStandalone &&
-          'Astro needs the adapter for Node, in the mode standalone. Run: npx astro add node',
+          !isStandalone && 'Astro needs the Node adapter in standalone mode. Run: npx astro add node',
       }
     },
   },

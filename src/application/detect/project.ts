@@ -103,7 +103,7 @@ export class Project {
     try {
       return JSON.parse(this.text(name) || '{}') ?? {}
     } catch (failure) {
-      throw new UsageError(`${posix.join(this.path, name)} is no JSON: ${messageOf(failure)}`)
+      throw new UsageError(`${posix.join(this.path, name)} is not valid JSON: ${messageOf(failure)}`)
     }
   }
 

@@ -52,7 +52,9 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
     .sort((a, b) => rankOf(a) - rankOf(b))
   const [best, ...others] = sources
   if (best === undefined)
-    throw new UsageError('--from: this folder has no such file with an application')
+    throw new UsageError(
+      '--from: this repository has no file of that kind that describes an application',
+    )
   const choices = Object.fromEntries(
     sources.map(({ label, flaw }) => [label, flaw ? `${label} (${flaw})` : label]),
   )

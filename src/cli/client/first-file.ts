@@ -197,7 +197,7 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
       check: text =>
         APPLICATION_NAME.test(text) && text !== 'site'
           ? undefined
-          : 'Write up to 24 small letters, digits and -',
+          : 'Write up to 24 lowercase letters, digits and hyphens',
     })
     if (answer === name) break
     name = answer
@@ -228,7 +228,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
       )),
   )
   const wrong = hosts.find(host => host.startsWith('-'))
-  if (wrong !== undefined) throw new UsageError(`${wrong} is no host. Nothing was written`)
+  if (wrong !== undefined) throw new UsageError(`${wrong} is not a valid host. Nothing was written`)
   const answer =
     options.domain ??
     (await answerTo(

@@ -53,7 +53,7 @@ test('move-address, drain and leave hand the address over, and wait for the conn
     why => why.includes(`${second.name} holds ${address}`) && why.includes('still has 1 connection'),
   )
   await beforeMove.echoAndClose()
-  expect(await tier.askOn(first, 'history', address)).toContain('because an operator has asked for it')
+  expect(await tier.askOn(first, 'history', address)).toContain('because an operator requested it')
 
   using beforeDrain = await openSocket(tier)
   const drain = start(web, 'drain', second.name, '--timeout', '5m')
