@@ -17,6 +17,8 @@ export default defineConfig({
   srcExclude: ['test-logs/**', '**/dist*/**'],
   rewrites: pageOf,
   ignoreDeadLinks: 'localhostLinks', // the lab links to its own dashboard
+  // The lines of a diagram must touch.
+  head: [['style', {}, '.vp-doc .language-text code { line-height: 1.2 !important }']],
   markdown: {
     anchor: { slugify },
     attrs: { disable: true },

@@ -139,7 +139,7 @@ async function foldersFor(
 }
 
 export function uncheckedText({ name, plan }: Part): string {
-  return `Muster does not check the settings of ${name} in this image, so DEBUG may be on. A pre_deploy can do that: ${plan.check}`
+  return `DEBUG may be on in this ${name} image. To check its settings at every deploy, use this pre_deploy command: ${plan.check}`
 }
 
 /** A container's command has no shell. */

@@ -27,7 +27,7 @@ export function checkPaths(
     else if (!isSecret && secret !== undefined)
       report(
         setting,
-        `${path} is not deployed with the code, because ${secret.setting.join('.')} makes it a secret. Use a copy of it`,
+        `${path} is not deployed with the code, because ${secret.setting.join('.')} makes it a secret. Use a separate copy for this setting`,
       )
   }
   for (const { name, settings } of application.services) {

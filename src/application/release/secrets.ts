@@ -255,7 +255,7 @@ function checkService(
   }))
     for (const path of paths)
       if (typeof data !== 'object' || !data.some(folder => isWithin(folder, path)))
-        report(key, `${path} is not at or below a path in "data" of this service`)
+        report(key, `${path} is neither in the "data" of this service nor inside a path listed there`)
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" cannot be used together')
   if (!isContainer(service) && (command ?? server) === undefined)

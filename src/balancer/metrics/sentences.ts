@@ -3,7 +3,7 @@
 const FAILURES = {
   'server-error': 'the server answered with an error',
   refused: 'HAProxy was near its connection limit and refused the connection',
-  limited: 'capacity was short, and the client or its pool had used up its share',
+  limited: 'there was not enough capacity, and the client or its pool had used up its share',
   'no-route': 'no route matches the request',
   'no-server': 'no server was in rotation',
   'no-connection': 'the server did not accept the connection',

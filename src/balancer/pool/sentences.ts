@@ -55,7 +55,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'list-lost': ({ list }) =>
     say`it disappeared from ${list}, perhaps by mistake; it stays in rotation as long as it answers`,
   'list-unknown-down': ({ list }) =>
-    say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, or the pool needs it`,
+    say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
   'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
     'no provider of its pool lists it; it stays for now, because no other server is in rotation yet',

@@ -38,7 +38,7 @@ export const failover = section({
     'The network interface for the virtual IPs. Default: the interface whose subnet contains the address or, with `hook`, the interface that has `public_ips`.',
   ),
   router_id: orNull(z.int('must be a whole number').min(1).max(ROUTER_ID_MAX)).describe(
-    'The VRRP `virtual_router_id` of the lowest virtual IP. Further virtual IPs get the following numbers. Default: the last byte of each address.',
+    'The VRRP `virtual_router_id` of the lowest virtual IP. Each higher virtual IP gets the next ID. Default: the last byte of each address.',
   ),
   interval: duration
     .refine(

@@ -53,7 +53,7 @@ export const IGNORE_ERRORS = option(
 
 export const ACCEPT = listOption(
   '--accept <TOKEN>',
-  'accept what a refusal has described, instead of being asked',
+  'accept a change that Muster refused, without being asked; the refusal prints the token',
 )
 
 /** The options that `muster deploy` and `rollback` share. */
@@ -318,7 +318,7 @@ function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
     terminal.say(`the volume ${volume} has ${contents} here${back ?? ''}`, to)
     if (id && source.kind === 'snapshot')
       terminal.say(
-        `To export the data that was written after that: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+        `To export the data that was written after that time: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
         to,
       )
   }

@@ -160,7 +160,7 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
     draft.notes.add(`The value of ${name} comes from your shell.`)
   const lacking = names.filter(name => !saved.includes(name))
   const question = {
-    text: `${draft.site.name} may use other values of ${joinNames(lacking)} now, and new ones could lock it out of its data. Which values should it use?`,
+    text: `${draft.site.name} may already have values for ${joinNames(lacking)}, and new ones could lock it out of its data. Which values should it use?`,
     choices: {
       old: `The current ones, which I will copy into ${VARIABLES_FILE}`,
       new: 'New random ones',
@@ -170,7 +170,7 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
   if (isInUse && lacking.length > 0 && (await draft.ask(question)) === 'old') return []
   if (isInUse && !hasTerminal())
     draft.open.add(
-      `These hosts have an application ${draft.site.name} already. If this is another one, change its name.`,
+      `These hosts already have an application called ${draft.site.name}. If this is a different application, change its name.`,
     )
   return Object.entries(draft.secrets).filter(([name]) => lacking.includes(name))
 }
@@ -192,7 +192,7 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
   let isInUse = isDeployed
   while (isInUse && hasTerminal()) {
     const answer = await ask({
-      text: `These hosts have an application ${name} already. Type that name to replace it, and to use its data. Or give this one another name.`,
+      text: `These hosts already have an application called ${name}. Type that name to replace it and use its data, or type another name for the new application.`,
       default: '',
       check: text =>
         APPLICATION_NAME.test(text) && text !== 'site'

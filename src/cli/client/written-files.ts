@@ -94,7 +94,7 @@ async function askAbout(
     text: [
       `${name} has written these files. They have no backup, and the next release would start without them:`,
       ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
-      `Should Muster keep them? It stops the application for a moment, and moves them into a volume, which is backed up.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
+      `Should Muster keep them? It stops the application for a moment, and moves them into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
     ].join('\n'),
     choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
     default: 'all',

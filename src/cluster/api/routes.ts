@@ -69,7 +69,7 @@ export const ROUTES = {
     query: z.object({
       service: params.optionalText.describe('The service whose log to read. Default: all services.'),
       grep: params.optionalText.describe(
-        'Returns only the lines that contain this literal text, out of those that the other parameters select. Without `service`, the access log is searched too. A page can be empty even though `more` is true.',
+        'Returns only the lines that contain this literal text. This filter is applied after the other parameters. Without `service`, the access log is searched too. A page can be empty even though `more` is true.',
       ),
       after: params.optionalText.describe(
         'The `next` value of the previous page, to get the lines that follow it. If it is given, `since` and `last` are ignored.',

@@ -111,7 +111,7 @@ export const cluster = section({
   rpc_auth: text
     .optional()
     .describe(
-      'The key that `rpc` clients must send. Without a key, every local user has the same rights as a cluster member.',
+      'The key that `rpc` clients must send. If this is not set, every local user has the same rights as a cluster member.',
     ),
   broadcast_timeout: duration
     .prefault('5s')

@@ -176,7 +176,7 @@ export class StoredData implements Disposable {
     const [latest] = all
     if (latest !== undefined && all.every(({ ip }) => ip === latest.ip)) return latest
     const problem = latest
-      ? `several hosts have set files of ${volume} aside. Choose one with --host`
+      ? `several hosts have files of ${volume} that were set aside. Choose one with --host`
       : `no files of ${volume} were set aside`
     throw new UsageError(printable(problem))
   }

@@ -86,11 +86,11 @@ export const DATA_REFUSALS = {
   'nothing-deployed': (_fields: object, { fileOption }: Wording) =>
     `no host has a release of this application, so there is nothing to restore into. Run this instead, which offers the snapshots in backup.repository: muster deploy${fileOption}`,
   'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
-    `no load balancer answers, so no host can confirm the release that the others would run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
+    `no load balancer answers, so Muster cannot confirm which release the hosts should run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
   'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
     `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both in "hosts", and run this, which offers the remaining snapshots: muster deploy${fileOption}`,
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
-    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", and muster.yaml doesn't run all of those there. Add such a host to their "hosts", or use hosts of one kind`,
+    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", and muster.yaml doesn't run all of those services on any host of that kind. Add such a host to the "hosts" of each of them, or use hosts of one kind`,
   'volume-left': (
     left: Doubt<
       {
@@ -131,7 +131,7 @@ export const DATA_REFUSALS = {
     },
   ) =>
     [
-      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest is last:`,
+      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest snapshot is listed last:`,
       ...tableLines([
         [...SNAPSHOT_COLUMNS, 'TO LOAD IT'],
         ...fields.choices
@@ -197,7 +197,7 @@ export const DATA_REFUSALS = {
       `If this is another application, or to continue WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
     ].join('\n'),
   'volume-not-empty': (doubt: Doubt) =>
-    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give them a volume of their own\nTo mix both, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
+    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give the written files a volume of their own\nTo mix both, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
   'no-copy-for-image': (
     doubt: Doubt<{
       service: string
@@ -287,7 +287,7 @@ export const DATA_NOTES = {
   'keep-backup-password': (_fields: object) =>
     'note: KEEP THE VALUE OF backup.password with your other secrets, somewhere other than your machine and the hosts. Without it, nobody can read backup.repository',
   'data-host-skipped': (named: Named, wording: Wording) =>
-    `warning: ${volumeText(named)} stays there, so its services are DOWN as long as that host is down. ${toRestore(named.on, wording)}`,
+    `warning: ${volumeText(named)} stays on that host, so its services are DOWN as long as that host is down. ${toRestore(named.on, wording)}`,
   'older-copy-kept': (named: Named) =>
     `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Inspect it before you delete it`,
   'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
@@ -295,7 +295,7 @@ export const DATA_NOTES = {
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
     `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy, which needs the application's secrets: muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
-    `note: ${service} will run ${image} again, because that image wrote these files. Put it into muster.yaml too, or the next deploy changes the image again`,
+    `note: ${service} will run ${image} again, because that image wrote these files. Set that image in muster.yaml too, or the next deploy changes the image again`,
   'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
     `note: the pre_deploy command of ${service} has run since this snapshot was taken, so the restored data may lack a migration. To run it again: ${shell`muster run ${service}`}${fileOption} -- COMMAND`,
   'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
@@ -325,7 +325,7 @@ export const DATA_NOTES = {
 function replacedLinkText(written: Written): string {
   return [
     `${writtenText(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
-    'A program that saves a file by renaming another one does that. To keep the files, put their parent directory in "data" instead',
+    'This happens when a program saves a file by renaming another file over it. To keep the files, put their parent directory in "data" instead',
   ].join('\n')
 }
 
@@ -372,7 +372,7 @@ function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[
   const removal = `  ${shell`muster deploy --remove`}${fileOption}${formerName ? `    # with "name: ${formerName}" in muster.yaml` : ''}`
   const accepted = tokens.map(token => shell` --accept ${token}`).join('')
   return [
-    'To carry the data over, run these commands. The application is down until the import has deployed it. Before the import, check that the files are where the new release looks for them:',
+    'To carry the data over, run these commands. The application is down until the import has deployed the new release. Before the import, check that the files are where the new release looks for them:',
     ...(mustRemove ? [removal] : []),
     ...exports.map(pair => `  ${shell`muster volumes export ${pair}`}${fileOption}`),
     `  ${shell`muster volumes import ${imports.flat()}`}${accepted}${fileOption}`,

@@ -105,7 +105,7 @@ const REFUSALS = {
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
     `a new load balancer needs the balancer key from ${node}. Add that host to "hosts"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
-    `the load balancer ${node} has the routes of ${application}, and would keep the old ones. Add it to "hosts"`,
+    `the load balancer ${node} has the routes of ${application}, and this deploy would not update them. Add that host to "hosts"`,
   'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
     `${program} listens on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
 
@@ -180,7 +180,7 @@ const REFUSALS = {
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
     `this host has ${releaseText(past)}, but no load balancer confirms it. If you trust that host: ${rollbackTo(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
-    `${releaseText(past)} is from before the clean start, so it has the old secrets, and perhaps the vulnerability. To roll back anyway: ${rollbackTo(past, wording)}`,
+    `${releaseText(past)} is from before the deploy with --clean, so it has the old secrets, and may still be vulnerable. To roll back anyway: ${rollbackTo(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
     incomplete(past, 'no load balancer has its routes, with their passwords and protections', wording),
   'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
@@ -238,7 +238,7 @@ const NOTES = {
   'in-clear': ({ hosts }: { hosts: Names }) =>
     `note: the other hosts reach ${joinNames(hosts)} ${IN_CLEAR}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
-    `note: ${joinNames(peers)} has no tunnel to this host yet. It gets one with the next deploy that reaches both it and a load balancer`,
+    `note: ${joinNames(peers)} has no tunnel to this host yet. The tunnel is set up by the next deploy that reaches both that host and a load balancer`,
   'hosts-skipped': (
     {
       hosts,
@@ -256,7 +256,7 @@ const NOTES = {
     return `note: when ${joinNames(hosts)} is back, ${hasNewKey ? 'name the old and the new load balancer in "balancers", and ' : ''}run: ${command}${fileOption}`
   },
   'hosts-dropped': ({ ips }: { ips: Names }) =>
-    `note: ${joinNames(ips)} is no longer in muster.yaml, and gets no more requests. If that host is still up, its servers are still running, so run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
+    `note: ${joinNames(ips)} is no longer in muster.yaml, and gets no more requests. If that host is still up, its servers are still running, so run muster leave there. If it has other applications, keep it in "hosts", and remove it from each service's "hosts" instead`,
   'balancer-without-routes': ({ nodes }: { nodes: Names }) =>
     `note: ${joinNames(nodes)} is a load balancer in this cluster, but gets no routes, because it is skipped or not in "hosts"`,
   'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>
@@ -267,7 +267,7 @@ const NOTES = {
   'stays-balancer-in-dns': ({ domain }: On<{ domain: string }>) =>
     `remains a load balancer, because ${domain} resolves to it. Change the DNS records, wait for the TTL to expire, and deploy again`,
   'neighbour-without-routes': ({ application }: { application: string }) =>
-    `warning: none of these load balancers has the routes of ${application}. Run muster deploy in its directory. Its services and data stay as they are`,
+    `warning: none of these load balancers has the routes of ${application}. Run muster deploy in that application's directory. Its services and data stay as they are`,
   'neighbour-incomplete': ({ application, lacks }: { application: string; lacks: Names }) =>
     `note: ${application} needs its own deploy to get ${joinNames(lacks)}`,
   'neighbour-not-copied': ({

@@ -52,16 +52,16 @@ export function transferText(
     case 'dump':
       return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. The new database uses the image's default postgresql.conf and pg_hba.conf`
     case 'copy':
-      return `copy the volume ${volume} on ${to}, and give the new image the copy`
+      return `copy the volume ${volume} on ${to}, and run the new image on the copy`
     case 'in-place':
-      return `give the new image the volume ${volume} on ${to} itself, WITHOUT a copy`
+      return `run the new image directly on the volume ${volume} on ${to}, WITHOUT a copy`
     case 'written':
       return `move ${joinNames(source.paths)} into the volume ${volume} on ${to}`
     case 'archive':
       return `replace the contents of the volume ${volume} on ${to} with ${source.path}`
     case 'snapshot': {
       const [first] = source.copies
-      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, with the image ${source.image} that wrote it` : ''}. It lacks anything that was written later`
+      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, and run the image ${source.image}, which wrote that data` : ''}. The snapshot lacks anything that was written later`
     }
   }
 }

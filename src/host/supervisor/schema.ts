@@ -121,7 +121,7 @@ const restart = section({
       "When to restart a service that exited on its own. Default: `always`. A service that isn't restarted stays in the state `ended` until you run `muster restart`, change its settings, or reboot the host.",
     ),
   success: ends.describe(
-    'Additional exit statuses and signals that count as success, besides 0, SIGHUP, SIGINT and SIGTERM. For a process with `on-failure` or `stop_on`, these three signals only count as success if you list them.',
+    'Additional exit statuses and signals that count as success, besides 0, SIGHUP, SIGINT and SIGTERM. For a process with `on-failure` or `stop_on`, SIGHUP, SIGINT and SIGTERM only count as success if you list them.',
   ),
   stop_on: ends.describe(
     'Exit statuses and signals after which the service is never restarted, regardless of `when`.',

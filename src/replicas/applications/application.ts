@@ -254,7 +254,7 @@ export class Application {
     if (open !== undefined && open.deploy.number !== deploy.number)
       throw new RefusedError(`a deploy by ${open.deploy.user} is in progress on this host`)
     if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
-      throw new RefusedError(`the offer of deploy ${deploy.number} is older than an hour`)
+      throw new RefusedError(`deploy ${deploy.number} was offered to this host more than an hour ago`)
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
     // The list of a job only grows, so a shorter one is late.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked

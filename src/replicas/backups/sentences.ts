@@ -105,7 +105,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, volume }) => `${application}/${volume}`,
     summary: ({ application, volume }) => say`The volume ${volume} of ${application} is lost`,
     description: ({ application, volume, node }) =>
-      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer has its database. Nothing starts on it, and its last snapshot is pinned`,
+      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer has its database. No service will start on this volume, and its last snapshot is pinned`,
     next: ({ application, volume }) => [
       "If it is on a separate disk, mount that disk. Otherwise run this in the application's directory",
       shell`muster restore ${application} --volume ${volume}`,
@@ -116,9 +116,9 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, service }) => `${application}/${service}`,
     summary: ({ application }) => say`${application} has data that is not backed up`,
     description: ({ application, service, node, paths }) =>
-      say`${service} of ${application} on ${node} wrote ${paths} outside its volumes, so this data has no backup`,
+      say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes, so this data has no backup`,
     next: () => [
-      "To keep it, run this in a terminal, in the application's directory. It lists the files, and asks before it moves them",
+      "To keep the data, run this in a terminal, in the application's directory. The command lists the files, and asks before it moves them",
       'muster deploy',
     ],
   },

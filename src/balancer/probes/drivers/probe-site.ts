@@ -30,7 +30,8 @@ type End = Pick<Probe, 'outcome' | 'result' | 'status'>
 const REFUSES_ALL: End = {
   status: 400,
   outcome: 'bad',
-  result: "400 Bad Request for every page, as when the application doesn't allow this host name",
+  result:
+    "400 Bad Request for every page, which can mean that the application doesn't allow this host name",
 }
 
 class NoResponseError extends Error {

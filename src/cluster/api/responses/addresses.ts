@@ -57,7 +57,7 @@ export const AddressMoved = z.object({
   left: texts
     .optional()
     .describe(
-      "The domains that the load balancer can't serve, and therefore left unchanged. Only present if the load balancer ran its failover hook.",
+      "The domains that were not moved, because the load balancer can't serve them. Only present if the load balancer ran its failover hook.",
     ),
   waitsFor: text
     .optional()

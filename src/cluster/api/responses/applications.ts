@@ -63,7 +63,7 @@ export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
     buildLines: texts
       .optional()
       .describe(
-        "The last lines of output from a running or failed build. Such a deploy has no release. The list is empty in the dashboard's report.",
+        "The last lines of output from a running or failed build, in which case the deploy has no release. The list is empty in the dashboard's report.",
       ),
   })
   .describe('A deploy and its outcome.')

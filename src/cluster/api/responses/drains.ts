@@ -20,7 +20,7 @@ export const AddressUse = z.object({
   connections: integer
     .optional()
     .describe(
-      "The number of connections that it still has on the other virtual IPs. Absent if they haven't been counted yet.",
+      "The number of connections that the load balancer still has on virtual IPs that it no longer holds. Absent if they haven't been counted yet.",
     ),
   oldestMs: number.optional(),
 })

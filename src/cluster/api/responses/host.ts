@@ -15,7 +15,7 @@ export const HostReport = z.object({
       version: text
         .optional()
         .describe(
-          'For a container, the image and its tag. For a process, the version in `VERSION` or `package.json`, and the commit in `REVISION` or `.git`. Absent if the directory has no such file that is older than the process.',
+          'For a container, the image and its tag. For a process, the version in `VERSION` or `package.json`, and the commit in `REVISION` or `.git`. Absent if these files are missing, or are newer than the process.',
         ),
       directory: text.optional().describe('The directory from which the process runs.'),
       startedAtMs: number

@@ -33,7 +33,7 @@ export type LogLineReport = Infer<typeof LogLineReport>
 
 export const LogPage = z.object({
   lines: z.array(LogLineReport).describe('The log lines, oldest first.'),
-  next: text.describe('A cursor. To get the following lines, pass it as `after` in your next request.'),
+  next: text.describe('A cursor. To get the next lines, pass it as `after` in your next request.'),
   more: boolean.describe('True if more lines are already available.'),
 })
 export type LogPage = Infer<typeof LogPage>

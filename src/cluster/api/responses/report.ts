@@ -362,7 +362,9 @@ export const ApplicationStatus = ReportApplication.extend({
     "The requests to the application's pools in the last 5 minutes. `times` refers to its slowest pool.",
   ),
   services: z.array(ReportService),
-  asleep: texts.optional().describe('The `domains` at which a request would start a replica.'),
+  asleep: texts
+    .optional()
+    .describe('The `domains` that are scaled to zero, so that a request would start a replica.'),
   usage: z.array(HostUsage).optional(),
   backups: z.array(VolumeReport).optional(),
   deploys: z.array(ReportDeploy).describe('Up to 10 deploys, newest first.'),

@@ -69,7 +69,7 @@ export class BuildLease {
       )
     if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: STOP_MS })))
       throw new Error(
-        'the databases that were started for it did not stop. Their volumes keep the data that the build wrote',
+        'the databases that were started for the build did not stop. Their volumes keep the data that the build wrote',
       )
     const ids = [...(await containersOf(this.#data))].flatMap(([replica, containers]) =>
       fullNameOf(application, serviceOfReplica(replica)) in services

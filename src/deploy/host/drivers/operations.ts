@@ -478,7 +478,7 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
   if (last?.release !== EMPTY_RELEASE) return
   const warn = (failure: unknown) =>
     onLine(
-      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, which copies their data: ${messageOf(failure)}`,
+      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, because their data may not have been copied yet: ${messageOf(failure)}`,
     )
   const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
   if (!(await poll(() => isStopped(context, stateDir), wait)))

@@ -485,7 +485,7 @@ export class Serf implements AsyncDisposable {
     const rival = this.#rival
     if (this.state() !== 'alive' || rival === undefined) return
     const sentence =
-      'another node keeps our name; this node stops gossiping, but its services keep running'
+      'another node won the vote for our name; this node stops gossiping, but its services keep running'
     log.error({ member: name, responses, matching }, sentence)
     this.#core.state = 'shutdown'
     this.memberlist.setPaused(true)

@@ -61,12 +61,12 @@ const RULES: readonly Rule[] = [
   {
     pattern: /^(?:lua-load|external-check command |command )/,
     effect: 'behaviour',
-    advice: `Muster cannot see which environment variables this program reads. If HAProxy was started with any for it, pass them ${TO_THE_AGENT}`,
+    advice: `Muster cannot see which environment variables this program reads. If it needs any that HAProxy was started with, pass them ${TO_THE_AGENT}`,
   },
   {
     pattern: /^stats (?:admin |socket .*level admin)/,
     effect: 'none',
-    advice: `${RELOADS}, and that undoes what you change through this line. Use muster drain for members. For other servers, change the template.`,
+    advice: `${RELOADS}, and each reload undoes any changes made through this admin interface. Use muster drain for members. For other servers, change the template.`,
   },
   {
     pattern: /^stick-table (?!.* peers )/,

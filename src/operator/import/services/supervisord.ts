@@ -213,7 +213,7 @@ function environmentFor(
     const value = isGiven ? given[name] : usualValueOf(name, starter() ?? 'root', host)
     if (value === undefined) continue
     values.set(`ENV_${name}`, value)
-    const advice = `Muster writes ${value} for ${found}. supervisord inherited that environment variable from whoever started it. If it had a different value, use that value instead`
+    const advice = `Muster replaces ${found} with ${value}. supervisord inherited that environment variable from whoever started it. If it had a different value, use that value instead`
     if (isGiven) account.secrets.push(value)
     else account.name(line, 'behaviour', advice)
   }

@@ -132,7 +132,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       const facts = [
         ifKnown`HAProxy is using ${used} of its ${max} connections${ifKnown`, and ${largest?.address} holds ${largest?.connections} of them`}`,
         refused > 0 && say`HAProxy refused ${count(refused, 'connection')} in the last 10 s`,
-        'A single client address cannot hold more connections than remain free, unless it is in balancer.trusted_proxies',
+        'A single client address cannot hold more connections than HAProxy has left, unless it is in balancer.trusted_proxies',
       ]
       return facts.filter(Boolean).join('. ')
     },
@@ -149,7 +149,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       ({
         blocked: say`slow uploads or downloads by ${address} blocked a server of ${poolText(facts, pool)}. Muster aborted them, and limits that address to one transfer at a time for ${LIMITED_MINUTES} minutes`,
         flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, its requests wait in HAProxy whenever the servers are slow`,
-        refused: say`${address} had many open requests, and ${poolText(facts, pool)} had no capacity for more. Its further requests waited without being served, or got a 429`,
+        refused: say`${address} had many open requests, and ${poolText(facts, pool)} had no capacity for more. Further requests from that address waited without being served, or got a 429`,
       })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
     next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address occupy all workers, set client_limits: false for the service or its pool',
   },
