@@ -222,3 +222,8 @@ services:
     env: { A: '1.1', B: 'é😀', C: 'no', D: 'two\nlines\n' },
   })
 })
+
+test("a Compose file can't read the credentials in git's own directory", async () => {
+  const files = { ...compose(`web: { ${WEB}, env_file: .git/config }`), '.git/config': 'TOKEN=my-own' }
+  expect((await offerFor(files, undefined, { isTracked: () => false })).secrets).toEqual({})
+})

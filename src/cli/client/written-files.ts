@@ -1,5 +1,5 @@
 /** Offers to keep the files that an application wrote outside its volumes, and puts the answer into `muster.yaml`. */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { isMap, parseDocument } from 'yaml'
 import {
@@ -9,9 +9,14 @@ import {
   publicDataQuestion,
   wordsOf,
 } from '../../application/index.ts'
-import { formatBytes, groupBy } from '../../base/tools/index.ts'
+import { formatBytes, groupBy, joinNames } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
-import { compareImportance, directoriesAbove, type WrittenPath } from '../../host/volumes/index.ts'
+import {
+  compareImportance,
+  directoriesAbove,
+  isWithin,
+  type WrittenPath,
+} from '../../host/volumes/index.ts'
 import { adviceFor, PROCESSES } from '../../replicas/applications/index.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
@@ -23,6 +28,9 @@ type Service = ApplicationSpec['services'][number]
 const PATHS_SHOWN_MAX = 12
 /** An application chooses the names of its files, and a compromised one must not write anything else into `muster.yaml`. */
 const PLAIN_PATH = /^(?!.*\.\.)[\w~./@+-]*\w$/
+
+const CODE = /\.([cm]?[jt]sx?|py|rb|php|sh|jar)$/
+const IMAGE = /\.(avif|gif|jpe?g|png|svg|webp)$/i
 
 export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & Found {
   return remark.code === 'written-files' || remark.code === 'written-files-found'
@@ -61,7 +69,7 @@ export async function offerToKeep(
     if (!isMap(settings) || service === undefined) return undefined
     const answer = await askAbout(service, own)
     if (answer === undefined) return undefined
-    const changes = await settingsFor(service, own[0]?.replica ?? PROCESSES, answer)
+    const changes = await settingsFor(application, service, own[0]?.replica ?? PROCESSES, answer)
     for (const [key, list] of Object.entries(changes))
       settings.set(key, document.createNode([...new Set(list)], { flow: true }))
     if (answer.kept.length === 0) continue
@@ -80,24 +88,22 @@ interface Answer {
   readonly ephemeral: readonly WrittenPath[]
 }
 
-async function askAbout(
-  { name, hosts }: Service,
-  found: readonly Found[],
-): Promise<Answer | undefined> {
+async function askAbout(service: Service, found: readonly Found[]): Promise<Answer | undefined> {
+  const { name, hosts } = service
   const sorted = found.flatMap(({ paths }) => paths).sort(compareImportance)
   const paths = [...groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
-  const labels = paths.map(
-    path => writtenPathText(path) + (path.bytes ? `, ${formatBytes(path.bytes)}` : ''),
-  )
+  const labels = paths.map(describe)
   const more = labels.length > PATHS_SHOWN_MAX ? [`and ${labels.length - PATHS_SHOWN_MAX} more`] : []
+  const doubt = findDoubt(service, found)
   const choice = await ask({
     text: [
-      `${name} has written these files. They have no backup, and the next release would start without them:`,
+      `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. They have no backup, and the next release would start without them:`,
       ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
+      ...(doubt ? [doubt] : []),
       `Should Muster keep them? It stops the application for a moment, and moves them into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
     ].join('\n'),
     choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
-    default: 'all',
+    default: doubt ? 'none' : more.length > 0 ? 'some' : 'all',
   })
   if (choice === 'none') return undefined
   const all = paths.map(({ path }) => path).join(' ')
@@ -112,27 +118,55 @@ async function askAbout(
         })
   const kept = paths.filter(({ path }) => wordsOf(chosen).includes(path))
   const holders = found.filter(each => each.paths.some(({ path }) => wordsOf(chosen).includes(path)))
-  const host = await askForHost(name, [...new Set(holders.map(each => each.host))])
+  const host = await askForHost(name, holders)
   return { host, kept, ephemeral: paths.filter(path => !kept.includes(path)) }
 }
 
-async function askForHost(service: string, hosts: readonly string[]): Promise<string> {
-  const [first = ''] = hosts
-  if (hosts.length < 2) return first
+/** Returns the reason why keeping the files is not a safe default. The report comes from a host or an application that may be compromised. */
+export function findDoubt(
+  { name, hosts }: Pick<Service, 'name' | 'hosts'>,
+  found: readonly Pick<Found, 'host' | 'paths'>[],
+): string | undefined {
+  const isOwnCode = ({ path }: WrittenPath) =>
+    CODE.test(path) && (existsSync(path) || /(^|\/)(dist|build)\//.test(path))
+  const code = found.flatMap(({ paths }) => paths).find(isOwnCode)
+  if (code !== undefined)
+    return `${code.path} is part of your code. If you keep it, no deploy will replace it, even if an intruder changed it.`
+  if (new Set(found.map(({ paths }) => paths.map(describe).join())).size > 1)
+    return 'The replicas have different files, and only the files of one can be kept.'
+  const [first = ''] = hosts.map(labelOf)
+  return found.some(({ host }) => host === first)
+    ? undefined
+    : `If you keep them, ${found[0]?.host} gets all requests for ${name}, and the credentials for any off-site backups.`
+}
+
+function describe(path: WrittenPath): string {
+  return writtenPathText(path) + (path.bytes ? `, ${formatBytes(path.bytes)}` : '')
+}
+
+async function askForHost(service: string, holders: readonly Found[]): Promise<string> {
+  const labels = holders.map(({ host, paths }) => [
+    host,
+    `${host}: ${paths.slice(0, 3).map(describe).join('; ')}`,
+  ])
+  const choices: Record<string, string> = Object.fromEntries(labels)
+  const first = holders[0]?.host ?? ''
+  if (Object.keys(choices).length < 2) return first
   return await ask({
-    text: `Each host has its own copy of these files, and Muster can't merge them. Whose files should ${service} continue with? The other copies are saved as snapshots, which "muster backup --list" shows.`,
-    choices: Object.fromEntries(hosts.map(host => [host, host])),
+    text: `Several hosts have such files, and Muster can't merge them. Whose files should ${service} continue with? The other copies are saved as snapshots, which "muster backup --list" shows.`,
+    choices,
     default: first,
   })
 }
 
 /** Returns the complete new value of each setting that changes. */
 async function settingsFor(
+  { services }: ApplicationSpec,
   service: Service,
   replica: string,
   { host, kept, ephemeral }: Answer,
 ): Promise<Record<string, readonly string[]>> {
-  const advise = (paths: readonly WrittenPath[]) => adviceFor([service], [], replica, paths)
+  const advise = (paths: readonly WrittenPath[]) => adviceFor(services, [service.name], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
   // A directory often has both a database and uploads, so the subdirectory of its example can be chosen on its own.
@@ -144,7 +178,14 @@ async function settingsFor(
     ...inside.map(path => posix.relative(service.settings.cwd ?? '.', path)),
   ]
   const question = publicDataQuestion(service.php, candidates)
-  const served = question ? wordsOf(await ask(question)) : []
+  // A name such as "uploads" isn't enough to publish a directory by default, because it may hold private documents.
+  const images = kept
+    .map(({ example }) => posix.relative(service.settings.cwd ?? '.', example))
+    .filter(path => IMAGE.test(path))
+  const likely = wordsOf(question?.default ?? '').filter(path =>
+    images.some(image => isWithin(path, image)),
+  )
+  const served = question ? wordsOf(await ask({ ...question, default: likely.join(' ') })) : []
   return {
     ...(kept.length > 0 && { [replica === PROCESSES ? 'data' : 'volumes']: keep, hosts: [host] }),
     ...(served.length > 0 && { public_data: [...(service.publicData ?? []), ...served] }),

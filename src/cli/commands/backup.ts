@@ -88,9 +88,13 @@ async function collectReports(
   )
   for (const { host, problems: own } of reports)
     problems.push(...own.map(({ task, text }) => `${host}: the ${task} failed: ${text}`))
-  for (const { host } of reports.filter(({ isIncomplete }) => isIncomplete))
+  for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'found'))
     problems.push(
       `${host}: the backup is INCOMPLETE, because the application wrote data outside its volumes, and snapshots don't include that data`,
+    )
+  for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'unknown' && !onlyLists))
+    problems.push(
+      `${host}: the backup may be INCOMPLETE, because Muster could not check for data outside the volumes. If no deploy is in progress, muster deploy explains why`,
     )
   const places = [
     ...reports.map(({ host, snapshots }) => ({ host, isOffsite: false, snapshots })),

@@ -139,6 +139,8 @@ export function projectIn(root: string): Project {
     read: path => readFileSync(join(root, path)),
     list: path => readdirSync(join(root, path)),
     stat(path) {
+      // The repository's files choose these paths, and git's own directory can have the user's credentials.
+      if (/(^|\/)\.git(\/|$)/i.test(path)) return undefined
       try {
         return statsOf(root, path)
       } catch {

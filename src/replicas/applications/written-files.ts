@@ -85,10 +85,7 @@ export function adviceFor(
   const keep =
     replica === PROCESSES
       ? [...(typeof data === 'object' ? data : []), ...others.map(asWritten)]
-      : [
-          ...(settings.volumes ?? []),
-          ...others.map(({ path }) => `${name}${path.replace(/\W+/g, '-')}:${path}`),
-        ]
+      : [...(settings.volumes ?? []), ...mountsFor(services, name, others)]
   return {
     service: name,
     keep: others.length > 0 ? [...new Set(keep)] : [],
@@ -97,6 +94,23 @@ export function adviceFor(
     hasScale: settings.scale !== undefined,
     isServed: php !== undefined,
   }
+}
+
+/** Gives each path a new volume. Two paths that shared one would see each other's files. */
+function mountsFor(
+  services: readonly DeclaredService[],
+  service: string,
+  paths: readonly WrittenPath[],
+): string[] {
+  const taken = new Set(
+    services.flatMap(({ settings }) => settings.volumes ?? []).map(mount => mount.split(':')[0]),
+  )
+  return paths.map(({ path }) => {
+    let volume = service + path.replace(/\W+/g, '-')
+    while (taken.has(volume)) volume += '-2'
+    taken.add(volume)
+    return `${volume}:${path}`
+  })
 }
 
 /** Returns the name under which the files that a replica wrote outside its volumes are listed among the snapshots. */

@@ -18,8 +18,8 @@ export const BACKUP_ROUTES = {
         problems: z.array(Problem.extend({ task: z.string() })),
         /** The alerts about this application's data, as text. */
         warnings: z.array(z.string().max(4_000)).max(100),
-        /** True if the application has data outside its volumes, which no snapshot contains. */
-        isIncomplete: z.boolean(),
+        /** Whether the application has data outside its volumes, which no snapshot contains. */
+        dataOutside: z.enum(['none', 'found', 'unknown']),
         isBusy: z.boolean(),
       }),
     responseBytesMax: 4 * MIB,

@@ -189,7 +189,7 @@ test('the proposal is based on the files that a deploy sends (P31)', () => {
 test('files that two hosts have written are kept from one, and saved from the other', async () => {
   await using fleet = await DeployTier.open([1, 2])
   const [a, b] = [fleet.destination(1), fleet.destination(2)]
-  const web = { command: 'mkdir -p store; hostname >store/notes.db; exec node server.js', domains: '*' }
+  const web = { command: 'mkdir -p store; echo a >store/notes.db; exec node server.js', domains: '*' }
   const files = {
     'server.js':
       "require('http').createServer((_, response) => response.end()).listen(process.env.PORT)",
@@ -209,6 +209,13 @@ test('files that two hosts have written are kept from one, and saved from the ot
   const { output, status } = await fleet.muster('shop', ['backup', '--list'])
   expect([status, output]).toEqual([0, expect.stringContaining('written:processes')])
   expect(await fleet.muster('shop', ['backup'])).toMatchObject({ status: 0 })
+
+  // A search that fails must not pass for one that found nothing.
+  await fleet.muster('shop', ['run', 'web', '--', 'sh', '-c', 'touch $(seq -f note-%g.txt 1001)'])
+  expect(await fleet.muster('shop', ['backup'])).toMatchObject({
+    status: 1,
+    output: expect.stringContaining('may be INCOMPLETE'),
+  })
 })
 
 /** Deploys in a terminal. Each step waits for a question, and presses keys. */

@@ -135,7 +135,7 @@ export class Backups {
       snapshots: repository.listAll(place.volumes, ip),
       problems,
       warnings: warnings.slice(0, 100),
-      isIncomplete: watch.alerts().some(({ code }) => code === 'data-outside-volume'),
+      dataOutside: watch.dataOutside(),
       isBusy,
     }
   }

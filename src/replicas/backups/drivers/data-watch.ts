@@ -28,6 +28,7 @@ export class DataWatch {
   readonly #clock: Clock
   #aboutVolumes: BackupAlert[] = []
   #aboutWrittenFiles: BackupAlert[] = []
+  #isSearchComplete = false
   #lookAtMs: number
   #searchAtMs: number
 
@@ -50,6 +51,12 @@ export class DataWatch {
     return [...this.#aboutVolumes, ...this.#aboutWrittenFiles]
   }
 
+  /** Says whether there is data outside the volumes. `none` needs a complete search that began after the last `request`. */
+  dataOutside(): 'none' | 'found' | 'unknown' {
+    if (this.#aboutWrittenFiles.length > 0) return 'found'
+    return this.#isSearchComplete ? 'none' : 'unknown'
+  }
+
   /** @param cannotStart true if a service can't start. A lost volume may be the cause, so the next look comes sooner */
   isDue(nowMs: number, cannotStart = false): boolean {
     return nowMs >= this.#lookAtMs - (cannotStart ? LOOK_MS - URGENT_LOOK_MS : 0)
@@ -58,6 +65,7 @@ export class DataWatch {
   /** Makes the next `look` due now, including its search. */
   request(): void {
     this.#lookAtMs = this.#searchAtMs = 0
+    this.#isSearchComplete = false
   }
 
   /** @throws the system's errors */
@@ -73,7 +81,10 @@ export class DataWatch {
     this.#aboutWrittenFiles = written.flatMap(each => this.#alertFor(each))
     const pauseMs = Math.min((this.#clock.nowMs() - nowMs) / SEARCH_SHARE, this.#intervalMs - LOOK_MS)
     // A request that arrived during the search has set the time to zero, and must not be postponed.
-    if (this.#searchAtMs > 0) this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
+    if (this.#searchAtMs > 0) {
+      this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
+      this.#isSearchComplete = written.every(({ problem }) => problem === undefined)
+    }
     await this.#place.volumes.snapshots.deleteExpired(this.#clock.wallMs())
   }
 
@@ -107,7 +118,7 @@ export class DataWatch {
       : []
   }
 
-  /** A search that fails raises no alert. The next deploy stops and explains it. */
+  /** A search that fails raises no alert, but `muster backup` fails, and the next deploy stops and explains it. */
   #alertFor({ replica, paths }: WrittenFiles): BackupAlert[] {
     const { origin, settings } = this.#release ?? {}
     const services = origin?.services.map(({ written }) => written) ?? []

@@ -1,0 +1,25 @@
+import { expect, test } from 'vitest'
+import { findDoubt } from './written-files.ts'
+
+const on = (host: string, path: string, bytes = 10) => ({
+  host,
+  paths: [{ path, example: path, bytes, kind: 'file' as const }],
+})
+
+test.for([
+  ['a database on the first host', [on('a', 'notes.db')], undefined],
+  ['the same new database on both hosts', [on('a', 'notes.db'), on('b', 'notes.db')], undefined],
+  ['the settings that an installer wrote', [on('a', 'config.php')], undefined],
+  ['a file of the repository that is code', [on('a', 'vitest.config.ts')], /part of your code/],
+  ['built code', [on('a', 'dist/server.js')], /part of your code/],
+  [
+    'a larger database on another host',
+    [on('a', 'notes.db'), on('b', 'notes.db', 9e8)],
+    /different files/,
+  ],
+  ['a file that only another host reports', [on('b', 'notes.db')], /b gets all requests/],
+] as const)('keeping %s is the default only if that is safe', ([, found, doubt]) => {
+  expect(findDoubt({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
+    doubt && expect.stringMatching(doubt),
+  )
+})
