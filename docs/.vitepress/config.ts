@@ -41,7 +41,6 @@ export default defineConfig({
         detailedView: true,
         miniSearch: {
           searchOptions: {
-            combineWith: 'AND',
             // Someone who searches usually has a task, so guides come first, and the top of a page before its sections.
             boostDocument: (id: string, _: string, stored?: Record<string, unknown>) =>
               (id.includes('/guides/') ? 2 : /\/(decisions|internals|project)\//.test(id) ? 0.3 : 1) *

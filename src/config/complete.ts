@@ -185,7 +185,7 @@ function checkSharedAddresses(
     problem('needs api.peer_port, which the load balancers use to talk to each other')
   if (!isBalancer(withBalancerRole(node.tags))) problem(NEEDS_ROLE)
   if (!/^[\w.:@/=+-]+$/.test(run_dir))
-    problem('needs a run_dir that contains only letters, digits and _ . : @ / = + -')
+    problem('needs a run_dir that contains only letters, digits and the characters "_.:@/=+-"')
   if (Object.hasOwn(services, 'keepalived'))
     problem('makes Muster run keepalived itself; rename or remove services.keepalived')
   for (const ip of balancer.address) {
@@ -226,7 +226,7 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Proble
     if (!/^[\w.:@/=+-]+$/.test(state_dir))
       report.problem(
         setting,
-        'needs a state_dir that contains only letters, digits and _ . : @ / = + -',
+        'needs a state_dir that contains only letters, digits and the characters "_.:@/=+-"',
       )
   }
 }

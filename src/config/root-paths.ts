@@ -46,7 +46,7 @@ export function checkRootPaths(
     const { name } = withUser.find(({ user }) => user === writer.user) ?? {}
     report.problem(
       setting || `services.${name}.user`,
-      `root uses ${path}, but user ${writer.user} of service ${name} can change ${writer.path}, so that service could become root. ${advice}`,
+      `root uses ${path}, but user ${writer.user} of service ${name} can change ${writer.path}, which would let the service gain root access. ${advice}`,
     )
   }
   // A word that names no file now is probably no path, or a file that the command will make.
@@ -100,7 +100,7 @@ export function distrustOf(
   const writer = users.length === 0 ? undefined : world.writerOf(path, users)
   if (writer === undefined) return undefined
   const { name } = processes.find(({ user }) => user === writer.user) ?? {}
-  return `user ${writer.user} of service ${name} can change ${writer.path}, so that service could send the pool's requests anywhere. ${MOVE}`
+  return `user ${writer.user} of service ${name} can change ${writer.path}, which would let the service send the pool's requests anywhere. ${MOVE}`
 }
 
 function agentCommands({

@@ -131,7 +131,8 @@ function readyOf(files: Files, warn: Warn): object {
 
 function finishOf(files: Files, warn: Warn): object {
   const { finish } = files
-  if (finish?.isExecutable === false) warn('finish does not run, because it is not executable')
+  if (finish?.isExecutable === false)
+    warn('the finish script will not run, because it is not executable')
   if (finish?.isExecutable !== true) return {}
   const timeoutMs = numberIn(files, 'timeout-finish', warn)
   const timeout = timeoutMs === 0 ? NO_TIMEOUT : `${timeoutMs}ms`

@@ -224,9 +224,11 @@ export const FileSchema = z.strictObject({
       .min(4096, 'must be at least 4096')
       .default(256 * 2 ** 20)
       .describe(
-        "How many bytes of each log are kept while a log sink hasn't received them yet. Beyond this limit, the oldest lines are deleted, and the sink is notified of the gap.",
+        'The maximum number of bytes to keep for each log until a log sink receives them. Beyond this limit, the oldest lines are deleted, and the sink is notified of the gap.',
       ),
-  }).describe("The agent's log, which is written to standard error, and log shipping."),
+  }).describe(
+    "Settings for log shipping and for the agent's own log, which is written to standard error.",
+  ),
   event_handlers: listOf('must be a script', line.min(1))
     .prefault([])
     .describe(

@@ -160,7 +160,7 @@ test.each([
   ['{ pools: { w: { scale: { min: 1, max: 2, command: x } } } }', 'needs "concurrency"'],
   ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'cannot queue requests'],
   ['{ pools: { w: { balance: roundrobbin } } }', 'must be leastconn, roundrobin, '],
-  ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'cannot see requests'],
+  ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'needs HTTP requests'],
   [
     '{ pools: { w: { hold: { time: 30s } } } }',
     'hold.time: must be at least 500 ms shorter than timeouts.server',

@@ -208,7 +208,7 @@ test('a host that joins learns at once that its key or its name does not fit', a
 test('a host can be set up while the host that it joins is down', async () => {
   const key = Buffer.alloc(32, 7).toString('base64')
   const { notes, setup } = await configure({ join: ['127.0.0.1:1'], key })
-  expect(notes).toEqual([expect.stringContaining('127.0.0.1:1 does not answer')])
+  expect(notes).toEqual([expect.stringContaining('127.0.0.1:1 is not responding')])
   expect(joinCommand({ ...setup, balancer: true })).toBe(
     `echo ${key} | muster init --join 127.0.0.1:1 --join 10.0.0.9 --key-file - --balancer`,
   )

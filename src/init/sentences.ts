@@ -49,7 +49,7 @@ const PROBLEMS = {
 
 const NOTES = {
   silent: ({ peer }: { peer: string }) =>
-    say`${peer} does not answer, so this host will keep trying to join it. Check that an agent is running there, and that firewalls allow gossip on port 7946 (TCP and UDP)`,
+    say`${peer} is not responding, so this host will keep trying to join it. Check that an agent is running there, and that firewalls allow gossip on port 7946 (TCP and UDP)`,
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
     say`${process} is using the default gossip port (Docker Swarm does this, for example), so Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>

@@ -240,7 +240,7 @@ test.concurrent('a cluster without its seed forms again after all members were o
     await eventually(
       () => a.process.output,
       output =>
-        /no peer from the snapshot answers yet|Failed to re-join any previously known node/.test(
+        /no peer from the snapshot has responded yet|Failed to re-join any previously known node/.test(
           output,
         ),
     )

@@ -185,7 +185,7 @@ async function faults(): Promise<void> {
     'rm -rf /var/lib/muster/apps/.ballast; fallocate -l $(($(df --output=avail -k /var/lib | tail -1) - 30000))K /var/lib/filler',
   )
   assert.match(await wiki.type('backup', 1), /there is not enough disk space/)
-  await doctorSays(/skips the backup of wiki/)
+  await doctorSays(/is skipping the backup of wiki/)
   assert.match(await shop.type('restore --yes', 1), /the disk is too full/)
   await host.sh('rm /var/lib/filler')
   await forAll(backUp)
@@ -275,7 +275,7 @@ async function outside(): Promise<void> {
   await forAll(({ name }) => sh(`git clone -q ${FILES}/lost/${name} ${folderOf(name)}`))
   await setUpHosts(HOSTS)
   await loadFromBucket(shop)
-  assert.match(await blog.type('restore --yes', 2), /Run this instead.*muster deploy/)
+  assert.match(await blog.type('restore --yes', 2), /Deploy instead.*muster deploy/)
   process.env['BACKUP_PASSWORD'] = 'another long password'
   assert.match(await blog.type('deploy', 1), /cannot use backup.repository.*wrong password/)
   process.env['BACKUP_PASSWORD'] = 'a long password'

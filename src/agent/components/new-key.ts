@@ -19,7 +19,7 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
     {},
-    'the cluster key changed, so drains, replica counts set with muster scale, deploy numbers and gossip clocks are discarded',
+    'the cluster key changed, so the agent is discarding its saved drains, manual replica counts, deploy numbers and gossip clocks',
   )
 }
 

@@ -79,7 +79,7 @@ export class EventLogWriter {
     this.#clock = clock
     this.#pid = pid
     this.#restartQuota = new Quota(clock, RESTART_RECORDS, (service, missing) => {
-      const reason = `${service} restarts too often; its records are omitted from the event log`
+      const reason = `${service} is restarting too often, so its records are omitted from the event log`
       eventLog.append({ kind: 'agent', event: 'gap', missing, reason })
     })
   }

@@ -238,7 +238,7 @@ export class HostServices {
       const files = before === undefined ? [] : envFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
       if (isIdle && spec.scale)
-        return `${name}: no replica runs here; future replicas will be different, because ${cause}`
+        return `${name}: no replica runs here; future replicas will use the new version, because ${cause}`
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)

@@ -107,7 +107,7 @@ export async function envsOf(
       const found = path.startsWith('/') ? {} : variablesIn(project, path, draft)
       if (required && Object.keys(found).length === 0)
         await draft.warn(
-          `${name} has no variable from ${path}, because that file is empty, missing, a symlink or outside the repository.`,
+          `${name} gets no environment variables from ${path}, because that file is empty, missing, a symlink or outside the repository.`,
         )
       Object.assign(variables, found)
     }
@@ -115,7 +115,7 @@ export async function envsOf(
       const value = withServiceNames(key, unescaped(text ?? ''), services)
       if (text === null)
         draft.notes.add(
-          `${key} of ${name} is not set, because Muster doesn't read values from your shell.`,
+          `${key} is not set for ${name}, because Muster doesn't read values from your shell.`,
         )
       else
         variables[key] = {
@@ -215,8 +215,8 @@ function renewalOf(place: string, isLikely: boolean): Question {
   return {
     text: `The password in ${place} is in the repository, so others may know it. Should Muster replace it with a random one?`,
     choices: {
-      yes: 'Yes, the application gets it only from the Compose file',
-      no: 'No, it may also be written in the code or in a configuration file',
+      yes: 'Yes, the application only reads the password from the Compose file',
+      no: 'No, the password may also be written in the code or in a configuration file',
     },
     default: isLikely ? 'yes' : 'no',
   }

@@ -77,7 +77,7 @@ test.each([
 ])('a Compose file with %s does not hide the code', async services => {
   const { web, text } = await offerFor({ ...CODE, ...compose(services) })
   expect(web).toMatchObject({ command: 'npm start' })
-  expect(text).toContain('Not used: compose.yaml')
+  expect(text).toMatch(/Not used: compose.yaml|compose.yaml is not used/)
 })
 
 test.for([
@@ -125,20 +125,20 @@ test('only the port with the domain is public', async () => {
   const files = compose('web: { image: forge, ports: ["222:22", "3000:3000", "53:53/udp"] }')
   const { web, text } = await offerFor(files)
   expect([web?.['port'], web?.['ports'], web?.['public_ports']]).toEqual([3000, undefined, undefined])
-  expect(text).toContain('Not published: 222:22, 53:53/udp of web')
+  expect(text).toContain('ports of web are not published: 222:22, 53:53/udp')
 })
 
 test.each([
-  ['privileged: true', 'OPEN: privileged of web is left out'],
+  ['privileged: true', 'OPEN: The privileged setting of web is left out'],
   ['volumes: [{ type: npipe, source: /, target: /host }]', 'OPEN: web mounts / from'],
   ['volumes: ["files:/a", "./files:/b"]', 'volumes: [files:/a, files-2:/b]'],
-  ['command: serve --admin-password admin', 'OPEN: The command of web seems to have a secret'],
+  ['command: serve --admin-password admin', 'OPEN: The command of web seems to contain a secret'],
   ['environment: ["A=${OPTIONAL}"]', '# OPTIONAL has no value'],
-  ['shm_size: 1g', '# shm_size of web is left out'],
+  ['shm_size: 1g', '# The shm_size setting of web is left out'],
   ['volumes: ["/:/host"]', 'OPEN: web mounts / from'],
   ['volumes: ["/run/docker.sock:/run/docker.sock"]', 'OPEN: web does not get /run/docker.sock'],
-  ['env_file: /etc/os-release', 'OPEN: web has no variable from /etc/os-release'],
-  ['environment: [TOKEN]', 'TOKEN of web is not set'],
+  ['env_file: /etc/os-release', 'OPEN: web gets no environment variables from /etc/os-release'],
+  ['environment: [TOKEN]', 'TOKEN is not set for web'],
 ])('with %s, the file says: %s', async (key, words) => {
   expect((await offerFor(compose(`web: { image: x, ports: [80], ${key} }`))).text).toContain(words)
 })

@@ -56,12 +56,13 @@ export async function composeSourcesOf(project: Project, isNeeded: boolean, draf
       const files = isWhole || base === undefined ? [name] : [base, name]
       const services = (await read(files)).filter(keys => keys['profiles'] === undefined)
       const builds = services.some(({ build }) => build)
-      const label = files.join(' with ') + (builds ? '' : ' (published images, and not this code)')
+      const label =
+        files.join(' with ') + (builds ? '' : ' (runs published images instead of this code)')
       const isForDevelopment =
         /dev|local|test|\bci\b/.test(name) || services.some(keys => isDevelopment(keys, project))
       if (isNeeded || services.some(keys => !backendOf(keys) && !TOOLS.test(keys.image ?? '')))
         sources.push({ files, label, builds, isForDevelopment })
-      else draft.notes.add(`Not used: ${name}, which has no application.`)
+      else draft.notes.add(`${name} is not used, because it defines no application.`)
     } catch (cause) {
       if (isNeeded && name === (base ?? all[0])) throw cause
       draft.notes.add(`${name} is not used, because ${messageOf(cause)}`)
@@ -226,14 +227,14 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     ...unread,
     ...(textsIn(links).some(link => link.includes(':')) ? ['links'] : []),
   ].filter(each => !COVERED.test(each)))
-    if (HARMLESS.test(key)) draft.notes.add(`${key} of ${name} is left out.`)
+    if (HARMLESS.test(key)) draft.notes.add(`The ${key} setting of ${name} is left out.`)
     else
       await draft.warn(
-        `${key} of ${name} is left out, because Muster has no such setting. The service may not work without it.`,
+        `The ${key} setting of ${name} is left out, because Muster has no equivalent. The service may not work without it.`,
       )
   if (aliasesOf(name, keys).length > 0)
     draft.notes.add(
-      `The other services reach ${name} by that name, and not as ${joinNames([...new Set(aliasesOf(name, keys))])}.`,
+      `The other services must use the name ${name}, because they can't reach it as ${joinNames([...new Set(aliasesOf(name, keys))])}.`,
     )
   const secrets = secretsPatternOf(draft)
   if (textsIn([args, labels]).join().search(secrets) !== -1)
@@ -246,7 +247,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     )
   )
     await draft.warn(
-      `The command of ${name} seems to have a secret, which anyone who can read the repository knows.`,
+      `The command of ${name} seems to contain a secret, which is visible to anyone who can read the repository.`,
     )
   // Only `env` has secrets. So a shell puts them into a command.
   const lineOf = (words: readonly string[]) =>
@@ -268,7 +269,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     env[variable] = `\${${variable}}`
   if (hasSecret(command) && command?.[0]?.startsWith('-'))
     await draft.warn(
-      `The command of ${name} has a secret, so a shell runs it. Add the name of its program after "exec".`,
+      `The command of ${name} contains a secret, so it has to run in a shell. Add the name of the program to run after "exec".`,
     )
   const mapOf = (entries: [string, string | null][]) =>
     unlessEmpty(
@@ -360,7 +361,7 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   const isFile =
     posix.extname(target) !== '' && !target.endsWith('.d') && project.list(source).length === 0
   const problem = source.endsWith('.sock')
-    ? 'it could make the service root of the host'
+    ? 'it could give the service root access to the host'
     : /\.(db|sqlite3?)$/.test(target)
       ? 'a volume cannot be a single file. Keep it in a directory'
       : isFile && !isSent && 'git has no such file'
@@ -432,7 +433,7 @@ async function addJobs(readings: readonly Reading[]): Promise<void> {
       draft.notes.add(`${name} becomes a pre_deploy command.`)
     } else if (waiting.length > 0 || (restart === 'no' && !ports))
       await draft.warn(
-        `${name} runs only once in Compose, but Muster would start it again. Remove it, and use pre_deploy or muster run.`,
+        `${name} runs only once in Compose, but Muster would restart it whenever it exits. Remove the service, and run its command with pre_deploy or muster run.`,
       )
   }
 }
@@ -463,7 +464,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
       Object.assign(service, { domains }, !service['healthcheck'] && { ready: { tcp: true } })
     if (domains && Object.keys(keys.labels ?? {}).some(key => /auth|(allow|white)list/i.test(key)))
       await draft.warn(
-        `A proxy's label protects ${name}, and Muster does not read it. Give the service basic_auth or ip_allow_list.`,
+        `${name} is protected by a proxy's label that Muster does not read, so it would be open to everyone. Set basic_auth or ip_allow_list for the service.`,
       )
     const others = (keys.ports ?? [])
       .filter(({ target }) => `${name}:${target}` !== entrance && target !== 443 && !backendOf(keys))
@@ -473,7 +474,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
       )
     if (others.length > 0)
       draft.notes.add(
-        `Not published: ${others.join(', ')} of ${name}. To open ports, use "ports" and "public_ports".`,
+        `These ports of ${name} are not published: ${others.join(', ')}. To open them, use "ports" and "public_ports".`,
       )
   }
   const services = Object.values(draft.services)
@@ -485,7 +486,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
   draft.comment(
     readings[0]?.name ?? '',
     'hosts',
-    'As in Compose, all run on one host, where they reach each other by name.',
+    'As in Compose, all services run on one host, where they reach each other by name.',
   )
 }
 

@@ -110,7 +110,7 @@ export async function chooseDatabase(
   const isOpen =
     drivers.some(kind => kind !== 'file') ||
     (!hasFile && (hasAddress(variables) || part.project.find(/\.sql$/).length > 0))
-  const text = `Which database should ${service} use? The repository doesn't settle that.`
+  const text = `Which database should ${service} use? Muster can't tell from the repository.`
   const question = { text, choices: CHOICES, default: likely }
   return (await draft.ask(
     question,
@@ -178,7 +178,7 @@ export async function addDatabase(
   draft.comment(
     service,
     'ports',
-    'No environment variable sets its port, so it uses the usual one. Only your hosts can connect.',
+    'The database uses its default port, because no environment variable sets another one. Only your hosts can connect.',
   )
   if (!own.some(([name]) => ['URL', 'PORT'].includes(fieldOf(name) ?? '')))
     Object.assign(draft.services[service], { ports: [`${inside}:${inside}`] })

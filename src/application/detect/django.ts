@@ -30,7 +30,7 @@ export function djangoPlan(project: Project): Plan | undefined {
       'python manage.py collectstatic --noinput',
       CHECK,
     ].map(inFolder),
-    buildComment: `The last step fails if DEBUG is on, SECRET_KEY is weak or ALLOWED_HOSTS is empty.${unmigrated.length > 0 ? ' Commit your migrations before you change a model, because makemigrations starts from nothing in each build.' : ''}`,
+    buildComment: `The last step fails if DEBUG is on, SECRET_KEY is weak or ALLOWED_HOSTS is empty.${unmigrated.length > 0 ? ' Commit your migrations before you change a model, because makemigrations starts from scratch in each build.' : ''}`,
     web: {
       command: libraries.includes('daphne')
         ? `daphne --bind 0.0.0.0 --port $PORT ${module.replace(/wsgi$/, 'asgi')}:application`
@@ -74,7 +74,7 @@ async function addSettings(
   )
   const hasUploads = code.has('media') || python.libraries(project).includes('pillow')
   const choices = {
-    public: 'Yes, and pages link to them, as with profile pictures. Anyone can download them',
+    public: 'Yes, public files such as profile pictures, which anyone can download',
     private: "Yes, but they are private. Links to /media won't work",
     no: 'No',
   }

@@ -282,7 +282,7 @@ const FRAMEWORKS: readonly Framework[] = [
         problem:
           adapter !== 'auto' &&
           adapter !== 'node' &&
-          'Change the adapter of SvelteKit to @sveltejs/adapter-node',
+          'Change the SvelteKit adapter to @sveltejs/adapter-node',
       }
     },
   },
@@ -324,7 +324,7 @@ const FRAMEWORKS: readonly Framework[] = [
         : { static: posix.join(base, builder.endsWith(':application') ? browser : '') }
       return {
         ...nodePlan(project, web),
-        unknown: { command: all.length !== 1 && 'angular.json has several projects, or none.' },
+        unknown: { command: all.length !== 1 && 'angular.json does not define exactly one project.' },
       }
     },
   },
@@ -434,7 +434,7 @@ export function unknownPart(project: Project): Part {
   const plan: Plan = {
     web: { command: '', ...ANY_PAGE },
     choosesPort: true,
-    unknown: { build: "Muster doesn't know this kind of project.", command: NO_COMMAND },
+    unknown: { build: "Muster doesn't recognize this kind of project.", command: NO_COMMAND },
   }
   return {
     name: 'unknown to Muster',

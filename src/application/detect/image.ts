@@ -89,7 +89,7 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   draft.comment(
     'web',
     'pre_deploy',
-    plan.check && "It first checks the framework's settings, and fails if they are unsafe.",
+    plan.check && "This command first checks the framework's settings, and fails if they are unsafe.",
   )
   if (plan.check && !migration?.includes(plan.check)) await draft.warn(uncheckedText(part))
   const hasOnlyEntrypoint = /^\s*ENTRYPOINT\b/im.test(text) && !/^\s*CMD\b/im.test(text)
@@ -131,7 +131,7 @@ async function foldersFor(
     if (known.some(own => isWithin(own, folder))) continue
     if (isWithin(folder, workdir))
       await draft.warn(
-        `${path} is a file next to the code in the image, so no volume can keep it. Move it into a directory of its own, or deploy with --from code.`,
+        `${path} is in the same directory as the code in the image, so it cannot be stored in a volume. Move it into a directory of its own, or deploy with --from code.`,
       )
     else folders.add(folder)
   }

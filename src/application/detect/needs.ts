@@ -74,7 +74,7 @@ export async function needsOf(
   const lacksExample =
     Object.keys(declared).length === 0 && libraries.some(name => NEEDS_VARIABLES.test(name))
   const reason = lacksAddress
-    ? `Muster doesn't know in which environment variables ${service} expects the database's address. Name them, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME, and Muster fills in the values of such common names. You can add others too.`
+    ? `Muster doesn't know which environment variables ${service} uses for the database's address. Enter their names. Muster fills in the values for common names, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME. You can add other environment variables too.`
     : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
   const answer = await draft.ask(
     {
@@ -207,7 +207,7 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
   if (mayWriteFiles && draft.site.hosts.length > 1) {
     service['hosts'] = draft.site.hosts.slice(0, 1)
     const text =
-      'It runs on one host, because it may keep data in local files. Delete this line only if it keeps none.'
+      'This service runs on one host, because it may keep data in local files. Delete this line only if it has no such data.'
     return draft.comment(name, 'hosts', text)
   }
   const sockets =
@@ -217,7 +217,7 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
     !has(/^connect-(?!flash)|session-store|^spring-session/) &&
     has(/^(express-session|flask-session|scs|spring-boot-starter-(security|thymeleaf))$/)
   const reason =
-    (sockets && `${sockets} connects only the clients of one process`) ||
+    (sockets && `${sockets} can only relay messages between clients of the same process`) ||
     (sessions && `${sessions} may keep sessions in memory`) ||
     (has(/^(node-cron|node-schedule|cron|apscheduler)$/) &&
       'each replica would run the scheduled jobs') ||
@@ -258,7 +258,7 @@ export async function migrationOf(
 ): Promise<string | undefined> {
   const hasServer = database === 'postgres' || database === 'mysql'
   const scripts = project.find(/^(?!.*migrat)[^:]*\.sql$/).map(path => posix.join(project.path, path))
-  const text = `Does ${service} need a command to create or update its database tables? Press Enter if it does that by itself${hasServer && scripts.length > 0 ? ', or if a SQL file has the tables' : ''}. The command runs before every deploy, so it must keep existing data.`
+  const text = `Does ${service} need a command to create or update its database tables? Press Enter if the application does that itself${hasServer && scripts.length > 0 ? ', or if a SQL file creates the tables' : ''}. The command runs before every deploy, so it must keep existing data.`
   const isLikely =
     hasServer || (database !== 'none' && project.find(/(^|\/)(migrations?|drizzle)$|\.sql$/).length > 0)
   const command = await draft.ask({ text, default: known ?? '' }, known === undefined && isLikely)

@@ -261,7 +261,10 @@ async function askBuild(
     {
       text: `Which other Debian packages does ${service} need on the hosts? Press Enter for none.`,
       default: /(^|[ (])make\b/.test(build) ? 'make' : '',
-      check: text => (/^[a-z0-9+.,\s-]*$/.test(text) ? undefined : 'Write their names, as for apt'),
+      check: text =>
+        /^[a-z0-9+.,\s-]*$/.test(text)
+          ? undefined
+          : 'Enter the package names that you would pass to apt',
     },
     part.language === html && part.isGeneric === true,
   )
@@ -336,7 +339,7 @@ export async function askDomains(
       word.startsWith('/') ? draft.site.domain + word.replace(/\/$/, '') : word,
     )
   const answer = await draft.ask({
-    text: `Which requests should go to the service "${service}"? Name the beginnings of their paths, or a separate domain, for example: /api /uploads admin.example.org`,
+    text: `Which requests should go to the service "${service}"? Enter path prefixes or a separate domain, for example: /api /uploads admin.example.org`,
     default: likely,
     check: text =>
       entriesOf(text).every(isDomainWithPath) ? undefined : 'Write paths that begin with /, or domains',
@@ -375,7 +378,7 @@ async function addProcess(
     draft.comment(
       name,
       'port',
-      'For zero-downtime deploys, make it listen on the port in $PORT, and delete this line.',
+      'For zero-downtime deploys, make the application listen on the port in $PORT, and delete this line.',
     )
   } else if (port !== 'PORT' && port !== 'none') {
     service['command'] = `env ${port}=$PORT ${String(service['command'])}`

@@ -390,7 +390,7 @@ test('Rails with its Dockerfile gets its worker', async () => {
 
 test('a volume of a Dockerfile does not hide a database outside of it', async () => {
   const files = { ...DJANGO, Dockerfile: 'WORKDIR /app\nVOLUME /app/logs' }
-  expect((await offerFor(files)).open).toContain('db.sqlite3 is a file next to the code')
+  expect((await offerFor(files)).open).toContain('db.sqlite3 is in the same directory as the code')
 })
 
 test.each([
@@ -430,7 +430,7 @@ test('an example with DB_PATH=:memory: gets a file in the volume', async () => {
 
 test('the name of a folder gets no variable of the shell unnoticed', async () => {
   const { open } = await offerFor({ 'requirements.txt': 'flask', '${TOKEN:-}/app.py': FLASK['app.py'] })
-  expect(open).toContain('would take TOKEN from your shell')
+  expect(open).toContain('would read TOKEN from your shell')
 })
 
 test('a Dockerfile that is passed over still declares variables', async () => {

@@ -52,9 +52,7 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
     .sort((a, b) => rankOf(a) - rankOf(b))
   const [best, ...others] = sources
   if (best === undefined)
-    throw new UsageError(
-      '--from: this repository has no file of that kind that describes an application',
-    )
+    throw new UsageError('--from: this repository does not describe an application in that format')
   const choices = Object.fromEntries(
     sources.map(({ label, flaw }) => [label, flaw ? `${label} (${flaw})` : label]),
   )
@@ -101,7 +99,8 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
 function checkFile(draft: Draft): void {
   const variables = new Proxy(draft.secrets, {
     get(secrets, name: string) {
-      if (name && !(name in secrets)) draft.open.add(`This file would take ${name} from your shell.`)
+      if (name && !(name in secrets))
+        draft.open.add(`This file would read ${name} from your shell's environment.`)
       return secrets[name]
     },
   })

@@ -58,7 +58,7 @@ export function springPlan(project: Project): Plan {
     problem:
       /\b(drop|truncate)\s+table/i.test(project.text('src/main/resources/schema.sql')) &&
       properties['SPRING_SQL_INIT_MODE'] === 'always' &&
-      'schema.sql drops tables, and runs at each start. So each deploy would DELETE the data.',
+      'schema.sql drops tables and runs at every start, so every deploy would DELETE the data.',
   }
 }
 

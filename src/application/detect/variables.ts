@@ -139,7 +139,7 @@ export async function envFor(
       (secret || (forSite === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)))
     ) {
       env[name] = draft.secret(name, value)
-      draft.notes.add(`${name} has the value from a file on your machine.`)
+      draft.notes.add(`The value of ${name} was copied from a file on your machine.`)
     } else if (isGenerated || (secret && OWN_SECRET.test(name)) || draft.hasSecret(name))
       env[name] = draft.newSecret(name, value)
     else if (isRequired && forSite === '') env[name] = await askValue(name, value, draft)
@@ -167,7 +167,7 @@ export async function envFor(
   }
   if (random.length > 0)
     draft.notes.add(
-      `Random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
+      `These environment variables get random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
     )
   for (const [name, own] of Object.entries(env))
     if (!(name in decided))

@@ -38,7 +38,7 @@ export function checkPaths(
       const { volume: source, target, isReadOnly } = parseMount(volume)
       if (!isReadOnly)
         problem(
-          `a container must not change the code. To read it, write ${source}:${target}:ro. To keep data, use a named volume, such as data:${target}`,
+          `a container must not change the code. To mount it read-only, write ${source}:${target}:ro. To keep data, use a named volume, such as data:${target}`,
         )
     }
   }

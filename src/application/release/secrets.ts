@@ -78,7 +78,7 @@ export function withSecrets(
     if (application.isInherited(path))
       report(
         path,
-        `${application.name} does not inherit secrets. Set this one in the file that you pass with -f, either to a new value or to the same one`,
+        `${application.name} does not inherit secrets. Set this secret in the file that you pass with -f, either to a new value or to the same one`,
       )
   }
   const secrets: string[] = []
@@ -112,7 +112,7 @@ export function withSecrets(
       try {
         Object.assign(all, parseEnvFile(readText(path)))
       } catch (failure) {
-        report(at('env_file'), `cannot read it on your machine: ${messageOf(failure)}`)
+        report(at('env_file'), `cannot read this file on your machine: ${messageOf(failure)}`)
       }
     if (env_file !== undefined) refuseInherited(at('env_file'))
     secrets.push(...Object.values(all))
@@ -138,7 +138,7 @@ export function withSecrets(
       ...withAll(service.secrets, ...at('secrets')),
     }
     if (textsIn(files).some(text => addresses.some(name => text.includes(`\${${name}}`))))
-      report(at('secrets'), 'the address of a service and DATA_DIR can only be used in "env"')
+      report(at('secrets'), 'DATA_DIR and service addresses can only be used in "env"')
     return { ...service, domains, secrets: files, settings: { ...others, env: all } }
   })
   checkPaths(application, report)
@@ -261,14 +261,14 @@ function checkService(
   if (!isContainer(service) && (command ?? server) === undefined)
     report(
       '',
-      '"command" is missing. A service needs either that, "static", "php", "image", or a Dockerfile in "build"',
+      '"command" is missing. A service needs "command", "static", "php", "image", or a Dockerfile in "build"',
     )
   if (!isContainer(service) && service.secrets !== undefined)
     report('secrets', 'only applies to containers. Pass secrets to a process in "env"')
   if (!isContainer(service) && user !== undefined)
     report('user', 'every application runs as its own user, which cannot be changed; remove this line')
   if (isContainer(service) && poolOf(service) !== undefined && port === undefined)
-    report('', '"port" is missing: the port on which the container listens')
+    report('', '"port" is missing. Set it to the port on which the container listens')
   if (assets !== undefined && (image !== undefined || assets.startsWith('/') !== isContainer(service)))
     report(
       'assets',
@@ -317,7 +317,7 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
     if (first && first.name !== name)
       report(
         ['services', name, 'volumes'],
-        `${first.name} runs a database server on ${source}, and a second one would destroy the data. Use another volume, or only read this one, with :ro`,
+        `${first.name} runs a database server on ${source}, and a second server would destroy the data. Use another volume, or mount this one read-only with :ro`,
       )
   }
   for (const { name, settings } of services)

@@ -183,7 +183,7 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     subject: ({ balancer }) => balancer,
     summary: ({ balancer }) => say`${balancer} may be serving an expired certificate`,
     description: ({ balancer, host, until }) =>
-      say`the last certificate that ${balancer} had for ${host} expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still be serving that certificate`,
+      say`the last certificate that ${balancer} had for ${host} expired at ${utc(until)}. Its agent is not responding, so its HAProxy may still be serving that certificate`,
     next: ({ balancer }) => say`Start the agent on ${balancer} again, or stop HAProxy there`,
   },
   'certificates-without-key': {

@@ -531,7 +531,9 @@ test('the drain of an active balancer needs --yes if connections would break, an
   addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
   await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
   fakeCluster.frozen.add('lb-1')
-  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow('its agent does not answer')
+  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
+    'its agent is not responding',
+  )
   fakeCluster.frozen.clear()
   expect((await drains.list()).drains).toEqual([])
   expect(await drains.drain({ server: 'lb-1', yes: true })).toMatchObject({ takenBack: false })

@@ -521,7 +521,7 @@ export class LeavingServices implements Drainer {
     const { log, eventLog } = this.#deps
     log.warn(
       { service, silent },
-      'some load balancers do not answer; the service keeps running until they do',
+      'some load balancers are not responding; the service keeps running until they respond',
     )
     const what = `${service} is waiting for a response from ${silent.join(', ')}`
     eventLog.append({ kind: 'guard', guard: 'drain', what })

@@ -353,7 +353,7 @@ function refuseIfAddressesStay(server: string, responses: Responses, yes: boolea
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
     own === undefined && (addressUseIn(responses, server)?.held ?? 0) > 0
-      ? `it holds a virtual IP, and its agent does not answer; ${FORCE_HINT}`
+      ? `it holds a virtual IP, but its agent is not responding; ${FORCE_HINT}`
       : moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${server} was not drained: ${reason}`, refusal)
 }

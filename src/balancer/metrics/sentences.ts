@@ -3,7 +3,7 @@
 const FAILURES = {
   'server-error': 'the server answered with an error',
   refused: 'HAProxy was near its connection limit and refused the connection',
-  limited: 'there was not enough capacity, and the client or its pool had used up its share',
+  limited: 'the client or pool had used up its share of the capacity during an overload',
   'no-route': 'no route matches the request',
   'no-server': 'no server was in rotation',
   'no-connection': 'the server did not accept the connection',

@@ -25,13 +25,13 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`${by} drained its host; it keeps serving until a replacement runs on another host`,
   failed: "its member failed, so HAProxy's health checks decide whether it gets requests",
   'failed-answers':
-    'its member failed, but the server still answers this load balancer; HAProxy has no health check for it',
+    'its member failed, but the server is still responding to this load balancer; HAProxy has no health check for it',
   'failed-silent':
-    'its member failed, and the server does not answer this load balancer; HAProxy has no health check for it',
+    'its member failed, and the server is not responding to this load balancer; HAProxy has no health check for it',
   'failed-unproven': 'its member failed before the first successful probe',
   'failed-draining': 'its member failed while the server was drained',
   'failed-down': ({ member }) =>
-    say`its member failed and so did its health checks; it stays out of rotation until its agent is back. If only the agent is down, run: ${shell`muster drain --undo ${member}`}`,
+    say`its member failed and the server failed its health checks, so it stays out of rotation until its agent is back. If only the agent is down, run: ${shell`muster drain --undo ${member}`}`,
   'container-gone': 'its container exited, and something else now has its address',
   left: ({ requests, lateMs }) =>
     say`its member left${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
@@ -40,7 +40,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   moving: 'its member changed its address, and the server at the new address is not ready yet',
   replaced: ({ by }) => say`${by} now has its address`,
   unclaimed: ({ forMs }) =>
-    say`no member announces it; if none does within ${age(forMs)}, it will be drained`,
+    say`no member announces it; it will be drained unless a member announces it within ${age(forMs)}`,
   'unclaimed-unjoined': 'found in HAProxy; this node has not joined the cluster yet',
   'unclaimed-unknown':
     "no member announces it, but fewer than half of HAProxy's servers have been announced so far, so it stays while its health checks pass",
@@ -58,7 +58,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
   'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
-    'no provider of its pool lists it; it stays for now, because no other server is in rotation yet',
+    'no provider of its pool lists it, but it stays for now, because no other server is in rotation yet',
   unlisted: ({ requests, lateMs }) =>
     say`no provider of its pool lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   vanished: 'no longer in HAProxy',

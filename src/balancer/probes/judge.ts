@@ -73,7 +73,7 @@ function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: bool
     return {
       ...probe,
       outcome: 'unclear',
-      result: `${result}, but not verified, because a load balancer doesn't answer or has no access log`,
+      result: `${result}, but not verified, because a load balancer is not responding or has no access log`,
     }
   // A CDN or a proxy can redirect or refuse a probe, and still let users through.
   const isAnswer = status < 300 || status === 404
@@ -94,7 +94,7 @@ function withoutIpv6(probe: Probe, all: readonly Probe[], ownIps: readonly strin
   const isDirect = others.some(({ ip = '' }) => ownIps.includes(ip))
   return isDirect && !ownIps.includes(probe.ip ?? '')
     ? { ...probe, outcome: 'elsewhere', result: 'no load balancer has the address in this AAAA record' }
-    : { ...probe, outcome: 'skipped', result: 'not tried, because there is no IPv6 here' }
+    : { ...probe, outcome: 'skipped', result: 'not tried, because this host has no IPv6 connectivity' }
 }
 
 function isIpv6({ ip }: Probe): boolean {

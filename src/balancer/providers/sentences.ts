@@ -88,6 +88,6 @@ export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
     summary: ({ pool }) => say`Pool ${pool} ignores part of its list`,
     description: ({ pool, list, entries }) =>
       say`pool ${pool} ignores the following in ${list}: ${entries}`,
-    next: 'Remove it, unless another program needs it',
+    next: 'Remove the ignored data from the list, unless another program needs it',
   },
 }

@@ -95,14 +95,14 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-paused': 'it is paused; docker unpause resumes it',
   'container-stopped': ({ exitStatus }) => say`it exited${ifKnown` with status ${exitStatus}`}`,
   'container-no-address': 'it has no address. Connect it to a network',
-  'container-starting': ({ port }) => say`it is starting, and port ${port} does not answer yet`,
+  'container-starting': ({ port }) => say`it is starting, and port ${port} is not responding yet`,
   'container-unchecked': ({ output }) =>
     say`it is starting, and its health check has not passed yet${quoted(output)}`,
   'container-unhealthy': ({ output }) => say`its health check is failing${quoted(output)}`,
   'container-check-broken': ({ output, isAnswering }) =>
     say`${isAnswering === true ? 'the application answers, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
   'container-port-silent': ({ port, problem }) =>
-    say`port ${port} does not answer: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
+    say`port ${port} is not responding: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>
     say`${port} is the published port, but labels must give the port inside the container. Use ${innerPort}`,
   'container-unpublished': ({ port, ip }) =>
@@ -110,7 +110,7 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-refused': ({ problems }) => say`${problems}`,
   'container-of-swarm':
     'the labels are on the Swarm service, not on its containers. Use container labels, or add its tasks to a pool with `from: { swarm: … }`',
-  'container-host-silent': 'the agent on its host does not answer',
+  'container-host-silent': 'the agent on its host is not responding',
   'container-not-taken': 'it is ready, but this load balancer has not added it yet',
 }
 
@@ -201,13 +201,13 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     description: ({ member }) =>
       say`${member} gets no requests yet, because it has not answered a ping from this load balancer`,
     next: ({ address }) =>
-      say`Allow TCP connections from the load balancers to ${address}. If no agent is running there, someone replayed its gossip packets`,
+      say`Allow TCP connections from the load balancers to ${address}. If no agent is running there, someone replayed that member's gossip packets`,
   },
   'routes-without-key': {
     ...NO_KEY,
     severity: 'info',
     description:
-      'domains in container labels only reach the load balancer on the same host, because agents need a cluster key to query each other',
+      'a load balancer only sees the domains in the labels of containers on its own host, because agents need a cluster key to query each other',
   },
   'containers-untold': {
     ...CANNOT_ASK,
@@ -240,7 +240,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     ...LABELS,
     summary: ({ pool }) => say`The weights in pool ${pool} have little effect`,
     description: ({ pool }) =>
-      say`containers in pool ${pool} have different weights, but weights only take effect while requests overlap`,
+      say`containers in pool ${pool} have different weights, but weights only take effect when several requests are in progress at once`,
     next: ({ pool }) => say`Set balancer.pools.${pool}.balance: roundrobin`,
   },
 }

@@ -52,7 +52,7 @@ export const failover = section({
   drain: duration
     .prefault('60s')
     .describe(
-      'How long a load balancer that is stopping waits for its open connections after it has handed over its virtual IPs. If the hook changes DNS records, this must be at least their TTL.',
+      'How long a load balancer waits for its open connections to close when it stops. The wait begins after it hands over its virtual IPs. If the hook changes DNS records, this time must be at least their TTL.',
     ),
   hook: orNull(command).describe(
     "A command that directs clients to the active load balancer, either by moving your hosting provider's floating IP (set in `address`) or by changing DNS records. With a hook, Muster doesn't run keepalived (see [High availability](../guides/high-availability.md)).",
@@ -68,7 +68,7 @@ export const failover = section({
   public_ips: listOf(RULE, ip)
     .prefault([])
     .describe(
-      "The IP addresses at which clients reach this load balancer, which are passed to the hook. `muster deploy` sets them for you. Default: the host's address in the cluster.",
+      "The IP addresses at which clients reach this load balancer. Muster passes these addresses to the hook. `muster deploy` sets them for you. Default: the host's address in the cluster.",
     ),
 }).describe('How traffic moves from one load balancer to another.')
 

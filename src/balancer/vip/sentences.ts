@@ -101,9 +101,9 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   },
   'vip-balancer-silent': {
     ...BLOCKED,
-    summary: ({ balancer }) => say`${balancer} does not answer`,
+    summary: ({ balancer }) => say`${balancer} is not responding`,
     description: ({ balancer, detail }) =>
-      say`load balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot coordinate a switchover, and both may hold the same virtual IP`,
+      say`load balancer ${balancer} is not responding to this load balancer${ifKnown` (${detail})`}, so the two cannot coordinate a switchover, and both may hold the same virtual IP`,
     next: `Allow ${FIREWALL} between the load balancers, and give all of them the same cluster.balancer_key`,
   },
   'vip-move-breaks': {
@@ -113,7 +113,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     summary: 'A switchover of the virtual IP would break connections',
     description: ({ balancer, obstacle }) =>
       say`the virtual IP can still move, but a switchover would break open connections, because ${obstacleText(balancer, obstacle)}`,
-    next: 'Until this is fixed, move it only when few connections are open',
+    next: 'Until this is fixed, move the virtual IP only when few connections are open',
   },
   'vip-removed': {
     topic: 'host',
@@ -130,15 +130,15 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     ...CANNOT_HOLD,
     description: ({ ip, mac }) =>
       say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} is already using ${ip}, so this load balancer will not claim it. The load balancer still works at its own addresses`,
-    next: 'Remove the address there, or set an unused one in balancer.address',
+    next: 'Remove the address from that machine, or set an unused address in balancer.address',
   },
   'vip-no-interface': {
     ...CANNOT_HOLD,
     description: ({ ip, interface: name }) =>
       say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this load balancer cannot hold the virtual IP. It still works at its own addresses`,
     next: ({ interface: name }) =>
-      ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` ||
-      'Bring the interface up with an address of its own, correct balancer.address, or name the interface in balancer.failover.interface',
+      ifKnown`Bring ${name} up and give it its own IP address, because VRRP needs one. If that is the wrong interface, correct balancer.failover.interface` ||
+      'Check that balancer.address is correct, and that the interface is up and has its own IP address. You can also name the interface in balancer.failover.interface',
   },
   'vip-program-missing': {
     ...CANNOT_HOLD,
@@ -155,7 +155,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'vip-router-id-taken': {
     ...CANNOT_HOLD,
     description: ({ ip, routerId, file }) =>
-      say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running`,
+      say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), but Muster needs that ID for ${ip}. HAProxy keeps running`,
     next: 'Stop that keepalived, or set a different balancer.failover.router_id on all load balancers',
   },
   'vip-keepalived-fails': {
@@ -171,7 +171,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     summary: ({ node }) => say`Users cannot reach ${node}`,
     description: ({ node, source, ports }) =>
       say`the other load balancers cannot connect to ${node} at ${source}, port ${ports}. Users who are sent there probably cannot load the site`,
-    next: "Open those ports in the host's firewall and in your hosting provider's. If that is not the host's public address, set public_ip in \"hosts\". If all load balancers now accept connections only from a CDN, run muster handover on each of them",
+    next: 'Open those ports in the host\'s firewall and in your hosting provider\'s firewall. If the host has a different public address, set public_ip in "hosts". If all load balancers now accept connections only from a CDN, run muster handover on each of them',
   },
   'failover-withheld': {
     topic: 'host',
@@ -179,7 +179,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     forMs: 5_000, // this side may be starting a replica
     summary: ({ node, names }) => say`${node} is not taking over ${names}`,
     description: ({ node, names, isUnreachable }) =>
-      say`requests for ${names} still go to a load balancer that does not answer. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,
+      say`requests for ${names} still go to a load balancer that is not responding. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,
     next: ({ node, isUnreachable }) => [
       `If that load balancer is gone for good, ${isUnreachable ? 'open the port' : 'restore its data'}. To take over the traffic now`,
       shell`muster move-address ${node} --yes`,
@@ -192,7 +192,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     summary: ({ node }) => say`The failover hook on ${node} is failing`,
     description: ({ ip, isActive, detail }) =>
       say`balancer.failover.hook is failing for ${ip} (${detail}). ${isActive ? 'This load balancer is active, but users may not reach it' : 'This load balancer is a standby and may be unable to take over'}`,
-    next: 'Fix the command. The agent keeps trying',
+    next: 'Fix the hook command. The agent keeps retrying it',
   },
 }
 
@@ -204,7 +204,7 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'move-no-target': ({ ip, to }) =>
     say`${ifKnown`${to} cannot take` || 'no other load balancer can take'} ${ip}; muster status shows the load balancers that share it`,
   'move-to-worse': ({ ip, to, health }) =>
-    say`${ip} would move to ${to}, which is in a worse state to serve users: ${healthText(health)}`,
+    say`${ip} would move to ${to}, which is less healthy: ${healthText(health)}`,
   'move-breaks': ({ ip, balancer, obstacle }) =>
     say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
   'move-running': ({ ip, from, to }) =>
@@ -225,7 +225,7 @@ const HEALTH: Readonly<Record<Health, string>> = {
   alone: 'it sees no other member of the cluster',
   'some-pools-empty': 'some of its pools have no live server',
   'all-pools-empty': 'none of its pools has a live server',
-  unresponsive: 'its HAProxy does not answer',
+  unresponsive: 'its HAProxy is not responding',
   unreachable: 'its public port is closed',
   drained: 'an operator has drained it',
   leaving: 'it is stopping',
@@ -246,13 +246,13 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'no-nft': 'the program nft is missing. Install the package nftables there',
   'no-ss': 'the program ss is missing. Install the package iproute2 there',
   'nft-refused':
-    "the kernel refused Muster's nft table. It needs the modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
+    "the kernel refused Muster's nft table. The table needs the kernel modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
   'no-socket-destroy':
     'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that load balancer has been without the virtual IP for a minute',
   'arp-settings':
-    'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
+    'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. In a container, set both with the sysctls option',
   bound: 'HAProxy is bound to the virtual IP itself. In the template, specify only the port: bind :80',
-  hook: 'the address is moved by balancer.failover.hook, and on such a network Muster cannot forward packets to the previously active load balancer',
+  hook: 'balancer.failover.hook moves the address, so Muster cannot forward packets to the previously active load balancer',
 }
 
 /** Returns the message of `notify` about a move. */
@@ -289,7 +289,7 @@ export function addressRole({ active }: Address, { name, role, isSilent }: Balan
 
 /** Describes a balancer's health, and the progress of its move or drain. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
-  if (balancer.isSilent) return 'its agent does not answer'
+  if (balancer.isSilent) return 'its agent is not responding'
   const move = balancer.role === 'active' ? ifKnown`; moving the address to ${movingTo}` : ''
   const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
   return say`${healthText(balancer.health)}${move}${rest}`
@@ -330,7 +330,7 @@ function textIn(table: Readonly<Record<string, string>>, code: unknown): string 
 function moveCause({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
   switch (cause) {
     case 'failover':
-      return ifKnown`${from} stopped responding or released it`
+      return ifKnown`${from} stopped responding or released the address`
     case 'operator':
       return 'an operator requested it'
     case 'drained':

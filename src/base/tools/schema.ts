@@ -86,13 +86,13 @@ export const secret = (schema: typeof path) =>
 export const unquotedPath = line
   .regex(
     /^[A-Za-z0-9_.:@/,=+-]{1,255}$/,
-    'must be a path that contains only letters, digits and _ . : @ / , = + -',
+    'must be a path that contains only letters, digits and the characters "_.:@/,=+-"',
   )
   .register(pathSchemas, { isPath: true })
 
 /** Names have no characters that are special in tags, file names or HAProxy's files. */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9_-]{0,47}$/
-const NAME_RULE = 'up to 48 letters, digits, - and _, starting with a letter or digit'
+const NAME_RULE = 'up to 48 letters, digits, hyphens and underscores, starting with a letter or digit'
 export const poolName = text.regex(NAME, `a pool name must consist of ${NAME_RULE}`)
 export const mapOf = <T extends z.ZodType>(value: T) =>
   z.record(
@@ -145,7 +145,9 @@ export const replicaLimits = {
   down_after: duration
     .refine(ms => ms >= 1_000 && ms <= 86_400_000, 'must be between 1s and 24h')
     .optional()
-    .describe('How long a replica must have been unnecessary before it is stopped. Default: `10m`.'),
+    .describe(
+      'How long Muster waits before it stops a replica that is no longer needed. Default: `10m`.',
+    ),
 }
 
 export const replicaConcurrency = z

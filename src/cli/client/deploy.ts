@@ -53,7 +53,7 @@ export const IGNORE_ERRORS = option(
 
 export const ACCEPT = listOption(
   '--accept <TOKEN>',
-  'accept a change that Muster refused, without being asked; the refusal prints the token',
+  'accept a refused change without a prompt, using the token from the error message',
 )
 
 /** The options that `muster deploy` and `rollback` share. */
@@ -65,7 +65,7 @@ export const DEPLOY_OPTIONS = [
     '--canary-time <TIME>',
     'duration of the canary check on the first host (default: 3s to 10s, depending on traffic)',
   ),
-  option('--parallelism <COUNT>', 'switch this many hosts at a time, after the first'),
+  option('--parallelism <COUNT>', 'after the first host, switch this many hosts at a time'),
   ACCEPT,
   option('--verbose', 'print each step, and the whole output of apt and of the builds'),
 ]
@@ -162,7 +162,7 @@ async function attempt(
   if (!offers) return undefined
   const accept = await offerToKeep(written, file)
   if (accept !== undefined) return { accept, isKeeping: true, isFirst: false, clean: false }
-  terminal.say('These files still have no backup. To be asked again, run: muster deploy')
+  terminal.say('These files still have no backup. To keep them later, run: muster deploy')
   return undefined
 }
 
@@ -175,7 +175,7 @@ async function lookForData(
   if (intent.kind !== 'deploy') return []
   const warn = (problem: string) =>
     terminal.say(
-      `warning: could not check whether all data is in volumes, where it is backed up: ${problem}`,
+      `warning: could not check for data outside the volumes, which would not be backed up: ${problem}`,
     )
   try {
     const facts = await deployment.observe(intent)
@@ -298,12 +298,12 @@ function printFailure(
 function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
   const stop = steps.find(step => step.kind === 'stop')
   if (stop !== undefined)
-    return `${application} may be stopped${stop.isClean ? ', and is not clean yet' : ''}. Run this command again.`
+    return `${application} may be stopped${stop.isClean ? ', and its cleanup has not finished' : ''}. Run this command again.`
   if (steps.some(step => step.kind === 'stage' && step.fences.length > 0))
     return `No data was replaced, but ${application} may be stopped. Run this command again.`
   return steps.length === 0
     ? 'Nothing was changed.'
-    : 'No release was switched, so everything runs as before.'
+    : 'No host switched to the new release, so everything runs as before.'
 }
 
 function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
@@ -352,11 +352,11 @@ async function finish(
     complete: options.remove
       ? `${application} was removed. Its data remains on the hosts. To find or delete its volumes: muster volumes${fileOption}`
       : runs,
-    incomplete: `${runs}, but not on all hosts. To see which: muster status${fileOption}`,
+    incomplete: `${runs}, but not on all hosts. To see the release on each host: muster status${fileOption}`,
     failed: hasRun
       ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because they may already have accepted writes' : ''}`
       : before,
-    unknown: `the result of this deploy is unknown. The hosts will agree on one release automatically within a minute. To see which: muster status${fileOption}`,
+    unknown: `the result of this deploy is unknown. The hosts will agree on one release automatically within a minute. To see which release: muster status${fileOption}`,
   }
   printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])

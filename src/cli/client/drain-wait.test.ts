@@ -68,7 +68,7 @@ test('the drain command continues while its agent restarts, and says that the se
   expect(outcome).toEqual({ drain: EMPTY })
   expect(said).toEqual([
     '1 session left on lb-1',
-    `the local agent does not answer; ${STAYS}; asking again`,
+    `the local agent is not responding; ${STAYS}; asking again`,
     `the local agent is starting; ${STAYS}; asking again`,
     `no load balancer has reported its progress yet; ${STAYS}; asking again`,
     '1 session left on lb-1',
@@ -77,7 +77,7 @@ test('the drain command continues while its agent restarts, and says that the se
 
 test('the drain command ends without a result if the agent has not come back in time', async () => {
   const { outcome, tookMs } = await waitFor(gone())
-  expect(outcome).toEqual({ drain: BUSY, problem: 'the local agent does not answer' })
+  expect(outcome).toEqual({ drain: BUSY, problem: 'the local agent is not responding' })
   expect(tookMs).toBe(30_000)
 })
 

@@ -81,7 +81,7 @@ async function askAgain(previous: DrainReport, options: DrainWaitOptions): Promi
   } catch (failure) {
     if (options.signal.aborted) return { drain: previous }
     if (failure instanceof AgentUnreachableError)
-      return { drain: previous, problem: 'the local agent does not answer' }
+      return { drain: previous, problem: 'the local agent is not responding' }
     if (isAgentStarting(failure)) return { drain: previous, problem: 'the local agent is starting' }
     throw failure
   }

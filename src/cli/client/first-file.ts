@@ -160,7 +160,7 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
     draft.notes.add(`The value of ${name} comes from your shell.`)
   const lacking = names.filter(name => !saved.includes(name))
   const question = {
-    text: `${draft.site.name} may already have values for ${joinNames(lacking)}, and new ones could lock it out of its data. Which values should it use?`,
+    text: `${draft.site.name} may already have values for ${joinNames(lacking)}, and with new values it could lose access to its data. Which values should it use?`,
     choices: {
       old: `The current ones, which I will copy into ${VARIABLES_FILE}`,
       new: 'New random ones',
@@ -197,7 +197,7 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
       check: text =>
         APPLICATION_NAME.test(text) && text !== 'site'
           ? undefined
-          : 'Write up to 24 lowercase letters, digits and hyphens',
+          : 'Enter up to 24 lowercase letters, digits and hyphens',
     })
     if (answer === name) break
     name = answer
@@ -233,7 +233,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
     options.domain ??
     (await answerTo(
       EXAMPLE.domain,
-      'Which domain should it have? Muster gets a certificate for it. Press Enter to use plain HTTP without a domain.',
+      'Which domain should the application use? Muster gets a certificate for that domain. Press Enter to use plain HTTP without a domain.',
       text => (domainOf(text) ? undefined : `That ${NO_DOMAIN}`),
     ))
   const domain = domainOf(answer)
@@ -281,6 +281,8 @@ async function write(
   for (const [path, text] of files) writeFileSync(path, text, { flag: 'wx' })
   const changed = [...files.map(([path]) => path), ...(mustIgnore ? ['.gitignore'] : [])]
   const ofSecrets =
-    lines.length > 0 ? ` The secrets are in ${VARIABLES_FILE}, which git ignores: keep a copy.` : ''
+    lines.length > 0
+      ? ` The secrets are in ${VARIABLES_FILE}, which git ignores, so keep a copy of that file.`
+      : ''
   printMessage(printableLines(`Commit ${joinNames(changed)}.${ofSecrets}\n`))
 }

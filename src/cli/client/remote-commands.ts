@@ -119,7 +119,7 @@ function refuseForeignService(name: string, application: ApplicationSpec): void 
     application.services.map(service => service.name),
   )
   throw new UsageError(
-    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's directory"}`,
+    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || '. If you meant another application, select it with --file, or change to its directory'}`,
   )
 }
 
@@ -129,7 +129,7 @@ function refuseUnclearCluster(options: OptionValues): void {
   if (others.length === 0) return
   const choices = [APPLICATION_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
   throw new UsageError(
-    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each have their own hosts. To say which you mean, add ${choices}`,
+    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each have their own hosts. To choose one, add ${choices}`,
   )
 }
 
@@ -157,7 +157,7 @@ async function hostsFor(
     .call(application.name, 'survey', {})
     .catch((cause: unknown) => {
       throw new Error(
-        `could not find out from the hosts where ${service.name} runs. Add --host, or deploy to upgrade them. ${messageOf(cause)}`,
+        `could not find out where ${service.name} runs. Name the host with --host, or run muster deploy to upgrade Muster on the hosts. ${messageOf(cause)}`,
         { cause },
       )
     })

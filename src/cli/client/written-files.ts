@@ -100,7 +100,7 @@ async function askAbout(service: Service, found: readonly Found[]): Promise<Answ
       `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. They have no backup, and the next release would start without them:`,
       ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
       ...(doubt ? [doubt] : []),
-      `Should Muster keep them? It stops the application for a moment, and moves them into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
+      `Should Muster keep them? If so, Muster briefly stops the application and moves the files into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
     ].join('\n'),
     choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
     default: doubt ? 'none' : more.length > 0 ? 'some' : 'all',
@@ -133,11 +133,11 @@ export function findDoubt(
   if (code !== undefined)
     return `${code.path} is part of your code. If you keep it, no deploy will replace it, even if an intruder changed it.`
   if (new Set(found.map(({ paths }) => paths.map(describe).join())).size > 1)
-    return 'The replicas have different files, and only the files of one can be kept.'
+    return 'The replicas have different files, and Muster can keep the files of only one replica.'
   const [first = ''] = hosts.map(labelOf)
   return found.some(({ host }) => host === first)
     ? undefined
-    : `If you keep them, ${found[0]?.host} gets all requests for ${name}, and the credentials for any off-site backups.`
+    : `If you keep them, ${found[0]?.host} will get all requests for ${name}, and will also receive the credentials for any off-site backups.`
 }
 
 function describe(path: WrittenPath): string {

@@ -223,13 +223,13 @@ function handleUncaughtErrors(agent: () => Agent, log: ProcessLog, syslog: Syslo
   const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))
   process.on('unhandledRejection', reason => {
     const message =
-      'an error was not handled, but the agent keeps running. This is a bug; please report it'
+      'an unhandled error occurred, but the agent keeps running. This is a bug; please report it'
     log.error({ stack: stackOf(reason) }, message)
   })
   process.on('uncaughtException', thrown => {
     const consequence =
       'The agent is exiting, but services and HAProxy keep running. This is a bug; please report it'
-    log.error({ stack: stackOf(thrown) }, `an exception was not caught. ${consequence}`)
+    log.error({ stack: stackOf(thrown) }, `an uncaught exception occurred. ${consequence}`)
     void agent()
       .handover()
       .catch(() => undefined)

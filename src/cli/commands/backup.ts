@@ -13,7 +13,7 @@ export const command: CommandSpec = {
   options: [option('--list', 'only list the snapshots, on the hosts and in backup.repository')],
   notes: `The backup runs on the hosts, so it continues if you press Ctrl-C. A volume that has not changed gets no new snapshot.
 The NUMBER column shows a snapshot's generation and sequence number, which determine the order of snapshots.
-The exit status is 0 if the latest snapshot of every volume is on its own host, on the backup host and in backup.repository,
+The exit status is 0 if the latest snapshot of every volume is stored on the volume's host, on the backup host and in backup.repository,
 and the application has written no data outside its volumes.`,
   examples: ['muster backup', 'muster backup --list'],
   connection: 'api',

@@ -6,7 +6,7 @@ import { printChecks } from '../output/checks-text.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    "In an application's directory, this command queries every load balancer. It also tests their public ports and requests every domain from your machine.",
+    "In an application's directory, this command queries every load balancer. It also tests their public ports and sends a request from your machine to every domain.",
   examples: ['muster doctor'],
   connection: 'api',
   remote: {

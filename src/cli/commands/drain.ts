@@ -38,7 +38,7 @@ export const command: CommandSpec = {
     option('--yes', 'drain a load balancer even if moving its virtual IP breaks connections'),
   ],
   notes:
-    'Replicas of a service with `scale` keep serving until other hosts have replaced them. Draining a load balancer moves its virtual IPs to another one.\n\n' +
+    'Replicas of a service with `scale` keep serving until other hosts have replaced them. Draining a load balancer moves its virtual IPs to another load balancer.\n\n' +
     'Exit status 0: all open requests finished. 1: someone undid the drain. ' +
     '4: refused, because too few servers would remain, or a virtual IP cannot be moved. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],

@@ -38,14 +38,14 @@ export const command: CommandSpec = {
     listOption('--join <ADDRESS>', 'join the cluster of this host, which already runs Muster'),
     KEY_FILE_OPTION,
     option('--pool <NAME>', 'add the services that have a port to this load balancer pool'),
-    option('--accept-differences', 'continue even if omitting unsupported lines changes the behavior'),
+    option('--accept-differences', 'import even if Muster has to omit lines that affect behavior'),
     option('--dry-run', 'print the new files without their secrets, and write nothing'),
     option('--force', 'overwrite existing settings and files; the old files are kept as FILE.old'),
   ],
   notes:
     'This command writes muster.yaml. For a haproxy.cfg, it also writes the template haproxy.cfg.hbs. ' +
-    'Existing settings in muster.yaml are kept. Every imported line either keeps its meaning, or is reported as a difference. ' +
-    'If a difference would change the behavior, nothing is written and the exit status is 1.',
+    'Existing settings in muster.yaml are kept. The command reports every line that would work differently in Muster. ' +
+    'If such a difference affects behavior, nothing is written and the exit status is 1.',
   examples: [
     'muster import /etc/haproxy/haproxy.cfg',
     'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file cluster.key --pool web',

@@ -55,7 +55,7 @@ async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>)
   if (nextBalancer === undefined) return
   printMessage(
     setup.balancer
-      ? 'to add a second load balancer, run this on that host. Never run it on other hosts, because it gives access to all TLS keys:'
+      ? 'to add a second load balancer, run this command on it. Never run the command on other hosts, because it gives access to all TLS keys:'
       : 'the cluster has no load balancer yet. To add one, run this on the new host:',
   )
   print(nextBalancer)

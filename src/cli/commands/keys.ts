@@ -63,7 +63,7 @@ async function runKeys(options: KeysOptions): Promise<void> {
     if (!(failure instanceof RpcKeyError)) throw failure
     printNodeMessages(failure.response)
     if (format === 'json') printJson(failure.response)
-    const advice = 'see the reasons above. All other nodes succeeded. You can repeat the command'
+    const advice = 'see the reasons above. All other nodes succeeded. You can run the command again'
     throw new RpcKeyError(`${failure.message}: ${advice}`, failure.response)
   })
   printNodeMessages(response)

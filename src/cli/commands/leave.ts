@@ -14,7 +14,7 @@ export const command: CommandSpec = {
     option('--reason <TEXT>', 'a reason to record in the event log'),
   ],
   notes:
-    'Exit status 4: the agent refused to leave, because a pool would have too few servers or no load balancer, or because a virtual IP cannot be moved.',
+    'Exit status 4: the agent refused to leave, because a pool would be left with too few servers or without a load balancer, or because a virtual IP cannot be moved.',
   examples: ['muster leave --force --reason "moving the rack"'],
   connection: 'rpc',
   async run(options: LeaveOptions) {

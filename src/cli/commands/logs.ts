@@ -72,7 +72,7 @@ const LINES_PER_WRITE = 1_000
  */
 const HOLD_MS = 200
 const NO_ACCESS_LOG =
-  'HAProxy is not writing an access log. Either `balancer.access_log` is false, or your custom template does not enable logging. In that case, add `log stdout len 4096 format raw local0` to `global`, and `log global` to every frontend. See docs/reference/logs.md'
+  'HAProxy is not writing an access log. Either `balancer.access_log` is false, or your custom template does not enable logging. To enable it in a template, add `log stdout len 4096 format raw local0` to `global`, and `log global` to every frontend. See docs/reference/logs.md'
 
 /**
  * Prints what services have written, the newest line last. With `--follow`, continues until

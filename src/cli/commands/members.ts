@@ -25,7 +25,7 @@ export const command: CommandSpec = {
     option('--name <RE>', 'only members whose name matches this regular expression'),
     option('--status <RE>', 'only members with a matching status: alive, leaving, left, failed'),
     option('--role <RE>', 'deprecated: use --tag role=RE'),
-    listOption('--tag <KEY=RE>', 'only members whose tag KEY matches'),
+    listOption('--tag <KEY=RE>', 'only members whose tag KEY matches the regular expression RE'),
     option('--detailed', 'also show protocol versions'),
     option('--watch', 'keep showing changes until you press Ctrl-C'),
     option('--format <FORMAT>', 'the same as -o, for compatibility with Serf').argParser(parseFormat),

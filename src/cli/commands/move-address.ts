@@ -42,7 +42,7 @@ export const command: CommandSpec = {
     'Without TO, the virtual IP moves to the healthiest other load balancer. If there are several virtual IPs, all of them move to TO; ' +
     'without TO, only those that this load balancer holds are moved. ' +
     'With failover.hook, the hook runs even if TO is already active. ' +
-    'A move to a third load balancer first waits until the connections left over from the previous move have closed.\n\n' +
+    'If connections from the previous move are still open, a move to a third load balancer waits for them to close.\n\n' +
     'Exit status 0: the previous load balancer has no connections left. 4: refused. 5: timed out; the connections stay open.',
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
   connection: 'api',
@@ -107,7 +107,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   for (const { state, text, connections } of ends)
     say(
       state === 'waiting' && connections !== undefined
-        ? `${text}. Its connections stay open, and muster status counts them`
+        ? `${text}. Its connections stay open, and muster status shows how many are left`
         : text,
     )
   if (formatOf(options) === 'json')
@@ -159,7 +159,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
   const names = balancers.map(({ name }) => name)
   if (to !== undefined && !names.includes(to))
     throw new NotFoundError(
-      `nothing was moved: ${to} is not one of the load balancers that share ${ip}: ${names.join(', ')}`,
+      `nothing was moved: ${to} is not one of the load balancers that share ${ip} (${names.join(', ')})`,
     )
   const [first] = active
   // A silent balancer hands nothing over. With a hook, the other one can take the visitors.

@@ -8,7 +8,10 @@ import { formatOf, print, report } from '../output/output.ts'
 export const command: CommandSpec = {
   options: [
     listOption('--node <NAME>', 'ask only this member'),
-    listOption('--tag <KEY=RE>', 'ask only members whose tag KEY contains a match'),
+    listOption(
+      '--tag <KEY=RE>',
+      'ask only members whose tag KEY contains a match for the regular expression RE',
+    ),
     option(
       '--timeout <DURATION>',
       'how long to wait for responses (default: several seconds, longer in a large cluster)',

@@ -8,7 +8,7 @@ import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    'This command reads requests from standard input. They are not passed as arguments, because they can contain secrets.',
+    'This command reads requests from standard input. It does not accept them as arguments, because requests can contain secrets.',
   examples: ['muster receive shop'],
   connection: 'none',
   printsJson: false,

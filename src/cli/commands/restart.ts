@@ -116,7 +116,7 @@ export async function waitAndReport(
 async function restartAllHosts(options: RestartOptions, service: string): Promise<void> {
   if (!options.wait)
     throw new UsageError(
-      'restarting all hosts requires waiting for each one in turn; omit --no-wait, or name one host with --on',
+      '--all-hosts waits for each host in turn, so omit --no-wait, or name one host with --on',
     )
   const socket = socketOf(options)
   const { nodes, pools, leftOut } = await findHosts(socket, service)

@@ -24,11 +24,11 @@ export const command: CommandSpec = {
     option('--time <TIME>', 'use the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
     listOption('--snapshot <ID>', 'restore the snapshot with this ID (see muster backup --list)'),
-    listOption('--skip <HOST>', 'continue without another host that is down'),
+    listOption('--skip <HOST>', 'continue without this host, if it is also down'),
     ACCEPT,
     option(
       '--yes',
-      'do not ask for confirmation; with --from, this also confirms that the host is powered off if SSH cannot reach it',
+      'do not ask for confirmation; with --from, you also confirm that the lost host is powered off if it is unreachable over SSH',
     ),
     option('--verbose', 'print every step'),
   ],
@@ -52,7 +52,7 @@ APPLICATION is only a safety check: the restore is refused if the current direct
         `the application here is ${application.name}, not ${name}. Select the right one with --file, or change to its directory`,
       from &&
         hosts.every(host => labelOf(host) === from) &&
-        `${from} is the only host. Replace it in "hosts", and run muster deploy, which offers the snapshots in backup.repository`,
+        `${from} is the only host. Replace it in "hosts", and run muster deploy, which offers to restore the snapshots in backup.repository`,
       snapshots.length > 0 && time !== undefined && 'use either --snapshot or --time',
     ].find(Boolean)
     if (problem) throw new UsageError(printable(problem))

@@ -12,7 +12,7 @@ export const command: CommandSpec = {
   options: [
     option(
       '--auto',
-      'remove the manual override, so that the settings and the traffic determine the number again',
+      'remove the manual override, so that the settings and the traffic determine the number of replicas again',
     ),
     option('--timeout <DURATION>', 'how long to wait (default: 2m); scaling continues after a timeout'),
     option('--no-wait', 'do not wait for the replicas to start or stop'),

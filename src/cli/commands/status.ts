@@ -31,7 +31,7 @@ import type { CommandSpec } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [],
   notes:
-    "In an application's directory, this command queries every load balancer, and requests every domain from your machine.",
+    "In an application's directory, this command queries every load balancer, and sends a request from your machine to every domain.",
   examples: ['muster status shop', 'muster status -o json'],
   connection: 'api',
   remote: {
@@ -220,7 +220,7 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
           'empty',
           '-',
           ...from(),
-          `this pool has ${isUnused ? 'never had a server, and answers 404' : 'no server'}`,
+          `this pool has ${isUnused ? 'never had a server, so it answers 404' : 'no server'}`,
         ],
       ]
     const reason = 'hard-coded in the template; no member has this address'

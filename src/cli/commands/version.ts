@@ -9,6 +9,6 @@ export const command: CommandSpec = {
   async run(options) {
     if (formatOf(options) === 'json')
       printJson({ version: VERSION, protocol: { min: 2, max: 5, version: 5 } })
-    else print(`muster ${VERSION}\nspeaks Serf's protocol 5, and reads 2 to 5`)
+    else print(`muster ${VERSION}\nuses version 5 of Serf's protocol, and understands versions 2 to 5`)
   },
 }

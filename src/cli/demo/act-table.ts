@@ -83,7 +83,7 @@ export function objections(
   if (stats.doubled > 0) found.push(`${stats.doubled} POSTs ran more than once`)
   if (stats.unknown > stats.postsAtKills) {
     found.push(
-      `${stats.unknown} POSTs are unknown, but only ${stats.postsAtKills} were in flight at the kills`,
+      `${stats.unknown} POSTs have an unknown outcome, but only ${stats.postsAtKills} were in flight when servers were killed`,
     )
   }
   if (stats.posts === 0)

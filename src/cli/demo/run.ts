@@ -88,7 +88,7 @@ async function check(
   if (against.length > 0) say(`--- balancer\n${sandbox.lastLinesOf('balancer', 30)}`)
   else
     say(
-      `passed: ${stats.sent} requests, ${stats.posts} of them POSTs; ${stats.unknown} unknown at the kills`,
+      `passed: ${stats.sent} requests, ${stats.posts} of them POSTs; ${stats.unknown} with an unknown outcome because their server was killed`,
     )
   return against.length === 0 ? EXIT.ok : EXIT.failed
 }

@@ -74,7 +74,7 @@ export class Signals {
       return this.#end(name)
     this.#log.info(
       {},
-      'systemd is restarting the agent; HAProxy and the services keep running, and the next agent will restart the services',
+      'systemd is restarting the agent; HAProxy keeps running, and the services keep running until the next agent restarts them',
     )
     this.#handleFailure(agent.handover({ restartServices: true }))
   }

@@ -38,7 +38,8 @@ export class Syslog {
   write(level: number, record: string): void {
     const severity = SEVERITIES[level] ?? NOTICE
     const line = { atMs: this.#clock.wallMs(), text: messageText(record), severity }
-    if (!this.#waiting.add(line)) this.#reportFailure('logger is too slow: more than 1 MiB is waiting')
+    if (!this.#waiting.add(line))
+      this.#reportFailure('the logger command is too slow: more than 1 MiB of log lines is waiting')
   }
 
   /** Writes the remaining lines, for at most a second. */

@@ -54,7 +54,10 @@ export interface Remote {
 
 /** Makes the option that chooses a second file of the application. */
 export function fileOption(flags = '-f, --file <FILE>'): Option {
-  return option(flags, 'merge this file over muster.yaml, such as staging.yaml (default: MUSTER_FILE)')
+  return option(
+    flags,
+    'a file whose settings override muster.yaml, such as staging.yaml (default: MUSTER_FILE)',
+  )
 }
 
 /** @param flags as Commander takes them, such as `-n, --number <COUNT>` */

@@ -38,7 +38,7 @@ export function volumesText(
   if (silentHosts.length > 0)
     lines.push(
       printable(
-        `No answer from ${joinNames(silentHosts)}, so the list shows only the volumes that were last known to be there.`,
+        `No answer from ${joinNames(silentHosts)}, so the list shows only the last known volumes there.`,
       ),
     )
   return lines.join('\n')

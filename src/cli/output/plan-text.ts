@@ -109,7 +109,7 @@ function certificateTexts(settings: PlanReport['settings']): string[] {
 }
 
 function restartText(settings: readonly string[]): string {
-  const how = 'systemctl restart muster, or run muster handover and start it again'
+  const how = 'run systemctl restart muster, or run muster handover and start the agent again'
   return printable(`needs a restart of the agent (${how}): ${settings.join(', ')}`)
 }
 

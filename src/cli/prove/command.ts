@@ -22,10 +22,7 @@ export const command: CommandSpec = {
       '--kinds <LIST>',
       `the kinds of requests to send, from ${KINDS.join(',')} (default: close,keep-alive, or all in scenarios)`,
     ),
-    option(
-      '--duration <T>',
-      'how long to send requests without COMMAND, or to run a scenario (default: 60s)',
-    ),
+    option('--duration <T>', 'how long a scenario or a test without COMMAND runs (default: 60s)'),
     option(
       '--timeout <T>',
       'count a request as lost if it gets no response within this time (default: 15s)',

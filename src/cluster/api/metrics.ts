@@ -159,7 +159,11 @@ function serverMetrics({ pools }: HealthReport): string[] {
   )
   return [
     metric('pool_servers', 'Number of servers in a pool, by state.', byState),
-    metric('server_in_traffic', '1 if the server is in rotation, and so gets new requests.', inTraffic),
+    metric(
+      'server_in_traffic',
+      '1 if the server is in rotation, which means that it gets new requests.',
+      inTraffic,
+    ),
   ]
 }
 

@@ -183,7 +183,7 @@ export const ROUTES = {
     isForBalancers: true,
   },
   'GET /v1/stream': {
-    summary: 'Streams the report whenever it changes, and the traffic every second.',
+    summary: 'Streams the report whenever it changes, and traffic statistics every second.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'ReportEvent',
     format: 'events',
@@ -202,7 +202,7 @@ export const ROUTES = {
     rights: ['socket', 'traefik'],
     query: z.object({
       user: params.optionalText.describe(
-        'Set automatically from the API key. If it is present, services that are stopping count the request as a poll by Traefik.',
+        'Set automatically from the API key. If it is present, the request counts as a poll by Traefik, which services wait for before they stop.',
       ),
     }),
     response: 'TraefikDocument',
@@ -275,7 +275,7 @@ export const ROUTES = {
         'The load balancer that should get the virtual IP. Default: the healthiest of the other load balancers.',
       ),
       yes: params.flag.describe(
-        'Continues even if connections would break, or if the load balancer in `to` is less healthy.',
+        'Continues even if connections would break, or if the target load balancer is less healthy.',
       ),
       'dry-run': params.flag.describe(
         'Returns where the virtual IP would move, without changing anything.',
@@ -289,7 +289,7 @@ export const ROUTES = {
 
   'GET /v1/scale': {
     summary:
-      'Returns how many replicas each service or pool with `scale` has, where they run, and the reason for that number.',
+      'Returns how many replicas each service or pool with `scale` has, where they run, and why that many are needed.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
       service: params.subject.describe('The name of a service or pool. Default: all of them.'),
@@ -335,7 +335,7 @@ export const ROUTES = {
     responseBytesMax: 512 * KIB,
   },
   'DELETE /v1/deploy': {
-    summary: 'Stops the deploy of the application that `service` names, and rolls its hosts back.',
+    summary: 'Stops the deploy of the application named in `service`, and rolls its hosts back.',
     rights: ['socket', 'operator', 'cluster'],
     isCommand: true,
     query: z.object({ service, user }),
@@ -379,13 +379,13 @@ export const ROUTES = {
     showsSecrets: true,
   },
   'GET /v1/keys': {
-    summary: 'Lists the valid keys and codes.',
+    summary: 'Lists the valid API keys and login codes.',
     rights: ['socket'],
     response: 'KeyList',
     showsSecrets: true,
   },
   'DELETE /v1/keys': {
-    summary: 'Revokes keys and codes, and lists them.',
+    summary: 'Revokes API keys and login codes, and returns the ones that it revoked.',
     rights: ['socket'],
     query: z.object({
       which: params.text.describe('The ID of a key, the name of a user, or `all`.'),

@@ -65,7 +65,7 @@ export const cluster = section({
   encrypt: text
     .optional()
     .describe(
-      'The cluster key, which a host needs in order to be a member. It consists of 16, 24 or 32 bytes in base64. After `muster keys --rotate`, the agent uses the newer key that is stored in `state_dir`, until you set a different key here (see [Keys](../guides/keys.md)).',
+      'The cluster key, which a host needs in order to be a member. It consists of 16, 24 or 32 bytes in base64. `muster keys --rotate` stores a new key in `state_dir`. The agent then uses that key instead, until you change this setting (see [Keys](../guides/keys.md)).',
     ),
   balancer_key: text
     .optional()
@@ -111,7 +111,7 @@ export const cluster = section({
   rpc_auth: text
     .optional()
     .describe(
-      'The key that `rpc` clients must send. If this is not set, every local user has the same rights as a cluster member.',
+      'The key that `rpc` clients must send. If `rpc` is enabled without this key, every local user has the same rights as a cluster member.',
     ),
   broadcast_timeout: duration
     .prefault('5s')

@@ -55,7 +55,7 @@ const KEY_CHANGED = {
   topic: 'host',
   severity: 'warning',
   summary: ({ node }: { readonly node: string }) =>
-    say`The key on disk on ${node} is not the one in use`,
+    say`The key stored on ${node} differs from the key in use`,
 } as const
 
 const SHARED_STATE = {
@@ -88,7 +88,7 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
     ...KEY_CHANGED,
     description:
       'after a restart, this agent would use a different cluster key from the one that the cluster uses now',
-    next: 'If you are moving all hosts to the new key, restart their agents with `muster handover`. Otherwise, put the key that `muster keys --list` shows in cluster.encrypt, or in the cluster.keyring file',
+    next: 'If you are moving all hosts to the new key, restart their agents with `muster handover`. Otherwise, run `muster keys --list`, and copy the key into cluster.encrypt or into the cluster.keyring file',
   },
   'next-balancer-key': {
     ...KEY_CHANGED,
@@ -98,22 +98,22 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   'queries-unanswered': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`No member answers queries from ${node}`,
+    summary: ({ node }) => say`No member is answering queries from ${node}`,
     description:
-      'no member answers queries from this agent, so stopping services, draining and changing keys may be delayed or fail',
+      'no member is answering queries from this agent, so service stops, drains and key changes may be delayed or fail',
     next: ['Check that UDP traffic is allowed between the hosts', 'muster query ping'],
   },
   'state-full': {
     ...SHARED_STATE,
     description:
-      'the shared state is nearly full. Once it is full, every new entry evicts the oldest one, which could be a drain',
-    next: `Undo any drains and muster scale overrides that you no longer need. If another member filled it up, ${NEW_KEY}`,
+      'the shared state is nearly full. Once it is full, every new entry evicts the oldest one, so a drain could be lost',
+    next: `Undo any drains and muster scale overrides that you no longer need. If another member filled up the shared state, ${NEW_KEY}`,
   },
   'state-ahead': {
     ...SHARED_STATE,
     description: ({ writer }) =>
-      say`the shared state has an entry attributed to ${writer} with a timestamp in the future, so it can override newer entries`,
-    next: `Check the hosts' clocks. If they are correct, the entry was forged, and ${NEW_KEY}`,
+      say`an entry in the shared state, attributed to ${writer}, has a timestamp in the future, so it can override newer entries`,
+    next: `Check the hosts' clocks. If they are correct, the entry was forged. In that case, ${NEW_KEY}`,
   },
   'rpc-open': {
     topic: 'host',

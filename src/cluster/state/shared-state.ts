@@ -180,7 +180,7 @@ export class SharedState {
     } catch (failure) {
       log.warn(
         { reason: messageOf(failure) },
-        'cannot save the shared state; it stays active, and the next agent gets it from other members',
+        'cannot save the shared state; this agent keeps using it, and will get it from other members after a restart',
       )
     }
   }

@@ -163,7 +163,9 @@ export function isHostLocal(ip: string): boolean {
 /** Parses the value of a pool's tag. If a port is listed twice, the first one counts. */
 function readPool(pool: string, value: string): RangeReading {
   if (!isPoolName(pool))
-    return refuse(`pool name ${quote(pool)} is not 1 to 48 letters, digits, - or _`)
+    return refuse(
+      `pool name ${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
+    )
   const ranges: PortRange[] = []
   const refused: string[] = []
   for (const text of value === '' ? [] : value.split('+', ENDPOINTS_PER_MEMBER_MAX)) {
@@ -209,9 +211,13 @@ function readPlain(tags: Tags, plainPool: string): RangeReading {
   const pool = tags['pool'] ?? plainPool
   const port = tags['port'] === undefined ? PLAIN_PORT : readNumber(tags['port'])
   const weight = tags['weight'] === undefined ? undefined : readNumber(tags['weight'])
-  if (!isPoolName(pool)) return refuse(`tag pool=${quote(pool)} is not 1 to 48 letters, digits, - or _`)
+  if (!isPoolName(pool))
+    return refuse(
+      `tag pool=${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
+    )
   if (!isPort(port)) return refuse(`tag port=${quote(tags['port'] ?? '')} is not a port`)
-  if (!isWeight(weight)) return refuse(`tag weight=${quote(tags['weight'] ?? '')} is not 0 to 256`)
+  if (!isWeight(weight))
+    return refuse(`tag weight=${quote(tags['weight'] ?? '')} is not a number from 0 to 256`)
   return { ranges: [{ pool, port, lastPort: port, weight, state: 'plain' }], refused: [] }
 }
 

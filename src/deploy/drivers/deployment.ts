@@ -123,7 +123,7 @@ export class Deployment implements World, Disposable {
     const { signal, output } = this.#work
     signal.addEventListener('abort', () =>
       output.say(
-        'waiting for the application to start again before exiting. A second Ctrl-C may leave it stopped',
+        'waiting for the application to start again before exiting. Pressing Ctrl-C again may leave the application stopped',
       ),
     )
     this.#work.signal = new AbortController().signal
@@ -366,7 +366,10 @@ export class Deployment implements World, Disposable {
     const work = this.#work
     const settle = (host: string) =>
       call(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
-        work.output.say(`warning: the next deploy will clean up: ${messageOf(failure)}`, host),
+        work.output.say(
+          `warning: the cleanup failed, so the next deploy will finish it: ${messageOf(failure)}`,
+          host,
+        ),
       )
     const hosts = labelsOf(membersOf(this.#facts.hosts))
     return new Map(await Promise.all(hosts.map(async host => [host, await settle(host)] as const)))

@@ -52,7 +52,9 @@ export async function openLocalArchive(
   }
   const format = isDirectory || DUMP.test(path) ? 'sql' : 'tar'
   if (format === 'sql' && !takesDumps)
-    throw new Error(`${path} is a SQL dump, but no PostgreSQL, MySQL or MariaDB runs on that volume`)
+    throw new Error(
+      `${path} is a SQL dump, but no PostgreSQL, MySQL or MariaDB database uses that volume`,
+    )
   const files = isDirectory ? names.map(name => join(path, name)) : [path]
   const isCompressed = (file: string) => /gz$/i.test(file)
   async function* read(): AsyncGenerator<Buffer> {

@@ -133,7 +133,7 @@ export class StoredData implements Disposable {
     const problem =
       hosts.length === 0
         ? `${this.#work.application} has no volume ${volume}`
-        : `${volume} is on ${joinNames(hosts)}. ${hosts.length > 1 ? 'Choose one with --host' : 'That host does not answer, or is not in "hosts". A snapshot may still be reachable'}`
+        : `${volume} is on ${joinNames(hosts)}. ${hosts.length > 1 ? 'Choose one with --host' : 'That host is not responding, or is not in "hosts". A snapshot of the volume may still be available'}`
     throw new UsageError(printable(problem))
   }
 

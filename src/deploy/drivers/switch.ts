@@ -110,7 +110,7 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   const later =
     end === 'done'
       ? 'It will switch automatically when it is back'
-      : 'If it has not rolled back yet, it will within a minute'
+      : 'If this host has not rolled back yet, it will do so within a minute'
   for (const { node, problem } of missed) output.say(`${problem}. ${later}`, labelOf(node))
   if (end === 'done') return
   const stop =
@@ -151,7 +151,7 @@ function printEvent(
         labelOf(event.node),
       )
     case 'host-lost':
-      return output.say('does not answer; the deploy continues without it', labelOf(event.node))
+      return output.say('is not responding; the deploy continues without it', labelOf(event.node))
     case 'judged':
       return judgedLines(event).forEach(line => output.say(line))
     case 'going-back':

@@ -54,7 +54,7 @@ export async function visitSite(
     ) {
       work.output.say(
         failed.outcome === 'elsewhere'
-          ? `note: users of ${address} don't reach these hosts yet, because another server answers at ${failed.ip}. When you are ready, point its DNS records, or the origin of its CDN, to ${host}`
+          ? `note: users of ${address} don't reach these hosts yet, because another server answers at ${failed.ip}. When you are ready, point the domain's DNS records (or your CDN's origin) to ${host}`
           : `note: could not verify that ${address} reaches these hosts: ${failed.result}`,
       )
       continue

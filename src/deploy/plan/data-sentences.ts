@@ -36,7 +36,7 @@ export const DATA_REFUSALS = {
     ].join('\n'),
   'backup-host-changes': (change: Consent & { on: string; from: string; to: string }) =>
     [
-      `${change.from} keeps the backups of ${change.on}, but muster.yaml chooses ${change.to}. That host would get the data, and the secrets of the services that run only on ${change.on}`,
+      `${change.from} keeps the backups of ${change.on}, but muster.yaml chooses ${change.to}. The new backup host would get the data, as well as the secrets of the services that run only on ${change.on}`,
       `To keep ${change.from}, write: backup: { host: ${JSON.stringify(change.from)} }`,
       `To change to ${change.to}, ${consentText(change)}`,
     ].join('\n'),
@@ -58,7 +58,7 @@ export const DATA_REFUSALS = {
         : []),
       ...(fields.silent
         ? [
-            `${fields.silent} MUST BE OFF. If it still runs the application, it may take writes that the restored data will lack. Power it off at your provider first`,
+            `${fields.silent} MUST BE OFF. If it still runs the application, it may accept writes that will be missing from the restored data. Power it off at your provider first`,
           ]
         : []),
       ...(isAnswered ? [] : [`To continue, ${consentText(fields)}`]),
@@ -84,13 +84,13 @@ export const DATA_REFUSALS = {
       `The other copy is kept as a pinned snapshot. To look at a copy first: ${shell`muster volumes export ${volume} DIRECTORY --host HOST`}`,
     ].join('\n'),
   'nothing-deployed': (_fields: object, { fileOption }: Wording) =>
-    `no host has a release of this application, so there is nothing to restore into. Run this instead, which offers the snapshots in backup.repository: muster deploy${fileOption}`,
+    `no host has a release of this application, so there is nothing to restore into. Deploy instead, which lets you choose from the snapshots in backup.repository: muster deploy${fileOption}`,
   'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
-    `no load balancer answers, so Muster cannot confirm which release the hosts should run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
+    `no load balancer is responding, so Muster cannot confirm which release the hosts should run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
   'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
-    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both in "hosts", and run this, which offers the remaining snapshots: muster deploy${fileOption}`,
+    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both in "hosts", and then deploy, which lets you choose from the remaining snapshots: muster deploy${fileOption}`,
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
-    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", and muster.yaml doesn't run all of those services on any host of that kind. Add such a host to the "hosts" of each of them, or use hosts of one kind`,
+    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", but no host of that kind runs all of those services. Add one such host to the "hosts" of each of those services, or use hosts of one kind`,
   'volume-left': (
     left: Doubt<
       {
@@ -131,7 +131,7 @@ export const DATA_REFUSALS = {
     },
   ) =>
     [
-      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one, because anyone who could write to the backups may have added some. The latest snapshot is listed last:`,
+      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one automatically, because anyone with write access to the backups could have added a snapshot. The latest snapshot is listed last:`,
       ...tableLines([
         [...SNAPSHOT_COLUMNS, 'TO LOAD IT'],
         ...fields.choices
@@ -177,7 +177,7 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
-    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If this is a staging copy, it would change production's data, so give it another path, or add :ro\nIf both applications should write there, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If this is a staging copy, it would change production's data, so use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
     `--from: no volume is known on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
@@ -293,7 +293,7 @@ export const DATA_NOTES = {
   'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
     `note: ${waiting.image} on ${waiting.on} now refers to a different image than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
-    `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy, which needs the application's secrets: muster deploy${fileOption}`,
+    `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy again (you will need the application's secrets): muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
     `note: ${service} will run ${image} again, because that image wrote these files. Set that image in muster.yaml too, or the next deploy changes the image again`,
   'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
@@ -353,7 +353,7 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
         ? [DATA_DIR, 'data: true, and make it use $DATA_DIR']
         : ['data', 'volumes: [data:/data], and make it use /data']
     lines.push(
-      `No volume can keep ${joinNames(loose.map(printable))} at that path. Give ${service} a new volume, for example with ${setting}. Then carry the files over:`,
+      `No volume can keep ${joinNames(loose.map(printable))} at that path. Give ${service} a new volume, for example with ${setting}. Then copy the files into it:`,
       `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
       `  ${shell`muster volumes export ${writtenVolumeOf(replica)} ../written`}${fileOption}`,
       `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,
@@ -372,7 +372,7 @@ function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[
   const removal = `  ${shell`muster deploy --remove`}${fileOption}${formerName ? `    # with "name: ${formerName}" in muster.yaml` : ''}`
   const accepted = tokens.map(token => shell` --accept ${token}`).join('')
   return [
-    'To carry the data over, run these commands. The application is down until the import has deployed the new release. Before the import, check that the files are where the new release looks for them:',
+    'To transfer the data, run these commands. The application is down until the import has deployed the new release. Before the import, check that the files are where the new release looks for them:',
     ...(mustRemove ? [removal] : []),
     ...exports.map(pair => `  ${shell`muster volumes export ${pair}`}${fileOption}`),
     `  ${shell`muster volumes import ${imports.flat()}`}${accepted}${fileOption}`,

@@ -1051,12 +1051,12 @@ const ROWS: Record<string, Row> = {
   },
 
   // Databases during a build
-  'the first build has its database': { before: [], command: db(), says: 'with db started' },
-  'a build has a database that is new': { command: db(), says: 'with db started' },
+  'the first build has its database': { before: [], command: db(), says: 'with db running' },
+  'a build has a database that is new': { command: db(), says: 'with db running' },
   'a build after a removal has its database': {
     before: [db(), { ...db(), kind: 'remove' }],
     command: { ...db(), ...V2 },
-    says: 'with db started',
+    says: 'with db running',
   },
   'a build leaves a running database alone': {
     before: [db()],

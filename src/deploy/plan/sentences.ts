@@ -88,7 +88,7 @@ const REFUSALS = {
   'address-taken': ({ host, holder }: On<{ holder: string }>) =>
     `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${toSkip(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
-    `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on it or, if it has moved, set "wireguard: true". ${toSkip(host)}`,
+    `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on this host. If the host has moved, set "wireguard: true". ${toSkip(host)}`,
   'tunnel-full': (_fields: On) => 'the tunnel has no free address for this host',
   'no-service-address': ({ service }: { service: string }) =>
     `${service} has no address yet, so its host cannot be skipped`,
@@ -101,11 +101,11 @@ const REFUSALS = {
       `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new ones`,
     ].join('\n'),
   'false-balancer': ({ host }: On) =>
-    `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust it, name it in "balancers", with the others. If not, it may be compromised. ${toSkip(host)}`,
+    `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust this host, add it to "balancers" alongside the others. If not, it may be compromised. ${toSkip(host)}`,
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
     `a new load balancer needs the balancer key from ${node}. Add that host to "hosts"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
-    `the load balancer ${node} has the routes of ${application}, and this deploy would not update them. Add that host to "hosts"`,
+    `the load balancer ${node} has the routes of ${application}, but this deploy would not update them. Add that host to "hosts"`,
   'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
     `${program} listens on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
 
@@ -210,7 +210,7 @@ const NOTES = {
     range,
     found,
   }: Record<'language' | 'version' | 'range' | 'found', string>) =>
-    `${language} ${version} comes from mise, because "${range}" is needed and the system has ${found || 'none'}`,
+    `${language} ${version} comes from mise, because "${range}" is required but the system has ${found || 'none'}`,
   'language-differs': (other: On<Contradiction & { found: string }>) =>
     `note: ${contradictionText(other)}`,
   'runtime-differs': (other: Contradiction & { written: string }) =>
@@ -231,7 +231,7 @@ const NOTES = {
     { part, kinds }: { part: string; kinds: readonly { kind: string; hosts: Names }[] },
     { application },
   ) =>
-    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Builds can differ, as they do with Next.js, so a page from one host may not work with the scripts from another. Use hosts of one kind`,
+    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Separate builds can produce different files (Next.js builds do), so a page from one host may not work with the scripts from another. Use hosts of one kind`,
   'services-removed': ({ services }: { services: Names }) =>
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
@@ -261,7 +261,7 @@ const NOTES = {
     `note: ${joinNames(nodes)} is a load balancer in this cluster, but gets no routes, because it is skipped or not in "hosts"`,
   'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>
     `note: when this deploy is complete, balancer.failover.hook sends the traffic for ${joinNames([...domains, ...(withOthers ? ['the other applications'] : [])])} to the active load balancer`,
-  'stays-last-balancer': (_fields: On) => 'remains a load balancer until there is another one',
+  'stays-last-balancer': (_fields: On) => 'remains a load balancer until another host becomes one',
   'stays-balancer-for': ({ applications }: On<{ applications: Names }>) =>
     `remains a load balancer for ${joinNames(applications)}`,
   'stays-balancer-in-dns': ({ domain }: On<{ domain: string }>) =>

@@ -40,7 +40,7 @@ export function stepText(step: Step): string {
       return `copy the application ${step.application} here`
     case 'build':
       return step.databases.length > 0
-        ? `build, with ${joinNames(step.databases)} started for it`
+        ? `build, with ${joinNames(step.databases)} running during the build`
         : 'build'
     case 'take-site':
       return 'extract the static files from the build'
@@ -62,7 +62,7 @@ export function stepText(step: Step): string {
         ...step.transfers.map(each => transferText(each)),
       ].join('\n')
     case 'stage-stopped':
-      return `read ${joinNames(step.transfers.map(({ volume }) => volume))} while nothing writes there`
+      return `read ${joinNames(step.transfers.map(({ volume }) => volume))} while writes are stopped`
     case 'swap':
       return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the old contents as a snapshot. The application is down until the switch`
     case 'stop':
@@ -136,7 +136,7 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
       return `warning: ${page} was not tested. The test needs a new server, a load balancer that answers and, if you use a custom template, \`settings.ownRequestLines\``
     return status < 500
       ? `${page} answers ${status}`
-      : `warning: ${page} answers ${status}. No earlier release is known to do better, so this release stays active`
+      : `warning: ${page} answers ${status}. There is no evidence that an earlier release worked better, so this release stays active`
   })
   const judged = `${formatCount(requests, 'request')} from users to the new servers`
   const ofTraffic = {

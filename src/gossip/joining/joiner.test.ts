@@ -199,7 +199,7 @@ test('a peer that does not answer is logged once although another has answered, 
   const target = cluster((attempt, address) => address === 'a' || attempt > 30)
   const { infos, warnings } = await run(target, ['a', 'typo'], () => target.alive.has('typo'))
   expect(warnings).toEqual([
-    'typo: a peer from the join list does not answer; trying again until it does',
+    'typo: a peer from the join list is not responding; retrying until it responds',
   ])
   expect(infos).toEqual(['a: joined the cluster', 'typo: a peer from the join list is now reachable'])
 })

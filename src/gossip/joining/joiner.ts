@@ -177,7 +177,7 @@ class Joiner {
     if (peer.lastResponse === undefined)
       log.warn(
         { address, errors },
-        'a peer from the join list does not answer; trying again until it does',
+        'a peer from the join list is not responding; retrying until it responds',
       )
     else
       log.info({ address, errors }, 'a peer from the join list is gone; trying again until it is back')
@@ -195,7 +195,7 @@ class Joiner {
     const errors = this.peers.flatMap(peer => peer.errors ?? [])
     this.#deps.log.warn(
       { errors },
-      'no peer from the join list answers yet; this node is running on its own and will keep trying',
+      'no peer from the join list has responded yet; this node is running on its own and will keep trying',
     )
     this.#isAloneLogged = true
     // The warning has the errors of these peers, so they need no warning of their own.

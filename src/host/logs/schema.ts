@@ -25,7 +25,7 @@ const httpUrl = url.regex(
 )
 
 const headerName = line
-  .regex(/^[\w-]{1,100}$/, 'a header name can only contain letters, digits, - and _')
+  .regex(/^[\w-]{1,100}$/, 'a header name can only contain letters, digits, hyphens and underscores')
   .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets')
 
 /** Returns the schema of a sink that uses HTTP, with a login and TLS. */
@@ -72,7 +72,7 @@ export const ship = section({
     index: line
       .regex(
         /^[a-z0-9]([a-z0-9._-]|%[Ymd]){0,199}$/,
-        'can only contain lowercase letters, digits, . _ - and %Y, %m, %d, and must begin with a letter or digit',
+        'can only contain lowercase letters, digits, dots, underscores, hyphens and the placeholders %Y, %m and %d. It must begin with a letter or digit',
       )
       .default('muster-%Y.%m.%d')
       .describe(

@@ -141,7 +141,8 @@ const restart = section({
       'Stops restarting the service after this many consecutive runs that were shorter than `stable`. With `0`, the service is always restarted.',
     ),
 }).transform(({ min, max = Math.max(5_000, min), ...others }, context) => {
-  if (max < min) context.issues.push(conflict(['max'], `${max} ms is below restart.min: ${min} ms`))
+  if (max < min)
+    context.issues.push(conflict(['max'], `${max} ms is less than restart.min (${min} ms)`))
   return { min, max, ...others }
 })
 
@@ -482,7 +483,7 @@ export const service = settings({
     report(['ready'], '"tcp" and "http" cannot be used together')
   const hasPort = typeof tcp === 'number' || (given.ready?.port ?? given.port) !== undefined
   if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)
-    report(['ready'], 'needs a "port", here or in the service')
+    report(['ready'], 'needs a port. Set "ready.port" or the service\'s "port"')
   const env = { ...environment, ...given.env }
   return { ...given, command, env, ready: given.ready ?? ready.parse({}) }
 })

@@ -237,7 +237,7 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'disk-full': {
     ...UNWRITABLE_DISK,
     description: usage =>
-      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and they cannot write more data to their files`,
+      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and writes to their files fail`,
     next: findLargeFiles,
   },
   'disk-low': {

@@ -21,7 +21,7 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
     const response = await apiRequest(socket, 'GET /v1/members').catch(() => undefined)
     problem =
       response === undefined
-        ? 'the agent does not answer. To see why: journalctl -u muster -n 30'
+        ? 'the agent is not responding. To see why: journalctl -u muster -n 30'
         : 'the agent is up, but cannot join the cluster. It keeps trying. To see why: muster why'
     if (!hasBalancer) return response !== undefined
     return response?.members.some(({ status, tags }) => status === 'alive' && isBalancer(tags))

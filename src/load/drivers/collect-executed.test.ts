@@ -56,7 +56,9 @@ test('a ledger file and its URL count once, and the newer content is used', asyn
   await using server = await answering('a\nb\nc\n', identityOf(path))
   const found = await collectExecuted([path, server.url])
   expect(found).toMatchObject({ ids: ['a', 'b', 'c'], isComplete: true, objections: [] })
-  expect(found.notes).toEqual([`${path} and ${server.url} are the same ledger, so it counts once`])
+  expect(found.notes).toEqual([
+    `${path} and ${server.url} are the same ledger, so it is counted only once`,
+  ])
 })
 
 test('two ledgers with the same lines count as two, with a note', async () => {

@@ -82,7 +82,7 @@ export async function collectExecuted(
       objections.push(
         `${sameLinesText(known, ledger)} and were counted as one ledger; pass each ledger only once`,
       )
-    else notes.push(`${known.source} and ${source} are the same ledger, so it counts once`)
+    else notes.push(`${known.source} and ${source} are the same ledger, so it is counted only once`)
     if (ledger.lines.length > known.lines.length) ledgers[index] = ledger // the server was still writing to it
   }
   const ids = ledgers

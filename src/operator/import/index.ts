@@ -20,7 +20,9 @@ export function importFile(file: SourceFile, host: ImportHost): Imported {
       `${path} is a systemd unit, which Muster does not convert. docs/guides/coming-from-supervisord.md shows how to write it as a service`,
     )
   if (/procfile[^/]*$/i.test(path))
-    throw new ImportError(`${path} needs no import, because muster deploy reads a Procfile itself`)
+    throw new ImportError(
+      `${path} does not need to be imported, because muster deploy reads a Procfile directly`,
+    )
   if (/^\s*(frontend|backend|listen)\s/m.test(text)) return importHaproxy(file)
   throw new ImportError(`${path} is neither a haproxy.cfg nor a supervisord.conf`)
 }

@@ -35,7 +35,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     description: ({ node, application }) =>
       say`${application} continued with its data on another host while ${node} was unreachable, so the copies differ. ${node} stopped the application but keeps its files, which may have writes that the other copy lacks`,
     next: ({ application }) => [
-      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has decided that. Nothing merges the copies. To find those files`,
+      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has already settled that. Muster cannot merge the copies. To find the files of the diverged copy`,
       shell`muster volumes ${application}`,
     ],
   },
@@ -45,7 +45,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     forMs: USUAL_START_MS,
     summary: ({ node, application }) => say`${node} cannot switch ${application} to its release`,
     description: ({ application, problem }) =>
-      say`this host cannot switch ${application} to the release that should run, so its services stay as they are. The reason: ${problem}`,
+      say`this host cannot switch ${application} to the release that should be running, so its services are unchanged: ${problem}`,
     next: 'Fix the cause. The agent retries every second',
   },
 }

@@ -120,7 +120,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-servers-missing': {
     ...NOT_SCALED,
     description: ({ pool, replicas, servers, forMs, caller }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} runs its scale.command`,
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has been below that target for ${age(forMs)}, although ${caller} runs its scale.command`,
     next: 'Check whether the new servers start and join the pool',
   },
   'scale-orchestrator-fails': {
@@ -138,14 +138,14 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-orchestrator-undone': {
     ...NOT_SCALED,
     description: ({ workload, replicas }) =>
-      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because something else changed the replica count after each of Muster's last three changes`,
+      say`Muster is leaving ${workload} at ${count(replicas, 'replica')} for ten minutes, because something else changed the replica count after each of Muster's last three changes`,
     next: ({ pool }) =>
       say`Remove the replica count from the configuration of the tool that changes it, or remove balancer.pools.${pool}.scale`,
   },
   'scale-orchestrator-missing': {
     ...NOT_SCALED,
     description: ({ pool, replicas, servers, forMs }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}`,
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has been below that target for ${age(forMs)}`,
     next: ({ workload }) =>
       say`Ask the orchestrator why the replicas of ${workload} are not becoming ready`,
   },

@@ -15,7 +15,8 @@ export type BackupAlert = { readonly application: string } & (
   | {
       readonly code: 'data-outside-volume'
       readonly service: string
-      readonly paths: readonly string[]
+      /** Undefined for files in `DATA_DIR`, on a host where no service has `data`. */
+      readonly paths: readonly string[] | undefined
     }
   | {
       readonly code: 'data-host-silent'
@@ -56,7 +57,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     summary: ({ application, node }) =>
       say`${node} has too little disk space for the backup of ${application}`,
     description: ({ application, node }) =>
-      say`${node} skips the backup of ${application}, because ${NO_ROOM}`,
+      say`${node} is skipping the backup of ${application}, because ${NO_ROOM}`,
     next: 'Free some space, or add a large volume to backup.exclude',
   },
   'backup-damaged': {
@@ -92,11 +93,11 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
   'snapshots-large': {
     ...OF_BACKUP,
     summary: ({ application, node }) =>
-      say`Pinned snapshots of ${application} fill the disk of ${node}`,
+      say`Pinned snapshots of ${application} are filling the disk of ${node}`,
     description: ({ application, node, bytes }) =>
       say`the pinned snapshots and replaced contents of ${application} use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may have the only copy of a write`,
     next: ({ application }) => [
-      'Delete those that you no longer need with muster volumes delete --snapshot. To list them',
+      'Delete the snapshots that you no longer need with muster volumes delete --snapshot. To list them',
       shell`muster backup ${application} --list`,
     ],
   },
@@ -116,19 +117,24 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, service }) => `${application}/${service}`,
     summary: ({ application }) => say`${application} has data that is not backed up`,
     description: ({ application, service, node, paths }) =>
-      say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes, so this data has no backup`,
-    next: () => [
-      "To keep the data, run this in a terminal, in the application's directory. The command lists the files, and asks before it moves them",
-      'muster deploy',
-    ],
+      paths
+        ? say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes, so this data has no backup`
+        : say`${application} wrote files to DATA_DIR on ${node}, but they have no backup, because no service on that host has the "data" setting`,
+    next: ({ service, paths }) =>
+      paths
+        ? [
+            "To keep the data, run this in a terminal, in the application's directory. The command lists the files, and asks before it moves them",
+            'muster deploy',
+          ]
+        : say`Add "data: true" to the service that writes them, probably ${service}, and deploy. That service then runs as one replica on one host`,
   },
   'data-host-silent': {
     ...OF_BACKUP,
     forMs: USUAL_START_MS,
     summary: ({ application, host }) =>
-      say`${host} stores the data of ${application}, but does not answer`,
+      say`${host} stores the data of ${application}, but is not responding`,
     description: ({ application, host, node, atMs }) =>
-      say`${host} stores the data of ${application}, but does not answer. ${node} has ${atMs ? say`a copy from ${timeText(atMs)}` : 'no complete copy'}`,
+      say`${host} stores the data of ${application}, but is not responding. ${node} has ${atMs ? say`a copy from ${timeText(atMs)}` : 'no complete copy'}`,
     next: ({ application, host }) => [
       "If it does not come back soon, run this in the application's directory",
       shell`muster restore ${application} --from ${host}`,

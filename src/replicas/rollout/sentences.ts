@@ -98,9 +98,9 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in rotation on ${balancers}`,
   'rollout-done': ({ pool, unfinished, cutTransfers, failed, hasFixedPort }) =>
-    say`ready${ifKnown`, and in rotation in pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} to the pool failed during the switch, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+    say`ready${ifKnown`, and in rotation in pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${describeTransfers(cutTransfers)} did not finish in time (stop.transfers)`}${ifKnown`; ${count(failed, 'request')} to the pool failed during the switch (see muster logs access)`}${failed && hasFixedPort ? '. If the pool has only one server and that server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
-    say`an instance hangs or answers with errors, while other servers work normally. It was ejected on ${balancers}`,
+    say`an instance was ejected on ${balancers}, because it is hanging or returning errors while other servers are working normally`,
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: ${shell`muster drain --undo ${member}`}`,
   'rollout-no-pool': ({ pool }) =>

@@ -134,7 +134,7 @@ export class ImagePuller {
     if (problem !== undefined && this.hasImage !== false)
       log.warn(
         { service: this.#template.name, reason: problem },
-        'this host cannot start replicas until it has the image; retrying',
+        'this host cannot start replicas until it has the image; retrying the pull',
       )
     this.problem = problem
     this.hasImage = problem === undefined

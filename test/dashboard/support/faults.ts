@@ -56,7 +56,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   },
   'host cut off': {
     cause: shop => shop.hosts.network.cutLink(3),
-    summary: /web-2 does not answer\./,
+    summary: /web-2 is not responding\./,
   },
   'pool empty': {
     cause: fault('crash', SERVERS),

@@ -380,7 +380,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a7',
-      /^a7 is not in pool web yet: .*first probe fails: GET \/up answered 404; last body "no such page"/,
+      /^a7 is not in pool web yet: .*first probe is failing: GET \/up answered 404; last body "no such page"/,
     ),
   ).toBe(1)
 
@@ -447,7 +447,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   ).toBe(0)
   await tier.signal('a9', 'STOP')
   expect(
-    await says(lb, 'a9', /^a9 is in rotation in pool web, but the agent on a9 does not answer/),
+    await says(lb, 'a9', /^a9 is in rotation in pool web, but the agent on a9 is not responding/),
   ).toBe(1)
   expect(new Set(await slow)).toEqual(new Set(['at last']))
 })
@@ -548,7 +548,11 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
   expect(
-    await says(alone, undefined, /^a1 is alone, because none of the addresses in its join list/),
+    await says(
+      alone,
+      undefined,
+      /^a1 has not joined a cluster, because none of the addresses in its join list/,
+    ),
   ).toBe(1)
   expect(
     await says(alone, 'app', /^app gets no traffic: a1 has not found a cluster member to join/),

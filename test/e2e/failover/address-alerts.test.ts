@@ -145,7 +145,7 @@ test('a member that calls itself a balancer, but lacks the balancer key, is no p
   const first = tier.addBalancer()
   await tier.untilActive()
   tier.addBalancer()
-  await untilSaid(first, /balancer lb-2 does not answer this one/)
+  await untilSaid(first, /balancer lb-2 is not responding to this load balancer/)
   expect(readFileSync(join(first.agent.directory, 'r/vip/keepalived.conf'), 'utf8')).not.toContain(
     tier.ip(2),
   )

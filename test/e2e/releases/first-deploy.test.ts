@@ -241,3 +241,21 @@ async function answerIn(fleet: DeployTier, status: number, args: string[], steps
   expect((await closed)[0], output).toBe(status)
   return output
 }
+
+test('files in DATA_DIR fail the backup until their service has "data"', async () => {
+  await using fleet = await DeployTier.open([1])
+  const deploy = async (more: object) => {
+    const web = {
+      command: 'echo a >>$DATA_DIR/notes; exec sleep 1000',
+      restart: { stable: '1s' },
+      ...more,
+    }
+    const file = JSON.stringify({ name: 'shop', hosts: [fleet.destination(1)], services: { web } })
+    cpSync(folderWith({ 'muster.yaml': file }), fleet.folderOf('shop'), { recursive: true })
+    fleet.commit('shop', 'v1')
+    expect(await fleet.muster('shop', ['deploy', '--canary-time', '0'])).toMatchObject({ status: 0 })
+    return await fleet.muster('shop', ['backup'])
+  }
+  expect(await deploy({})).toMatchObject({ status: 1, output: expect.stringContaining('data: true') })
+  expect(await deploy({ data: true })).toMatchObject({ status: 0 })
+})

@@ -92,7 +92,7 @@ test('a member that fails during a change of the key is not locked out', { tags:
   await untilReady(lb, ['web-2'])
   await tier.signal('web-2', 'STOP')
   await lb.process.untilOutput('member is suspect')
-  await expect(tier.ask(lb, 'keys', '--rotate')).rejects.toThrow(/locked out|repeat the command/)
+  await expect(tier.ask(lb, 'keys', '--rotate')).rejects.toThrow(/locked out|run the command again/)
   await tier.signal('web-2', 'CONT')
   await eventually(
     () => tier.ask(lb, 'keys', '--rotate'),

@@ -147,5 +147,5 @@ test("a crash loop gets a bounded share of the agent's log and of the history", 
   await host.process.exited
   expect(host.process.output.match(/a service failed/g)).toHaveLength(21)
   const history = await tier.exec('sh', '-c', `cat ${host.directory}/s/event-log/*`)
-  expect(history).toContain('broken restarts too often')
+  expect(history).toContain('broken is restarting too often')
 })

@@ -261,7 +261,7 @@ export function assertRunDir({ runDir }: BalancerConfig): void {
     throw new BalancerConfigError(`run_dir: ${peers} is longer than ${SOCKET_PATH_BYTES_MAX} bytes`)
   if (!/^[A-Za-z0-9_./@+:-]+$/.test(runDir))
     throw new BalancerConfigError(
-      'run_dir: may contain only A-Z a-z 0-9 _ . / @ + : - on a load balancer',
+      'run_dir: on a load balancer, the path may contain only letters, digits and the characters "_./@+:-"',
     )
 }
 

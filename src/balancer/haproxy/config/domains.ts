@@ -63,7 +63,7 @@ export function withDomains<F extends Frontend>(
   if (first === undefined) return frontends
   const [name, frontend] = domainsFrontendOf(frontends) ?? []
   if (name === undefined || frontend === undefined) {
-    report(['pools', first.pool, 'domains'], 'needs a frontend with "bind", in mode http')
+    report(['pools', first.pool, 'domains'], 'needs an HTTP frontend that has a "bind" address')
     return frontends
   }
   const owners = new Map<string, string | null>([['*', frontend.pool]])

@@ -33,14 +33,14 @@ export const PROTECTION_KEYS = {
       .record(
         text.regex(
           /^[\w.@+-]{1,64}$/,
-          'a user name must consist of up to 64 letters, digits and _ . @ + -',
+          'a user name must be at most 64 characters long, and contain only letters, digits and the characters "_.@+-"',
         ),
         line.min(1, 'must not be empty').max(256, 'must be at most 256 characters'),
         'must be a map of user names to passwords',
       )
       .refine(hasOneTo(USERS_MAX), `must have 1 to ${USERS_MAX} users`),
   ).describe(
-    "Requires a password, given as a map of user names to passwords. Clients without valid credentials get a 401. Plain HTTP requests are redirected to HTTPS first, and the servers don't receive the `Authorization` header (see [Access control](../guides/access-control.md)).",
+    "Requires clients to log in. The value is a map of user names to passwords. Clients without valid credentials get a 401. Plain HTTP requests are redirected to HTTPS first, and the servers don't receive the `Authorization` header (see [Access control](../guides/access-control.md)).",
   ),
   ip_allow_list: orNull(
     networks.refine(hasOneTo(NETWORKS_MAX), `must have 1 to ${NETWORKS_MAX} addresses or networks`),
@@ -90,7 +90,7 @@ export const PROTECTION_KEYS = {
 export const visitorLimits = flag
   .default(true)
   .describe(
-    'While the servers are at capacity, makes an IP address that sends many requests wait, or answers it with a 429. With `false`, a single client can occupy all of your workers.',
+    'While the servers are at capacity, a client that sends many requests from one IP address has to wait, or gets a 429. With `false`, a single client can occupy all of your workers.',
   )
 
 type Protections = z.output<z.ZodObject<typeof PROTECTION_KEYS>>

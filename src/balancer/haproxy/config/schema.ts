@@ -89,7 +89,10 @@ const retries = section({
 })
 
 const cookieName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'must be a valid cookie name')
-const cookieKey = text.regex(/^[A-Za-z0-9_.-]{1,128}$/, 'must contain only letters, digits and . _ -')
+const cookieKey = text.regex(
+  /^[A-Za-z0-9_.-]{1,128}$/,
+  'must contain only letters, digits, dots, underscores and hyphens',
+)
 const headerName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'must be a valid header name')
 /** Identifies a client by its address (`source`), by a header, or else by a cookie. */
 type Sticky = Partial<Record<'cookie' | 'key' | 'header', string | undefined>> & { source?: true }
@@ -113,7 +116,7 @@ const sticky = z
           .describe('The name of a request header that identifies the client.'),
       }),
     ],
-    'must be cookie, source, or a map with either cookie and key, or header',
+    'must be "cookie", "source", a map with "cookie" and "key", or a map with "header"',
   )
   .transform((given): Sticky => given) // one type for all forms
 
@@ -147,7 +150,7 @@ const pool = settings({
     "The providers that supply the pool's servers (see [Service discovery](../guides/service-discovery.md)). Default: the cluster.",
   ),
   allow_servers: orNull(allowedServers).describe(
-    "The IP addresses or networks that may serve this pool. Members with any other address are also ignored for the pool's replicas and deploys (see [Keys](../guides/keys.md#limit-what-a-member-may-do)). Default: all addresses.",
+    "The IP addresses or networks that may serve this pool. Members with any other address get no requests, and are also ignored for the pool's replicas and deploys (see [Keys](../guides/keys.md#limit-what-a-member-may-do)). Default: all addresses.",
   ),
   // A member can set another port with the tag `port`.
   port: port
@@ -235,7 +238,7 @@ const pool = settings({
     server: duration
       .optional()
       .describe(
-        'How long a server may send nothing during a request. Default: `30s`, or `1h` in TCP mode. WebSockets, event streams and gRPC calls get 1 hour.',
+        'How long to wait for data from a server during a request. Default: `30s`, or `1h` in TCP mode. WebSockets, event streams and gRPC calls get 1 hour.',
       ),
     queue: duration
       .optional()
@@ -720,7 +723,7 @@ function completePool(
   if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
     report(
       ['scale'],
-      'needs "concurrency", because no agent measures these replicas. Set it to the number of workers × threads in one replica, or to about 3 for an event loop',
+      'needs "concurrency", because no Muster agent measures these replicas. Set it to the number of workers × threads in one replica, or to about 3 for an event loop',
     )
   const orchestrators = orchestratorsIn(given.from)
   if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
@@ -764,7 +767,7 @@ function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot reuse connections')
   if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp can only retry connections, not requests')
   if (/^(?:uri|url_param|hdr)/.test(balance))
-    report(['balance'], 'mode tcp cannot use this algorithm, because it cannot see requests')
+    report(['balance'], 'this algorithm needs HTTP requests, so it cannot be used in mode tcp')
 }
 
 function checkHealthCheck(

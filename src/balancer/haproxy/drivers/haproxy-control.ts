@@ -253,7 +253,7 @@ export class HaproxyControl {
     for (const { address, pool } of freed)
       this.#log.warn(
         { address, pool },
-        "one client's slow requests were blocking a server; closed them",
+        "one client's slow requests were blocking a server, so they were closed",
       )
   }
 

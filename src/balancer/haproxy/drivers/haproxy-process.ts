@@ -211,7 +211,7 @@ export async function reload(
     if (isNew && failedReloads === 0) return workerPid // a successful reload resets the number
     await sleep(clock, RELOAD_POLL_MS, signal)
   }
-  throw new ReloadFailedError(`no new worker within ${RELOAD_TIMEOUT_MS} ms`)
+  throw new ReloadFailedError(`no new worker started within ${RELOAD_TIMEOUT_MS} ms`)
 }
 
 /**

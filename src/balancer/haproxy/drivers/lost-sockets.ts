@@ -37,7 +37,7 @@ export async function findRunning(
   }
   throw new RuntimeSocketError(
     `HAProxy is running (pid ${pid}) and serving requests, but its sockets in ${dirname(masterSocket)} are gone, and it does ` +
-      `not recreate them. Stop it with ${shell`kill -USR1 ${pid}`}, then start again`,
+      `not recreate them. Stop it with ${shell`kill -USR1 ${pid}`}, then start the agent again`,
   )
 }
 

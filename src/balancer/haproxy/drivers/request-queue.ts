@@ -233,7 +233,7 @@ export class RequestQueue {
         const fields = { pool: listener.pool.name, error: messageOf(failure) }
         this.#deps.log.warn(
           fields,
-          'requests cannot be queued for a server until the next agent starts',
+          'until the agent starts again, requests cannot be queued while the pool has no server',
         )
       })
     await this.setPools([])

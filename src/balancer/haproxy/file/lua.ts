@@ -6,7 +6,7 @@ import { TURN_LUA } from './turns.ts'
 export function luaLines(config: BalancerConfig): string[] {
   return [
     '.if !feature(LUA)',
-    '.alert "Muster needs an HAProxy with Lua, as Debian, Ubuntu and the official images have it"',
+    '.alert "Muster needs HAProxy with Lua support, which the Debian and Ubuntu packages and the official images include"',
     '.elif version_atleast(3.2)',
     'tune.lua.bool-sample-conversion normal',
     '.endif',

@@ -222,7 +222,7 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
  */
 function bodyLines({ max_request_body: bytesMax }: PoolSettings): string[] {
   if (bytesMax === null) return []
-  const tooLarge = deny(413, `The body can have at most ${bytesMax} bytes.`)
+  const tooLarge = deny(413, `The request body must not exceed ${bytesMax} bytes.`)
   const isUnsized = 'muster.streamed !{ req.hdr(content-length) -m found }'
   return [
     `${tooLarge} if { ${BODY_LENGTH} gt ${bytesMax} }`,

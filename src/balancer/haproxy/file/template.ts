@@ -117,7 +117,7 @@ function refuseGoTemplate(text: string, path: string): void {
   if (found === null) return
   const line = text.slice(0, found.index).split('\n').length
   throw new TemplateError(
-    `${path}:${line}: this is a Go template, as for consul-template. Muster's templates are Handlebars: ` +
+    `${path}:${line}: this is a Go template, like those of consul-template, but Muster uses Handlebars. For example: ` +
       '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}. To list the available data: muster template --data',
   )
 }

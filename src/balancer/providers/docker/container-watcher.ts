@@ -455,7 +455,7 @@ export class ContainerWatcher {
     for (const { label, problem } of known.reading.problems)
       this.#deps.log.warn(
         { container: name, label, problem },
-        'a label has no effect, or not the intended one',
+        'a container label is ignored or does not work as intended',
       )
     return known
   }

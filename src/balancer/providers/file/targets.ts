@@ -51,7 +51,7 @@ export function readTargets(text: string, defaultPort: number, usesTls = false):
       const target =
         scheme === poolScheme
           ? readTarget(written, weight, defaultPort)
-          : `has the __scheme__ ${quoted(scheme)}, but the pool uses ${poolScheme}; see its server_tls setting`
+          : `has the __scheme__ ${quoted(scheme)}, but the pool uses ${poolScheme}; see the pool's server_tls setting`
       if (typeof target === 'string') refused.push(`${quoted(written)} ${target}`)
       else targets.push(target)
     }

@@ -93,7 +93,10 @@ export class ServerView {
       const count = countsByIp.get(member.ip) ?? 0
       const hasRoom = count < SERVERS_MAX.atOneIp && servers.length < SERVERS_MAX.inAll
       if (!hasRoom && mayHaveServers(member))
-        this.#reportInvalid(member, 'earlier members already announce too many servers')
+        this.#reportInvalid(
+          member,
+          'other members have already reached the limit on the number of servers',
+        )
       const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
       // Its withdrawn servers are listed once. Otherwise each invented member would keep 64 of them.
       if (!hasRoom) this.#serversByMember.delete(member.name)

@@ -119,7 +119,10 @@ class KubernetesRegistry implements Registry {
     if (service === undefined)
       return { entries: [], whyEmpty: `namespace ${await this.#api.namespace()} has no such service` }
     if (service.type === 'ExternalName')
-      return { entries: [], whyEmpty: 'it is an ExternalName, which has no endpoints; use from.dns' }
+      return {
+        entries: [],
+        whyEmpty: 'it is an ExternalName service, which has no endpoints; use from.dns',
+      }
     const found = toEntries(service, slices, this.#port)
     if (found.entries.length > 0) return found
     // Only `scale` needs the right to read deployments. Without it, an empty service gets a warning.

@@ -156,7 +156,7 @@ export class NomadWorkload implements Workload {
     const [id] = ids
     if (id === undefined)
       throw new Error(
-        `no job in namespace ${this.#api.namespace} has the service ${service}; name it in ${keys.job}`,
+        `no job in namespace ${this.#api.namespace} has the service ${service}; set ${keys.job} to the job's name`,
       )
     if (ids.length > 1)
       throw new Error(
@@ -183,7 +183,7 @@ export class NomadWorkload implements Workload {
     if (group !== undefined && second === undefined) return group
     const groups = namesOf(TaskGroups.map(({ Name }) => Name))
     throw new Error(
-      `Nomad's job ${quoteLine(ID)} has the groups ${groups}; name the one that runs ${service} in ${keys.group}`,
+      `Nomad's job ${quoteLine(ID)} has the groups ${groups}; set ${keys.group} to the group that runs ${service}`,
     )
   }
 

@@ -48,7 +48,7 @@ export class Manager {
   async service(name: string, signal: AbortSignal) {
     const missing = () =>
       new NoServiceError(
-        `Swarm does not know the service ${name}; in a stack, service names have the form STACK_NAME`,
+        `Swarm does not know the service ${name}; in a stack, service names have the form <stack>_<service>`,
       )
     const path = `/services/${encodeURIComponent(name)}`
     const { value: service, text } = await this.#ask({ path, signal }, SwarmService).catch(

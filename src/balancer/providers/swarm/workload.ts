@@ -45,7 +45,7 @@ function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
   const name = `service ${Spec.Name}`
   if (Spec.Mode.Replicated === undefined)
     throw new Error(
-      `${name} is global or a job, so it has no replica count; use replicated mode, or remove the pool's scale`,
+      `${name} is a global service or a job, so it has no replica count; use replicated mode, or remove the pool's "scale" setting`,
     )
   const label = AUTOSCALER_LABELS.find(key => Spec.Labels?.[key] === 'true')
   return {

@@ -38,7 +38,8 @@ export function readMusterLabels(container: ContainerFacts): ParsedLabels {
       problem: 'has no effect, because muster.host creates its own pool',
     })
   const pool = isSite ? poolNameFor(routes) : (givenPool ?? 'web')
-  if (!isPoolName(pool)) return refuse('muster.pool', 'must be 1 to 48 letters, digits, - or _')
+  if (!isPoolName(pool))
+    return refuse('muster.pool', 'must be 1 to 48 letters, digits, hyphens or underscores')
   if (!isSite && (pool.startsWith(LABEL_POOL_PREFIX) || pool.startsWith('muster-')))
     return refuse('muster.pool', `names that begin with ${LABEL_POOL_PREFIX} or muster- are reserved`)
   const port = portText === undefined ? exposedPort(container) : toNumber(portText, 1, 65535)

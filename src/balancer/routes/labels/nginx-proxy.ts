@@ -40,8 +40,9 @@ const HARMLESS: Harmless = [
  */
 const REFUSED: Readonly<Record<string, string>> = {
   VIRTUAL_HOST_MULTIPORTS: 'is not supported; use VIRTUAL_HOST and VIRTUAL_PORT',
-  VIRTUAL_DEST: 'is not supported: the application would get the whole path',
-  NETWORK_ACCESS: 'is not supported: the application would get requests from any address',
+  VIRTUAL_DEST: 'is not supported, and ignoring it would send the full path to the application',
+  NETWORK_ACCESS:
+    'is not supported, and ignoring it would open the application to requests from any address',
 }
 
 /** Reads the variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and `VIRTUAL_PROTO`. */

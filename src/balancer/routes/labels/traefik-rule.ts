@@ -85,7 +85,7 @@ function readAnd(tokens: string[]): RuleMatch[] {
 
 function combine(match: RuleMatch, other: RuleMatch): RuleMatch {
   if ((match.host && other.host) || (match.path && other.path))
-    throw new RuleError('combines two hosts or two paths with &&')
+    throw new RuleError('combines two hosts or two paths with "&&"')
   return { ...match, ...other, except: [...(match.except ?? []), ...(other.except ?? [])] }
 }
 
@@ -94,7 +94,7 @@ function readOne(tokens: string[]): RuleMatch[] {
   if (name === '!') {
     const matches = readOne(tokens)
     if (matches.some(({ host, path, except }) => host ?? except ?? !path))
-      throw new RuleError('can have ! only before Path and PathPrefix')
+      throw new RuleError('can use "!" only before Path and PathPrefix')
     return [{ except: matches.flatMap(({ path }) => path ?? []) }]
   }
   if (name === '(') {

@@ -374,14 +374,14 @@ function refusalOf(
     return refuse(
       'entrypoints',
       entryPoint,
-      ': it might be meant for some clients only. If the site is for everyone, use web or websecure',
+      ': this entry point might be restricted to certain clients. If the site is for everyone, use web or websecure',
     )
   // Another container's definition must not count: mostly it is Traefik's own, and the site would end with that one.
   if (middleware?.type === '')
     return refuse(
       'middlewares',
       middleware.name,
-      ": this container's labels do not define it, so ignoring it could leave the site unprotected. If it is not a protection, remove it from this label",
+      ": this container's labels do not define it, so ignoring it could leave the site unprotected. If the middleware does not protect the site, remove it from this label",
     )
   if (middleware !== undefined)
     return refuse(

@@ -251,7 +251,7 @@ export class EventLog implements AsyncDisposable {
     this.#queueBytes += line.length
     if (this.#gap !== undefined) return this.#dropQueue(this.#gap)
     if (this.#queueBytes > QUEUE_BYTES_MAX)
-      this.#dropQueue(this.#startGap('records came faster than the disk could write them'))
+      this.#dropQueue(this.#startGap('records arrived faster than the disk could write them'))
     this.#writing ??= this.#writeQueue()
   }
 
@@ -380,7 +380,7 @@ export class EventLog implements AsyncDisposable {
     if (this.#gap !== undefined) return this.#gap
     this.#deps.log.warn(
       { directory: this.#directory, reason },
-      'the event log cannot be written; new records are lost until it can be, and everything else works',
+      'the event log cannot be written, so new records are being lost; everything else works',
     )
     this.#gap = { lostCount: 0, reason }
     return this.#gap

@@ -153,7 +153,7 @@ const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
   EHOSTUNREACH: 'cannot be reached',
   ENETUNREACH: 'cannot be reached',
   ENOTFOUND: 'does not resolve in DNS',
-  EAI_AGAIN: 'cannot be resolved, because DNS does not answer',
+  EAI_AGAIN: 'cannot be resolved, because DNS is not responding',
   ENOENT: 'does not exist',
   EACCES: 'denies access to the user that runs the agent',
   EPROTO: 'does not speak TLS, or refuses the client certificate',

@@ -34,7 +34,7 @@ export function listenProblem(failure: NodeJS.ErrnoException, address: Address):
   const { code = '', message } = failure
   if (code === 'EADDRINUSE') return `${portHolder(address) ?? 'another process'} uses it`
   if (code === 'EADDRNOTAVAIL') return 'this machine does not have that address'
-  return code === 'EACCES' ? 'a port below 1024 needs privileges' : message
+  return code === 'EACCES' ? 'listening on a port below 1024 needs privileges' : message
 }
 
 /**

@@ -93,7 +93,7 @@ export class KeyedApi implements AsyncDisposable {
     // A program is no browser, and knows this host by any name.
     if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
       const advice = `use an IP address, or ${hostNames.join(' or ')}`
-      return this.#refuse(response, 403, `the Host header names another machine; ${advice}`)
+      return this.#refuse(response, 403, `the Host header does not match this machine; ${advice}`)
     }
     // The page has no data, and a link to it may be on any site.
     if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)

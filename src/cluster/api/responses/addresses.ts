@@ -62,7 +62,7 @@ export const AddressMoved = z.object({
   waitsFor: text
     .optional()
     .describe(
-      'The load balancer whose connections from the previous move must close first. Only present in a dry run.',
+      'The previously active load balancer, whose remaining connections must close before the virtual IP can move again. Only present in a dry run.',
     ),
 })
 export type AddressMoved = Infer<typeof AddressMoved>

@@ -44,9 +44,7 @@ export const ApplicationReport = z
       .describe(
         "True if another host took over the application's data, so none of its services run on this host.",
       ),
-    problem: text
-      .optional()
-      .describe('The reason why the release that should be running is not active.'),
+    problem: text.optional().describe('The reason why the expected release is not active.'),
   })
   .describe('An application on one host.')
 export type ApplicationReport = Infer<typeof ApplicationReport>

@@ -36,7 +36,7 @@ export const DrainReport = z
     reason: text.optional(),
     until: isoTime
       .optional()
-      .describe("The time until which the operator's command waits for the drain."),
+      .describe("When the operator's command will stop waiting for the drain to finish."),
     forced: boolean.describe(
       'True if the drain used `--force`, so that the server stays drained even if too few servers are left.',
     ),

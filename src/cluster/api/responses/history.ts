@@ -115,7 +115,7 @@ export const AgentRecord = record('agent', {
   event: z
     .enum(['started', 'stopped', 'handed over', 'gap', 'absent'])
     .describe(
-      "`gap` means that the event log couldn't be written for some time. `absent` means that no agent had been running since `sinceMs`.",
+      "`gap` means that the event log couldn't be written for some time. `absent` means that no agent was running between `sinceMs` and this record.",
     ),
   sinceMs: number.optional(),
   node: text.optional(),

@@ -62,7 +62,7 @@ export const ReportContainer = z
       .describe(
         "The result of Docker's health check. Absent if the container has no health check, or isn't running.",
       ),
-    notes: texts.describe('Notes on labels that have no effect, or not the intended effect.'),
+    notes: texts.describe('Notes on labels that are ignored or do not work as intended.'),
   })
   .describe(
     "A container with labels, which Muster didn't start. Muster doesn't have its log, and can't restart it.",
@@ -92,7 +92,7 @@ export const ReportServer = z.object({
       'The member that runs the server. Absent for a server that is hard-coded in the template, on which no actions are possible.',
     ),
   container: ReportContainer.optional().describe(
-    "Only present for a server that comes from container labels. The container's name is the one to show to people.",
+    "Only present for a server that comes from container labels. In a user interface, show the container's name for such a server.",
   ),
   address: text.optional(),
   state: z
@@ -141,7 +141,7 @@ export const ReportPool = z.object({
   ),
   needsServer: boolean
     .optional()
-    .describe('True if no server is in rotation although there should be one.'),
+    .describe('True if the pool should have a server in rotation, but has none.'),
   servers: z
     .array(ReportServer)
     .describe("The pool's servers, sorted by name. A server that crashed stays in the list."),
@@ -224,7 +224,7 @@ export const HealthReport = z
     hears: z
       .object({ alive: integer, all: integer })
       .describe(
-        'The number of members that this node can reach (`alive`), and that it should be able to reach (`all`). Both numbers include this node.',
+        '`alive` is the number of members that this node can reach, and `all` is the number that it should be able to reach. Both numbers include this node.',
       ),
     status: Status,
     alerts: z
@@ -251,7 +251,9 @@ export const HealthReport = z
     refusals: z
       .array(ReportRefusal)
       .optional()
-      .describe('Up to 100 refused claims of containers. Absent if there are none.'),
+      .describe(
+        'Up to 100 routes that containers claimed but the load balancer refused. Absent if there are none.',
+      ),
     jobs: z.array(ReportJob),
     applications: z
       .array(ReportApplication)
@@ -319,7 +321,7 @@ export const TrafficSample = z
       .record(text, TrafficMetrics)
       .optional()
       .describe(
-        'The metrics by server `id`. They are read less often in large pools, and if the field is absent, the previous values still apply.',
+        'The metrics by server `id`. In large pools, the agent reads these metrics less often. If this field is absent, the previous values still apply.',
       ),
     balancers: z
       .record(text, number)

@@ -51,6 +51,6 @@ export const ScaleSet = z.object({
   number: integer
     .optional()
     .describe(
-      'The number of replicas that was set. Absent if the settings and the traffic determine the number again.',
+      'The number of replicas that was set. Absent if the service was returned to automatic scaling.',
     ),
 })

@@ -39,7 +39,7 @@ export const ServerReport = z.object({
       list: text
         .optional()
         .describe(
-          "For a server that doesn't belong to a member, what the provider read it from, such as a file.",
+          "For a server that doesn't belong to a member, the source in which the provider found it, such as a file.",
         ),
     })
     .optional()

@@ -42,7 +42,7 @@ export class BuildLease {
     signal.throwIfAborted()
     this.#complete = complete[0]?.number
     if ((await this.#report()).complete[0]?.number !== this.#complete)
-      throw new Error('another deploy got there first. Run this command again')
+      throw new Error('another deploy finished while this one was waiting. Run this command again')
     const found = await findVolumes(this.#data, Object.fromEntries(newVolumes.map(name => [name, []])))
     this.#emptyVolumes = newVolumes.filter(name => found[name]?.hasFiles === false)
     const { application } = this.#data

@@ -91,7 +91,7 @@ function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: 
   if (complete.length > 0 && running === undefined)
     throw new UsageError('the running release cannot be read, so nothing was deleted. Deploy first')
   if (volumes.readRecords().commit !== undefined)
-    throw new UsageError('a deploy or a restore is not complete, so nothing was deleted. Deploy first')
+    throw new UsageError('a deploy or a restore has not finished, so nothing was deleted. Deploy first')
   for (const release of [
     running,
     ...offers.map(offer => readRelease(stateDir, application, offer.release)),
@@ -99,7 +99,7 @@ function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: 
     const [service] = servicesOn(volume, release)
     if (service !== undefined)
       throw new UsageError(
-        `${service} uses ${volume.name}${release === running ? '' : ' in a deploy that is not complete'}, so nothing was deleted. First deploy without that volume, or remove the application`,
+        `${service} uses ${volume.name}${release === running ? '' : ' in an unfinished deploy'}, so nothing was deleted. First deploy without that volume, or remove the application`,
       )
   }
 }

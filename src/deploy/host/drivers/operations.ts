@@ -376,7 +376,7 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
   const cluster = await observeCluster(options)
   if (cluster?.state === 'silent')
     throw new Error(
-      `${hostname()} cannot reach ${cluster.peer}. Open ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts. If they use a tunnel, allow its whole interface instead, for example with: ufw allow in on muster. If the hosts reach each other at other addresses, set those as cluster.bind in "hosts"`,
+      `${hostname()} cannot reach ${cluster.peer}. Open ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts. If they use a tunnel, allow its whole interface instead, for example with: ufw allow in on muster. If the hosts should connect through different addresses, set those addresses as cluster.bind in "hosts"`,
     )
   await configureHost(options).catch((failure: unknown) => {
     // Its message says that nothing was changed, but packages were installed.
@@ -513,7 +513,7 @@ async function withdrawOffers(stop: number, context: OperationContext): Promise<
   const { application: report, node: job } = await hostOf(context)
   const offers = report.offers.filter(({ number }) => number > stop)
   if (report.lease || offers.some(({ number }) => number === report.inCluster?.number))
-    throw new Error('a deploy is still completing here. Try again in a minute')
+    throw new Error('a deploy is still finishing on this host. Try again in a minute')
   for (const { number, release } of offers) {
     const request = { application, number, release, job, stage: 'closed' } as const
     await poll(async () => !(await apiRequest(socket, 'POST /internal/lease', request)).isWorking, {

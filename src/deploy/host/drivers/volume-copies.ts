@@ -49,6 +49,6 @@ export async function startOver(
   )
   await volumes.delete(volume)
   onLine(
-    `no complete deploy has used the volume ${volume}, so it starts empty again. Its files are in the snapshot ${shortIdOf(snapshot)}`,
+    `the volume ${volume} was reset to empty, because no successful deploy has used it. Its files were saved in the snapshot ${shortIdOf(snapshot)}`,
   )
 }

@@ -259,7 +259,7 @@ export function compress(message: Uint8Array): Uint8Array {
  */
 export function decompress(message: Uint8Array, bytesMax: number): Uint8Array {
   const { algorithm, content } = compressed.decode(decodeMsgpack(message, 1).value)
-  if (algorithm !== LZW) throw new CodecError(`there is no compression with the number ${algorithm}`)
+  if (algorithm !== LZW) throw new CodecError(`unknown compression algorithm ${algorithm}`)
   return lzwDecompress(content, bytesMax)
 }
 

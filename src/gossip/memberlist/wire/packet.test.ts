@@ -74,8 +74,8 @@ test('empty and unknown messages in a compound are dropped, and the others count
 test('a packet that memberlist refuses is refused in the same words', () => {
   const refused: [Uint8Array, string][] = [
     [Uint8Array.of(), 'the packet is empty'],
-    [Uint8Array.of(7), 'a compound message ends before its count'],
-    [Uint8Array.of(7, 2, 0), 'a compound message ends inside its lengths'],
+    [Uint8Array.of(7), 'a compound message is truncated before its part count'],
+    [Uint8Array.of(7, 2, 0), 'a compound message is truncated in its list of part lengths'],
     [Uint8Array.of(6, 0x80), 'msg type (6) not supported'],
     [Uint8Array.of(0x0c, 1, 2), 'msg type (12) not supported'],
     [Uint8Array.of(0xf4, 1, 0x78, ...PING), 'msg type (244) not supported'], // a label, which no Serf agent has
@@ -86,7 +86,7 @@ test('a packet that memberlist refuses is refused in the same words', () => {
     [compress(Uint8Array.of()), 'a message has no type'],
     [
       Uint8Array.from(Buffer.from('0982a4416c676f01a3427566a0', 'hex')),
-      'there is no compression with the number 1',
+      'unknown compression algorithm 1',
     ],
   ]
   for (const [packet, sentence] of refused)

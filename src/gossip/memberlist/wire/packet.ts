@@ -160,9 +160,11 @@ function unpack(message: Uint8Array, state: UnpackState, depth: number): void {
 
 function unpackCompound(message: Uint8Array, state: UnpackState, depth: number): void {
   const count = message[1]
-  if (count === undefined) throw new PacketRefusedError('a compound message ends before its count')
+  if (count === undefined)
+    throw new PacketRefusedError('a compound message is truncated before its part count')
   let start = 2 + 2 * count
-  if (start > message.length) throw new PacketRefusedError('a compound message ends inside its lengths')
+  if (start > message.length)
+    throw new PacketRefusedError('a compound message is truncated in its list of part lengths')
   for (let i = 0; i < count; i++) {
     const length = ((message[2 + 2 * i] as number) << 8) | (message[3 + 2 * i] as number)
     const end = start + length

@@ -36,7 +36,7 @@ export async function rejoin(
     if (round === 0)
       log.warn(
         { tried: peers.length },
-        'no peer from the snapshot answers yet; trying again until one does',
+        'no peer from the snapshot has responded yet; retrying until one does',
       )
     const randomPauseMs = backoffMs(PAUSE, round) * (0.75 + random.float() / 2)
     await sleep(clock, randomPauseMs, signal).catch(() => undefined) // an abort ends the loop

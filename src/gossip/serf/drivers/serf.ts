@@ -291,8 +291,9 @@ export class Serf implements AsyncDisposable {
     await this.#logErrors('memberlist could not announce the leave in time', () =>
       this.memberlist.leave(broadcastTimeoutMs),
     )
-    await this.#logErrors('the agent was stopped before the leave had spread', () =>
-      sleep(this.#deps.clock, delayMs, this.#stopping.signal),
+    await this.#logErrors(
+      'the agent was stopped before it had finished announcing that it is leaving',
+      () => sleep(this.#deps.clock, delayMs, this.#stopping.signal),
     )
     if (this.state() === 'leaving') this.#core.state = 'left'
   }
@@ -533,7 +534,7 @@ export class Serf implements AsyncDisposable {
   }
 
   async #joinFailedMember(address: string): Promise<void> {
-    await this.#logErrors('could not join a failed member again', async () => {
+    await this.#logErrors('could not reconnect to a failed member', async () => {
       const { contacted } = await this.memberlist.join([address])
       if (contacted > 0) this.#deps.log.info({ address }, 'a failed member answers again')
     })

@@ -117,7 +117,7 @@ export async function verifyServer(
     (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
   if (markers > markersBefore)
     throw new Error(
-      `${server.image} created a new, empty database instead of using that data. It may look for its files at another path`,
+      `${server.image} created a new, empty database instead of using that data. It may be looking for its files at another path`,
     )
 }
 
@@ -139,7 +139,7 @@ async function loadDump(
 ): Promise<void> {
   if (!isDumped(server.engine))
     throw new Error(
-      `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB runs on it`,
+      `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB server uses that volume`,
     )
   const { head, tail } = await readEnds(dump)
   if (head.startsWith('PGDMP'))

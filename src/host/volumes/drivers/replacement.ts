@@ -165,7 +165,7 @@ export class Replacement {
     const { files, dump } = this.#stagedAt(volume, path)
     if (existsSync(dump) && !(await hasFiles(files)))
       throw new Error(
-        `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB runs on it`,
+        `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB server uses that volume`,
       )
     mkdirSync(`${path}${SUFFIX}/replaced`, 0o700)
     const image = record.images.find(({ isServer }) => isServer)?.name

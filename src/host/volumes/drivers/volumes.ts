@@ -252,7 +252,8 @@ export class Volumes {
       return Records.parse(JSON.parse(readFileSync(path, 'utf8')))
     } catch (cause) {
       if (hasCode(cause, 'ENOENT')) return { volumes: [] }
-      const advice = 'If it is damaged, check that each volume has its data, and then delete the file'
+      const advice =
+        'If this file is damaged, check that every volume still has its data, and then delete the file'
       throw new Error(`cannot read ${path}. ${advice}`, { cause })
     }
   }

@@ -77,6 +77,6 @@ test('an active balancer that has lost its power is not shown as a second active
   ]
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [] }
   expect(linesOf({ ...facts, addresses: [{ ...ADDRESS, balancers }] })).toEqual([
-    `lb-2 holds ${ip} (ready); lb-1 may be gone (its agent does not answer)`,
+    `lb-2 holds ${ip} (ready); lb-1 may be gone (its agent is not responding)`,
   ])
 })

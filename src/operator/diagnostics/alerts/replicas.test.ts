@@ -163,7 +163,7 @@ test.each<[string, Cluster, string]>([
         servers: ['b:1', 'b:2'].map(name => ({ ...DOWN, name, address: `10.0.0.7${name.slice(1)}` })),
       },
     },
-    'b failed 9 s ago (its agent or host does not respond); other hosts have replaced it: web has 5 of 5 replicas',
+    'b failed 9 s ago (its agent or host is not responding); other hosts have replaced it: web has 5 of 5 replicas',
   ],
 ])('doctor has one alert, %s, whose sentence says what is wrong', (code, cluster, words) => {
   const alerts = doctorOn(cluster)

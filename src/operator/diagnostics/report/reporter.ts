@@ -469,7 +469,7 @@ export class Reporter {
         // Of two hosts, the other one may just as well be dead.
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
-        'a network failure: no server or other load balancer answers it'
+        'a network failure: it is getting no response from any server or other load balancer'
     this.#cutOff = evidence ? [{ code: 'partitioned', evidence }] : []
     return {
       ...facts,

@@ -242,7 +242,7 @@ function loopOf(
         : [
             note(
               section.head,
-              `This backend shares the pool ${pool}, because it has the same servers. A member gets traffic from both.`,
+              `This backend shares the pool ${pool}, because it has the same servers. Members of that pool get traffic from both backends.`,
             ),
           ]),
     ],
@@ -295,11 +295,11 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
     areMembersBackups(backend) &&
       'Members join as backup servers, because this backend has at most one active server. To let them share its requests, remove "backup" from their line in the template.',
     getsCheck &&
-      'Members get "check", although this server does not have it, so that a dead member gets no requests.',
+      'This server has no "check" option, but Muster adds one for members so that a dead member gets no requests.',
     differing.length > 0 &&
-      `The servers differ in: ${differing.join(', ')}. Members get the options of this server.`,
+      `The servers of this backend have different options (${differing.join(', ')}). Members inherit the options of this server.`,
     named.length > 0 &&
-      `Members get this server's host name in: ${named.join(', ')}. Their certificates must match that name.`,
+      `Members inherit options that contain this server's host name (${named.join(', ')}), so their certificates must match that name.`,
     valueOf(model.all, 'weight') === '0' &&
       'Members get "weight 0" like this server, so they get no requests. Change their line in the template.',
     has('redir') && 'Members do not get "redir", so they serve the requests themselves.',
@@ -314,7 +314,10 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
   return [
     ...advices.flatMap(advice => (advice === false ? [] : note(model.line, advice))),
     ...lateDefaults.map(line =>
-      note(line, 'Members get these options, too, because their line comes last.'),
+      note(
+        line,
+        'These options also apply to members, because the line for members comes last in the backend.',
+      ),
     ),
   ]
 }

@@ -43,7 +43,7 @@ const RULES: readonly Rule[] = [
     needs: 'chroot',
     effect: 'behaviour',
     advice:
-      "These logs no longer arrive, unless your syslog listens inside the chroot. HAProxy's systemd unit mounts /dev/log there, but Muster does not. " +
+      "These logs will no longer reach syslog, unless your syslog listens inside the chroot. HAProxy's systemd unit mounts /dev/log there, but Muster does not. " +
       'Write "log stdout len 4096 format raw local0" instead, and read them with: muster logs access',
   },
   {
@@ -71,7 +71,7 @@ const RULES: readonly Rule[] = [
   {
     pattern: /^stick-table (?!.* peers )/,
     effect: 'none',
-    advice: `${RELOADS}, and that empties this table. To keep it, see "Stick tables" in docs/guides/coming-from-haproxy.md.`,
+    advice: `${RELOADS}, and each reload empties this table. To keep its entries, see "Stick tables" in docs/guides/coming-from-haproxy.md.`,
   },
   {
     pattern: /^http-request tarpit(?! .*status 4\d\d)/,
@@ -87,7 +87,7 @@ const RULES: readonly Rule[] = [
   {
     pattern: /^program /,
     effect: 'none',
-    advice: `${RELOADS}, and that restarts this program, unless it has "no option start-on-reload".`,
+    advice: `${RELOADS}, and each reload restarts this program, unless its section has "no option start-on-reload".`,
   },
   {
     pattern: /^peers /,
@@ -98,7 +98,7 @@ const RULES: readonly Rule[] = [
   },
 ]
 
-const VARIABLES = `HAProxy now gets its environment variables from the agent. If it was started with these, set them when you run muster import, and pass them ${TO_THE_AGENT}`
+const VARIABLES = `HAProxy now gets its environment variables from the agent. If HAProxy used to be started with these variables, set them when you run muster import, and pass them ${TO_THE_AGENT}`
 
 /** Matches the environment variables that HAProxy sets itself. */
 const OWN_VARIABLE =

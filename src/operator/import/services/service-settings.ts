@@ -91,7 +91,7 @@ export function checkWriters(
     account.name(
       path,
       'behaviour',
-      `A command would run, or a file would be read, as ${user}, but ${who} can change this file. Review the file, and import a copy that only root can change`,
+      `Muster would run a command or read a file as ${user}, but ${who} can change this file. Review the file, and import a copy that only root can change`,
     )
   }
 }

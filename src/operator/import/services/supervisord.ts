@@ -155,7 +155,7 @@ export function importSupervisord(file: SourceFile, host: ImportHost): Imported 
       effect: 'refused',
       advice: 'This file has no program that starts automatically',
     })
-  const stop = shell`supervisorctl stop ${[...stopped]} # then remove them from its files, or the next boot starts them`
+  const stop = shell`supervisorctl stop ${[...stopped]} # then remove these programs from the supervisord configuration, or they will start again at the next boot`
   return { services, stopCommands: [stop], secrets: account.secrets, differences }
 }
 

@@ -149,7 +149,7 @@ export async function dataOfLayer(
       continue
     }
     if ((prefix === '' && /^~(\/|$)/.test(path)) || group.path.includes('\uFFFD'))
-      throw new Error(`the path ${JSON.stringify(path)} cannot be written in any setting`)
+      throw new Error(`the path ${JSON.stringify(path)} cannot be expressed in muster.yaml`)
     if (group.kind === 'folder') folders.set(group.path, { best: file, bytes })
     else singleFiles.set(path, bytes)
     if (folders.size + singleFiles.size === PATHS_MAX)

@@ -167,7 +167,7 @@ export class Backups {
   readPiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
     const { repository, settings } = this.#entryOf(application)
     if (!settings || !timingSafeEqual(Buffer.from(token), Buffer.from(tokenFor(settings.password))))
-      throw new RefusedError('that is not the password of these backups. Deploy again, without --skip')
+      throw new RefusedError('the password does not match these backups. Deploy again, without --skip')
     return readPiece(repository, piece)
   }
 

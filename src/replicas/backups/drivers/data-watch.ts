@@ -2,7 +2,15 @@
 import { statfsSync } from 'node:fs'
 import { type Clock, shorten, sumOf } from '../../../base/tools/index.ts'
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
-import { adviceFor, type DataPlace, findWrittenFiles, namedPathsIn } from '../../applications/index.ts'
+import { DATA_DIR, hasFiles } from '../../../host/volumes/index.ts'
+import {
+  adviceFor,
+  type DataPlace,
+  findWrittenFiles,
+  namedPathsIn,
+  readVolumes,
+  servicesOn,
+} from '../../applications/index.ts'
 import type { Release, WrittenFiles } from '../../applications/schema.ts'
 import { latestOf } from '../rules.ts'
 import type { BackupAlert } from '../sentences.ts'
@@ -78,7 +86,10 @@ export class DataWatch {
     if (!searches) return
     const release = this.#release
     const written = release?.origin ? await findWrittenFiles(this.#place, namedPathsIn(release)) : []
-    this.#aboutWrittenFiles = written.flatMap(each => this.#alertFor(each))
+    this.#aboutWrittenFiles = [
+      ...written.flatMap(each => this.#alertFor(each)),
+      ...(await this.#findUndeclaredData()),
+    ]
     const pauseMs = Math.min((this.#clock.nowMs() - nowMs) / SEARCH_SHARE, this.#intervalMs - LOOK_MS)
     // A request that arrived during the search has set the time to zero, and must not be postponed.
     if (this.#searchAtMs > 0) {
@@ -86,6 +97,19 @@ export class DataWatch {
       this.#isSearchComplete = written.every(({ problem }) => problem === undefined)
     }
     await this.#place.volumes.snapshots.deleteExpired(this.#clock.wallMs())
+  }
+
+  /** Every process can write to `DATA_DIR`, but it is only backed up on the host of a service with `data`. */
+  async #findUndeclaredData(): Promise<BackupAlert[]> {
+    const { application, stateDir, volumes } = this.#place
+    const generation = readVolumes(stateDir, application).volumes.find(
+      ({ name, ip }) => name === DATA_DIR && ip === this.#ip,
+    )?.generation
+    const [service] = servicesOn({ name: DATA_DIR, generation }, this.#release)
+    if (service === undefined || generation !== undefined) return []
+    const { directory } = await volumes.inspect(DATA_DIR)
+    const hasData = directory !== undefined && (await hasFiles(directory))
+    return hasData ? [{ code: 'data-outside-volume', application, service, paths: undefined }] : []
   }
 
   async #findLostVolumes(): Promise<BackupAlert[]> {

@@ -381,7 +381,7 @@ export class ContainerRuntime implements Runtime {
     const fields = { container: id.slice(0, 12), signal }
     this.#deps.log.error(
       fields,
-      'Docker does not answer; sending the signal directly to the main process of the container',
+      'Docker is not responding; sending the signal directly to the main process of the container',
     )
     try {
       if (this.#record !== undefined) signalProcess(this.#record, signal)

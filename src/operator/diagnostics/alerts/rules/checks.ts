@@ -20,7 +20,7 @@ const FAILURES = {
     const { server, facts } = about
     const expected = facts.pools.find(({ name }) => name === server.pool)?.expects
     if (expected)
-      return say`${server.address} does not give the response that the check expects (${expected})${howOften(about)}`
+      return say`${server.address} is not returning the response that the check expects (${expected})${howOften(about)}`
     if (server.check?.words) return say`HAProxy reports${haproxyWords(about)}${howOften(about)}`
     return say`${request(about)}: ${server.probe?.problem ?? server.check?.status}`
   },

@@ -49,17 +49,17 @@ const MEMBER = {
 export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
   'host-failed': {
     ...MEMBER,
-    summary: ({ member }) => say`${member.name} does not answer`,
+    summary: ({ member }) => say`${member.name} is not responding`,
     description: about => {
       const { member, server, facts } = about
-      const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`} (its agent or host does not respond)`
+      const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`} (its agent or host is not responding)`
       if (sharedBy(about).length > 0 || poolsIn(member).length > 1)
         return say`${member.name} ${start}${ifKnown`; ${replacement(about)}`}`
       if (server === undefined) return say`${member.name} ${start}`
       const checks = ifKnown`, and HAProxy's health checks fail: ${checkFailureText(about)}`
       const probes =
         server.why === 'failed-silent'
-          ? say`, and the server does not answer probes from ${facts.node}`
+          ? say`, and the server is not responding to probes from ${facts.node}`
           : ''
       return say`${about.name} ${trafficState(about)}: its cluster member ${start}${checks}${probes}`
     },
@@ -79,11 +79,11 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
   },
   'agent-silent': {
     ...MEMBER,
-    summary: ({ member }) => say`The agent on ${member.name} does not answer`,
+    summary: ({ member }) => say`The agent on ${member.name} is not responding`,
     description: about =>
       about.member.status === 'failed'
         ? say`${nameAndTraffic(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
-        : say`${nameAndTraffic(about)}, but the agent on ${about.member.name} does not answer. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
+        : say`${nameAndTraffic(about)}, but the agent on ${about.member.name} is not responding. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
     next: ({ member }) => say`Restart the agent on ${member.name}. Its services keep running`,
   },
   'member-flaps': {

@@ -40,7 +40,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     description: ({ node, isHalted, state }) =>
       isHalted
         ? say`the HAProxy process on ${node} exited or is frozen${ifKnown`; it is ${state}`}`
-        : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'is running, but does not report its statistics in time. The host may be overloaded'}`,
+        : say`HAProxy on ${node} ${ifKnown`is ${state}` || 'is running, but is not reporting its statistics in time. The host may be overloaded'}`,
     next: ({ node }) => [say`To read its log, run this on ${node}`, 'muster logs haproxy'],
   },
   partitioned: {
@@ -57,7 +57,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     forMs: USUAL_START_MS,
     summary: ({ node }) => say`${node} has not joined a cluster`,
     description: ({ node }) =>
-      say`${node} is alone, because none of the addresses in its join list answered`,
+      say`${node} has not joined a cluster, because none of the addresses in its join list answered`,
     next: ({ node }) => say`Check cluster.join in the agent's configuration on ${node}`,
   },
   'host-absent': {

@@ -147,8 +147,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     summary: ({ node, address }) => say`HAProxy on ${node} is limiting the client ${address}`,
     description: ({ facts, pool, address, offence, others }) =>
       ({
-        blocked: say`slow uploads or downloads by ${address} blocked a server of ${poolText(facts, pool)}. Muster aborted them, and limits that address to one transfer at a time for ${LIMITED_MINUTES} minutes`,
-        flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, its requests wait in HAProxy whenever the servers are slow`,
+        blocked: say`slow uploads or downloads by ${address} blocked a server of ${poolText(facts, pool)}. Muster aborted those transfers and is limiting that address to one transfer at a time for ${LIMITED_MINUTES} minutes`,
+        flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, requests from that address will wait in HAProxy whenever the servers are slow`,
         refused: say`${address} had many open requests, and ${poolText(facts, pool)} had no capacity for more. Further requests from that address waited without being served, or got a 429`,
       })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
     next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address occupy all workers, set client_limits: false for the service or its pool',

@@ -224,7 +224,7 @@ function enteringText(about: ServerCase): string {
   const { name, server, facts } = about
   if (server.state === 'entering')
     return (
-      ifKnown`${nameAndTraffic(about)}: it is ${ifKnown`listed in ${server.source?.list}` || 'announced'}, but its first probe fails: ${checkFailureText(about)}` ||
+      ifKnown`${nameAndTraffic(about)}: it is ${ifKnown`listed in ${server.source?.list}` || 'announced'}, but its first probe is failing: ${checkFailureText(about)}` ||
       say`${nameAndTraffic(about)}: ${server.reason}`
     )
   return isPlaced(about)

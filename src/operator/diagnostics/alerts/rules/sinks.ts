@@ -21,13 +21,13 @@ const SINK = { topic: 'host', severity: 'warning', subject: ({ sink }: OfSink) =
 const FAILS = {
   ...SINK,
   code: 'sink-fails',
-  summary: ({ sink, hosts }: OfSink) => say`Shipping logs to ${sink} is failing on ${hosts}`,
+  summary: ({ sink, hosts }: OfSink) => say`Log shipping to ${sink} is failing on ${hosts}`,
   next: ({ sink }: OfSink) => say`Check the log sink and the setting log.ship.${sink}`,
 } as const
 const BEHIND = {
   ...SINK,
   code: 'sink-behind',
-  summary: ({ sink, hosts }: OfSink) => say`Shipping logs to ${sink} is behind on ${hosts}`,
+  summary: ({ sink, hosts }: OfSink) => say`Log shipping to ${sink} is falling behind on ${hosts}`,
   next: 'Speed up the log sink, or make the services log less. To keep more lines, raise log.ship_max_bytes',
 } as const
 
@@ -40,7 +40,7 @@ export const SINK_ALERTS: AlertTypes<SinkAlert> = {
   'sink-rejects': {
     ...FAILS,
     description: ({ sink, hosts, records, problem }) =>
-      say`log.ship.${sink} on ${hosts} permanently rejected ${count(records, 'record')}: ${problem}. Other lines are still being shipped, and muster logs shows what the host still has`,
+      say`log.ship.${sink} on ${hosts} permanently rejected ${count(records, 'record')}: ${problem}. Other lines are still being shipped, and muster logs shows the lines that are still on the host`,
   },
   'sink-behind': {
     ...BEHIND,
@@ -51,7 +51,7 @@ export const SINK_ALERTS: AlertTypes<SinkAlert> = {
     ...BEHIND,
     description: ({ sink, hosts, bytes }) =>
       bytes === 0
-        ? say`log.ship.${sink} on ${hosts} may be missing lines, because a log was emptied or truncated, for example by a power failure. The sink gets a record that names the log`
-        : say`log.ship.${sink} on ${hosts} lost lines${ifKnown` (${size(bytes)})`}, because they were deleted before they could be shipped. The sink gets a record for every gap`,
+        ? say`log.ship.${sink} on ${hosts} may be missing lines, because a log was emptied or truncated, for example by a power failure. Muster sends the sink a record that names the affected log`
+        : say`log.ship.${sink} on ${hosts} lost lines${ifKnown` (${size(bytes)})`}, because they were deleted before they could be shipped. Muster sends the sink a record that marks each gap`,
   },
 }
