@@ -26,7 +26,7 @@ export function followAddress(
     if (present === undefined) return
     const place = settingWith(ip, readConfig)
     if (place !== undefined) return void alerts.push({ code: 'address-gone', place, ip, present })
-    log.info({ from: ip, to: present }, 'the address of this host changed; restarting the agent')
+    log.info({ from: ip, to: present }, "this host's address changed; restarting the agent")
     restart()
   }
   watchAddress(ip, onLook, clock, scope)

@@ -115,7 +115,10 @@ test.each([
   ['{ static: dist, command: x, domains: "*" }', /static: starts its own web server/],
   ['{ command: x, data: [a], public_data: [a] }', /public_data: needs "static" or "php"/],
   ['{ static: ., data: [a], executable_data: [a] }', /executable_data: needs "php"/],
-  ['{ php: ., data: [a], public_data: [ab] }', /public_data: ab is neither in the "data"/],
+  [
+    '{ php: ., data: [a], public_data: [ab] }',
+    /public_data: ab is not listed in this service.s "data"/,
+  ],
   ['{ command: x, cwd: ../../../../blog }', /muster.yaml:4:.*cwd: .* is outside/],
   ['{ command: x, cwd: web, assets: ../../assets }', /assets: .* is outside/],
   ['{ command: x }\nbalancer: { pools: { web: { error_page: ../a } } }', /error_page: .* is outside/],

@@ -123,7 +123,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'apply',
-      description: 'apply the changed configuration files, either completely or not at all',
+      description: 'apply configuration changes, either completely or not at all',
       load: () => import('./commands/apply.ts'),
     },
     {
@@ -193,12 +193,12 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'tags',
-      description: 'show or change the tags of this node',
+      description: "show or change this node's tags",
       load: () => import('./commands/tags.ts'),
     },
     {
       usage: 'keys',
-      description: 'list or change the encryption keys of the cluster',
+      description: "list or change the cluster's encryption keys",
       load: () => import('./commands/keys.ts'),
     },
     {

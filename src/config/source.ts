@@ -10,7 +10,11 @@ export function yamlSource(name: string, text: string): SettingsSource {
   const problems = [...file.problems]
   if (text.trim() === '')
     // as a full disk can leave it
-    problems.push({ path: '', where: name, message: 'is empty. If you need no settings, write {}' })
+    problems.push({
+      path: '',
+      where: name,
+      message: "is empty. If you don't need any settings, write {}",
+    })
   return { ...file, problems, value: file.value ?? {} } // a file with comments only has the value null
 }
 

@@ -38,7 +38,8 @@ const PROBLEMS = {
   'no-haproxy': 'HAProxy is missing. To install it: apt install haproxy',
   'own-haproxy':
     '/etc/haproxy/haproxy.cfg has been customized. To keep that configuration, run: muster import /etc/haproxy/haproxy.cfg. To start without it, add --force',
-  'no-ip': 'found no address at which other hosts can reach this host. Specify one with --bind IP',
+  'no-ip':
+    'could not find an address at which other hosts can reach this host. Specify one with --bind IP',
   'name-taken': ({ name, ip, freeName }: { name: string; ip: string; freeName: string }) =>
     say`the cluster already has a host named ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
   'needs-key': ({ peer }: { peer: string }) =>

@@ -135,7 +135,10 @@ async function blockTunnel(): Promise<void> {
     all => all.includes("the tunnel's UDP port"),
   )
   console.log(`that is told after ${Math.round(performance.now() - blockedAtMs)} ms`)
-  assert.match(await type('notes', 'status'), /Open UDP port 51820 between them[^]*200 OK/)
+  assert.match(
+    await type('notes', 'status'),
+    /Allow UDP traffic on port 51820 in both directions[^]*200 OK/,
+  )
 }
 
 /** Waits until the status is ok, and `notify` has said so. */
@@ -214,7 +217,7 @@ async function firstDeploy(): Promise<void> {
   assert.match(await type('shop', 'deploy', 1), /Open UDP port 51820/)
   await setFirewall(second, undefined)
   process.env['DNS_KEY'] = 'hmac-sha256:muster d3Jvbmc='
-  assert.match(await type('shop', 'deploy', 1), /check of balancer.failover.hook failed/)
+  assert.match(await type('shop', 'deploy', 1), /balancer.failover.hook failed its check/)
   process.env['DNS_KEY'] = bind.key
   const output = await type('shop', 'deploy')
   assert.match(output, /when this deploy is complete, balancer.failover.hook/)

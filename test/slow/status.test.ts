@@ -71,7 +71,7 @@ test('a balancer whose link is down does not blame the servers', async () => {
   await site.tier.machines.network.cutLink(lb1.host)
   const said = await saidIn(site, 25, [lb1])
 
-  expect(said).not.toMatch(/web-\d.* do(es)? not answer/)
+  expect(said).not.toMatch(/web-\d.* (do(es)? not answer|not responding)/)
   expect(said).toMatch(/^outage: .*lb-1 cannot reach any other host/m)
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
 })

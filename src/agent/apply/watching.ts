@@ -70,7 +70,7 @@ async function apply(configuring: Configurable, log: Log): Promise<void> {
   } catch (failure) {
     log.error(
       { reason: messageOf(failure) },
-      'cannot apply the changed configuration; the old one is kept',
+      'cannot apply the changed configuration; keeping the old one',
     )
   }
 }

@@ -140,7 +140,7 @@ export const APPLICATION_KEYS = {
   domains: listOf('must be a domain', line)
     .optional()
     .describe(
-      'The domains that the service answers, each with an optional path. Muster sets up a pool, a port, routes and certificates for them.',
+      'The domains that the service serves, each with an optional path. Muster sets up a pool, a port, routes and certificates for them.',
     ),
   static: ownPath
     .optional()

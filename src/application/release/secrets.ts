@@ -125,7 +125,7 @@ export function withSecrets(
       if (addressVariablesOf(other).some(isUsed))
         report(
           at('env'),
-          `${other.name} has no address. To have one, a service needs a "port" and exactly one host in "hosts", and neither "domains" nor "scale"`,
+          `${other.name} has no address. A service only has an address if it has a "port", lists exactly one host in "hosts", and does not use "domains" or "scale"`,
         )
     if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
       report(at('env'), 'a container has no DATA_DIR. Give it "volumes"')
@@ -255,7 +255,10 @@ function checkService(
   }))
     for (const path of paths)
       if (typeof data !== 'object' || !data.some(folder => isWithin(folder, path)))
-        report(key, `${path} is neither in the "data" of this service nor inside a path listed there`)
+        report(
+          key,
+          `${path} is not listed in this service's "data", and is not inside a path listed there`,
+        )
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" cannot be used together')
   if (!isContainer(service) && (command ?? server) === undefined)
@@ -300,7 +303,7 @@ function checkBackup(
   else if (password !== undefined && password.length < PASSWORD_LENGTH_MIN)
     report(
       'password',
-      `needs at least ${PASSWORD_LENGTH_MIN} characters, because whoever can read the repository can try passwords offline. muster keygen prints a good one`,
+      `needs at least ${PASSWORD_LENGTH_MIN} characters, because anyone who can read the backup repository can try to guess the password offline. To generate a strong one: muster keygen`,
     )
 }
 

@@ -58,9 +58,9 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
   'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
-    'no provider of its pool lists it, but it stays for now, because no other server is in rotation yet',
+    "none of its pool's providers lists it, but it stays for now, because no other server is in rotation yet",
   unlisted: ({ requests, lateMs }) =>
-    say`no provider of its pool lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
+    say`none of its pool's providers lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   vanished: 'no longer in HAProxy',
   'no-pool': 'its pool is no longer in the configuration',
   'not-allowed': "its address is not in its pool's allow_servers",

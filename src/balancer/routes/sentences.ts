@@ -102,7 +102,7 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-check-broken': ({ output, isAnswering }) =>
     say`${isAnswering === true ? 'the application answers, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
   'container-port-silent': ({ port, problem }) =>
-    say`port ${port} is not responding: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
+    say`port ${port} is not responding: ${problem}. The labels must name the port on which the application listens, and the application must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>
     say`${port} is the published port, but labels must give the port inside the container. Use ${innerPort}`,
   'container-unpublished': ({ port, ip }) =>

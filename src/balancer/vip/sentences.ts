@@ -222,7 +222,7 @@ export const addressSentence = sentenceMaker<AddressMessage>({
 
 const HEALTH: Readonly<Record<Health, string>> = {
   ready: 'ready',
-  alone: 'it sees no other member of the cluster',
+  alone: 'it cannot see any other cluster member',
   'some-pools-empty': 'some of its pools have no live server',
   'all-pools-empty': 'none of its pools has a live server',
   unresponsive: 'its HAProxy is not responding',

@@ -57,7 +57,7 @@ export const UNWRITABLE_DISK = {
   code: 'disk-full',
   topic: 'host',
   severity: 'warning',
-  summary: ({ node }: { readonly node: string }) => `The disk of ${node} is full or read-only`,
+  summary: ({ node }: { readonly node: string }) => `The disk on ${node} is full or read-only`,
   next: ['Free some space', 'df -h'],
 } as const
 

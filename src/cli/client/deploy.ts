@@ -67,7 +67,7 @@ export const DEPLOY_OPTIONS = [
   ),
   option('--parallelism <COUNT>', 'after the first host, switch this many hosts at a time'),
   ACCEPT,
-  option('--verbose', 'print each step, and the whole output of apt and of the builds'),
+  option('--verbose', 'print each step, and the full output of apt and the builds'),
 ]
 
 interface DeployOptions extends OutputOptions {

@@ -223,7 +223,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
     options.hosts?.join(' ') ||
       (await answerTo(
         EXAMPLE.hosts,
-        'Which servers should run the application? Write them as you would for ssh, for example: root@203.0.113.10 root@203.0.113.11',
+        'Which servers should run the application? Enter them as you would for ssh, for example: root@203.0.113.10 root@203.0.113.11',
         text => (wordsOf(text).length > 0 ? undefined : 'Name at least one'),
       )),
   )

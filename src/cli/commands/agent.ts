@@ -206,7 +206,7 @@ async function reload(agent: Agent, log: ProcessLog): Promise<void> {
     if (plan.restart.length > 0)
       log.warn(
         { keys: plan.restart },
-        'some changed settings need a restart of the agent: run systemctl restart muster, or run muster handover and start the agent again',
+        'some changed settings require an agent restart: run systemctl restart muster, or run muster handover and start the agent again',
       )
   } catch (failure) {
     log.error({ reason: messageOf(failure) }, 'failed to reload the configuration')

@@ -75,8 +75,7 @@ export async function runDrain(options: DrainOptions, server: string | undefined
 
 /** @throws UsageError if two options contradict each other, or a name is empty */
 function checkOptions({ list, undo, pool }: DrainOptions, server: string | undefined): void {
-  if (server === '')
-    throw new UsageError('the name of the server is empty; muster status lists the servers')
+  if (server === '') throw new UsageError('the server name is empty; muster status lists the servers')
   if (pool === '')
     throw new UsageError('--pool is empty; leave it out to drain the server in all its pools')
   if (list === true && undo === true) throw new UsageError('--list and --undo cannot be used together')

@@ -33,7 +33,7 @@ async function runMaintenance(
   const { message } = options
   if (state !== 'on' && state !== 'off')
     throw new UsageError('use either muster maintenance on or muster maintenance off')
-  if (name === '') throw new UsageError('the name of the service is empty')
+  if (name === '') throw new UsageError('the service name is empty')
   const problem = state === 'off' && message ? 'can only be used with "on"' : reasonProblem(message)
   if (problem !== undefined) throw new UsageError(`--message: ${problem}`)
   const request = { isOn: state === 'on', name, message, user: userName() }

@@ -39,7 +39,7 @@ export const command: CommandSpec = {
     option('--reason <TEXT>', 'a reason to record in the event log'),
   ],
   notes:
-    'Without TO, the virtual IP moves to the healthiest other load balancer. If there are several virtual IPs, all of them move to TO; ' +
+    'Without TO, the virtual IP moves to the healthiest of the other load balancers. If there are several virtual IPs, all of them move to TO; ' +
     'without TO, only those that this load balancer holds are moved. ' +
     'With failover.hook, the hook runs even if TO is already active. ' +
     'If connections from the previous move are still open, a move to a third load balancer waits for them to close.\n\n' +
@@ -69,7 +69,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   if (waitMs === undefined)
     throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
   if (to === '')
-    throw new UsageError('the name of the load balancer is empty; muster status lists them')
+    throw new UsageError('the load balancer name is empty; muster status lists the load balancers')
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
   const chosen = await chooseAddresses(addresses, options, to)
   const requests = chosen.map(address => {

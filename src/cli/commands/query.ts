@@ -10,7 +10,7 @@ export const command: CommandSpec = {
     listOption('--node <NAME>', 'ask only this member'),
     listOption(
       '--tag <KEY=RE>',
-      'ask only members whose tag KEY contains a match for the regular expression RE',
+      'query only members whose tag KEY contains a match for the regular expression RE',
     ),
     option(
       '--timeout <DURATION>',

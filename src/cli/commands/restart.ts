@@ -60,7 +60,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   if (options.on !== undefined && options.allHosts === true)
     throw new UsageError('give only one of --on and --all-hosts')
   // An unset shell variable must not restart this host's instance.
-  if (options.on === '') throw new UsageError('--on: the name of the host is empty')
+  if (options.on === '') throw new UsageError('--on: the host name is empty')
   const socket = socketOf(options)
   const replica = await findReplica(socket, service)
   if (replica !== undefined) {
@@ -122,7 +122,7 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   const { nodes, pools, leftOut } = await findHosts(socket, service)
   for (const { node, problem } of leftOut) printMessage(printable(`${node} was skipped: ${problem}`))
   if (nodes.length === 0)
-    throw new NotFoundError(printable(`found no host with a service named ${service}`))
+    throw new NotFoundError(printable(`could not find a host with a service named ${service}`))
   printMessage(printable(`restarting ${service} on ${joinNames(nodes)}`))
   const signal = interruptSignal()
   const hosts: (RolloutOutcome & { readonly node: string })[] = []

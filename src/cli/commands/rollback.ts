@@ -16,7 +16,7 @@ The exit status is 0 if every host that you didn't skip is running that release.
   examples: ['muster rollback', 'muster rollback 4f2a9c1 --dry-run'],
   connection: 'none',
   async run(options, [release]) {
-    if (release === '') throw new UsageError('the name of the release is empty')
+    if (release === '') throw new UsageError('the release name is empty')
     await deploy({ ...options, rollbackTo: release ?? true })
   },
 }

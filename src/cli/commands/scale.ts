@@ -63,8 +63,7 @@ async function runScale(
   name: string | undefined,
   typed: string | undefined,
 ): Promise<void> {
-  if (name === '')
-    throw new UsageError('the name of the service is empty; muster scale lists the names')
+  if (name === '') throw new UsageError('the service name is empty; muster scale lists the names')
   if (typed !== undefined && !/^\d{1,9}$/.test(typed))
     throw new UsageError(
       `"${printable(typed)}" is not a number of replicas; use a whole number, as in: muster scale web 8`,

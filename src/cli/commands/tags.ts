@@ -11,7 +11,7 @@ export const command: CommandSpec = {
     listOption('--set <KEY=VALUE>', 'add a tag, or change its value'),
     listOption('--delete <KEY>', 'remove a tag'),
   ],
-  notes: 'To keep a change after a restart of the agent, set cluster.tags_file.',
+  notes: 'To keep changes across agent restarts, set cluster.tags_file.',
   examples: ['muster tags --set rack=b4 --delete spare'],
   connection: 'rpc',
   run: runTags,

@@ -244,7 +244,7 @@ async function nextAgent(
     const web = services.find(({ name }) => name === 'web')
     if (web?.state !== 'ready') return false
     if (web.pid !== before?.pid)
-      throw new NotThisWay(`the pid of its process changed from ${before?.pid} to ${web.pid}`)
+      throw new NotThisWay(`its process ID changed from ${before?.pid} to ${web.pid}`)
     return true
   })
 }

@@ -19,7 +19,7 @@ export class AgentUnreachableError extends MusterError {
         ? `permission denied: this user may not use ${socketPath}. Run the command with sudo, or as the agent's user`
         : options.cause instanceof LateResponseError
           ? `the agent on ${socketPath} did not answer in time, but it may still carry out the request`
-          : `no agent answers on ${socketPath}. If the agent uses another socket, specify it with --socket or MUSTER_API_SOCKET`,
+          : `no agent is responding on ${socketPath}. If the agent uses another socket, specify it with --socket or MUSTER_API_SOCKET`,
       options,
     )
     this.isLate = options.cause instanceof LateResponseError

@@ -105,7 +105,7 @@ export function metricsText(
     ]),
     metric(
       'certificate_end_timestamp_seconds',
-      'Unix time at which the certificate of a domain expires.',
+      "Unix time at which a domain's certificate expires.",
       latestEndFirst.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
     ),
   ].join('')

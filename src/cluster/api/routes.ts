@@ -29,7 +29,7 @@ const force = params.flag.describe(
 const yes = params.flag.describe('Continues even if moving a virtual IP would break connections.')
 const reason = params.reason.describe('A one-line reason, which is recorded in the event log.')
 const dryRun = params.flag.describe('Returns the plan without changing anything.')
-const range = params.range.describe('The time range, which ends now. Default: `1h`.')
+const range = params.range.describe('How far back to look. Default: `1h`.')
 const shownPool = params.subject.describe('The name of a pool. Default: all pools combined.')
 const keyUser = params.text
   .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
@@ -396,7 +396,7 @@ export const ROUTES = {
   },
   'POST /v1/login': {
     summary:
-      'Exchanges the code of a login link for an API key. A code can be used once, within ten minutes.',
+      "Exchanges a login link's code for an API key. A code can be used once, within ten minutes.",
     rights: ['link'],
     response: 'Login',
     showsSecrets: true,

@@ -31,8 +31,7 @@ const OF_LOST_HOST = ['host-failed', 'agent-silent']
 
 /** Returns the summary of the whole cluster, or of one application or pool. */
 export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
-  if (report.status === 'unknown')
-    return unknownSummary('The agent of this load balancer was not running.')
+  if (report.status === 'unknown') return unknownSummary("This load balancer's agent was not running.")
   const alerts = scope === undefined ? report.alerts : alertsIn(report, scope)
   return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
 }

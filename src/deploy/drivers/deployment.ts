@@ -249,7 +249,7 @@ export class Deployment implements World, Disposable {
       )
     if ((await answersAt(publicIps?.ips)) && !(await answersAt(ips)))
       throw new Error(
-        `this host answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports there, or correct public_ip in "hosts"`,
+        `this host answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports on the new address, or correct public_ip in "hosts"`,
       )
     await call(this.#work, host, 'setPublicIps', input)
   }
@@ -294,7 +294,7 @@ export class Deployment implements World, Disposable {
         named: input.named,
         keepsFiles: moving.includes(host),
       })
-      if (isClean) output.say('all processes of the application have stopped', host)
+      if (isClean) output.say("all of the application's processes have stopped", host)
     })
   }
 

@@ -66,7 +66,7 @@ async function inspectImage(
   dockerfile: string,
   say: (line: string) => void,
 ): Promise<ImageConfig | undefined> {
-  say('asking Docker about an image; it may have to download it')
+  say('inspecting an image, which Docker may have to download first')
   try {
     const id = await run(['docker', 'build', '--quiet', '--network', 'none', '-'], {
       input: dockerfile,

@@ -155,7 +155,10 @@ class Story {
     const result = await site.run(command).catch((failure: unknown): Result => {
       if (failure instanceof DeployRefusedError) return `refused ${failure.message}`
       if (failure instanceof WentBackError) return 'went back'
-      if (/has failed|timed out|has died|does not answer|are gone/.test(String(failure))) return 'error'
+      if (
+        /has failed|timed out|has died|does not answer|is not responding|are gone/.test(String(failure))
+      )
+        return 'error'
       throw failure
     })
     site.stepsLeft = Number.POSITIVE_INFINITY

@@ -32,7 +32,7 @@ export const DATA_REFUSALS = {
     [
       `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service with data runs on the first host unless it has "hosts"`,
       `To keep the data where it is, give ${joinNames(move.services)} this line: hosts: ${yamlList([move.on])}`,
-      `To move the data to ${move.to}, which stops the application while it is copied, ${consentText(move)}`,
+      `To move the data to ${move.to}, which stops the application during the copy, ${consentText(move)}`,
     ].join('\n'),
   'backup-host-changes': (change: Consent & { on: string; from: string; to: string }) =>
     [
@@ -187,7 +187,7 @@ export const DATA_REFUSALS = {
   'volume-host-skipped': (named: Named) =>
     `${volumeText(named)} is new, so that host cannot be skipped`,
   'volume-older': (doubt: Doubt) =>
-    `this release would start on data that an earlier deploy left in ${volumeText(doubt)}. That data lacks everything that was written since. If you want that, ${consentText(doubt)}`,
+    `this release would start on data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. If you want that, ${consentText(doubt)}`,
   'volume-split': (doubt: Doubt<{ to: string }>) =>
     `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
@@ -279,7 +279,7 @@ export const DATA_NOTES = {
     const copies =
       places.length > 0
         ? `, with a copy in ${joinNames(places)}`
-        : ', but ONLY ON THAT HOST. That does not cover the loss of the host or its disk. Deploy with a second host, or set backup.repository'
+        : ', but ONLY ON THAT HOST. If the host or its disk is lost, the backups are lost too. Deploy with a second host, or set backup.repository'
     return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}. Backups don't include files outside the volumes`
   },
   'path-without-backup': (path: Named) =>

@@ -69,7 +69,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     { ...WITHOUT_B, visits: [at('b', 'blocked')] },
     'muster move-address a',
   ],
-  ['a balancer does not report', 'degraded', WITHOUT_B, 'b does not report its status: timed out'],
+  ['a balancer does not report', 'degraded', WITHOUT_B, 'b is not reporting its status: timed out'],
   [
     'the ports of the backup are closed',
     'degraded',
@@ -98,7 +98,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     },
     '',
   ],
-  ['no balancer reports', 'unknown', { ...WITHOUT_B, hosts: new Map() }, 'does not report'],
+  ['no balancer reports', 'unknown', { ...WITHOUT_B, hosts: new Map() }, 'is not reporting'],
   [
     'only a balancer without visitors lacks servers',
     'degraded',
@@ -109,7 +109,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     'each host calls the other dead',
     'degraded',
     { hosts: new Map([balancer('a', { failed: ['b'] }), balancer('b', { failed: ['a'] })]) },
-    'their tunnel. Open UDP port 51820',
+    'their tunnel. Allow UDP traffic on port 51820',
   ],
 ])('if %s, the status is %s', ([, status, facts, words]) => {
   const { summary, alerts } = outsideViewOf({ ...WELL, ...facts })

@@ -86,9 +86,9 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   'balancer-silent': {
     ...WARNING,
     subject: ({ host }) => host,
-    summary: ({ host }) => say`The load balancer ${host} does not report its status`,
+    summary: ({ host }) => say`The load balancer ${host} is not reporting its status`,
     description: ({ host, problem }) =>
-      say`the load balancer ${host} does not report its status: ${problem}`,
+      say`the load balancer ${host} is not reporting its status: ${problem}`,
     next: 'Check that host. If it is gone for good, replace it in "hosts" and deploy. If it runs an older version of Muster, or does not have the application, deploy again',
   },
   'port-closed': {
@@ -97,7 +97,7 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
     summary: ({ ip }) => say`Users cannot reach ${ip}`,
     description: ({ ip, ports }) =>
       say`your machine cannot connect to ${ip}, port ${ports}, although it can reach another load balancer. Users who are sent to that address cannot load the site`,
-    next: 'Open the ports in the firewalls of the host and of your provider. If that is not the public address of the host, set public_ip in "hosts"',
+    next: "Open the ports in both the host's firewall and your provider's. If that is not the host's public address, set public_ip in \"hosts\"",
   },
   'hosts-split': {
     ...WARNING,
@@ -107,7 +107,7 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
     description: ({ nodes, tunnelPort }) =>
       say`${nodes} are both running, but cannot reach each other${tunnelPort ? ' through their tunnel' : ''}`,
     next: ({ tunnelPort }) =>
-      say`Open ${ifKnown`UDP port ${tunnelPort}` || 'port 7946, for TCP and UDP,'} between them, in both directions`,
+      say`Allow ${ifKnown`UDP traffic on port ${tunnelPort}` || 'TCP and UDP traffic on port 7946'} in both directions between these hosts`,
   },
 }
 

@@ -133,7 +133,7 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
     const page = `GET ${path}/ of ${joinNames(alike.map(({ name }) => `"${hostOf(name)}"`))}`
     const status = alike[0]?.status
     if (status === undefined)
-      return `warning: ${page} was not tested. The test needs a new server, a load balancer that answers and, if you use a custom template, \`settings.ownRequestLines\``
+      return `warning: ${page} was not tested. The test needs a new server, a reachable load balancer and, if you use a custom template, \`settings.ownRequestLines\``
     return status < 500
       ? `${page} answers ${status}`
       : `warning: ${page} answers ${status}. There is no evidence that an earlier release worked better, so this release stays active`

@@ -61,7 +61,7 @@ export function transferText(
       return `replace the contents of the volume ${volume} on ${to} with ${source.path}`
     case 'snapshot': {
       const [first] = source.copies
-      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, and run the image ${source.image}, which wrote that data` : ''}. The snapshot lacks anything that was written later`
+      return `restore the volume ${volume} on ${to} as it was at ${when(source.atMs)}, from the snapshot ${shortIdOf(source)} (${formatBytes(source.bytes)}) in ${first?.isOffsite ? 'backup.repository' : first?.host}${source.image ? `, and run the image ${source.image}, which wrote that data` : ''}. Anything written after that time is not in the snapshot`
     }
   }
 }

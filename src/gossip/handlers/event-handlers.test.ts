@@ -180,7 +180,7 @@ test('a script that fails or has no output does not answer a query, and a refuse
   expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
     'an event handler failed: echo no; exit 3',
-    'the output of a handler was not sent as a response: echo late',
+    "a handler's output was not sent as a response: echo late",
   ])
 })
 

@@ -156,10 +156,7 @@ class ScriptQueue {
     this.#emptying = undefined
     if (this.#droppedCount > 0) {
       const fields = { script: this.script, dropped: this.#droppedCount }
-      this.#options.log.warn(
-        fields,
-        'the queue of an event handler is empty again; some events were dropped',
-      )
+      this.#options.log.warn(fields, 'an event handler has caught up, but some events were dropped')
     }
     this.#droppedCount = 0
   }
@@ -193,7 +190,7 @@ class ScriptQueue {
       await event.respond(result.output)
     } catch (failure) {
       const fields = { query: event.name, script: this.script, reason: messageOf(failure) }
-      log.warn(fields, 'the output of a handler was not sent as a response')
+      log.warn(fields, "a handler's output was not sent as a response")
     }
   }
 }

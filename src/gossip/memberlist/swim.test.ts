@@ -383,7 +383,7 @@ test('a member that a peer’s list calls dead only becomes suspect, and a node 
 test('a list whose members have no common protocol version is refused as a whole, in memberlist’s words (6.12)', () => {
   const node = new TestNode()
   const { refused } = node.merge(entry(2, 0), entry(3, 0, { vsn: [1, 5, 2, 0, 0, 0] }))
-  expect(refused).toBe("m2 speaks Serf's protocol 5, but the cluster needs 2 to 0")
+  expect(refused).toBe('m2 uses Serf protocol version 5, but the cluster needs 2 to 0')
   expect([...node.swim.members()].length).toBe(1)
 })
 

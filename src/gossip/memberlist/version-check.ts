@@ -26,9 +26,9 @@ export function incompatibilityError(
     if (vsn === undefined) continue
     const [, , p, , , d] = vsn
     if (p < pMin || p > pMax)
-      return `${name} speaks memberlist's protocol ${p}, but the cluster needs ${pMin} to ${pMax}`
+      return `${name} uses memberlist protocol version ${p}, but the cluster needs ${pMin} to ${pMax}`
     if (d < dMin || d > dMax)
-      return `${name} speaks Serf's protocol ${d}, but the cluster needs ${dMin} to ${dMax}`
+      return `${name} uses Serf protocol version ${d}, but the cluster needs ${dMin} to ${dMax}`
   }
   return undefined
 }

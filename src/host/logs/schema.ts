@@ -15,7 +15,10 @@ const url = line
 function sink<T extends z.ZodRawShape>(more: T) {
   const map = settings({ url: url.describe('The URL to send the log lines to.'), ...more })
   return z
-    .union([url.transform(given => map.parse({ url: given })), map], 'must be a URL, or a map with url')
+    .union(
+      [url.transform(given => map.parse({ url: given })), map],
+      'must be a URL, or a map with "url"',
+    )
     .optional()
 }
 
@@ -26,7 +29,7 @@ const httpUrl = url.regex(
 
 const headerName = line
   .regex(/^[\w-]{1,100}$/, 'a header name can only contain letters, digits, hyphens and underscores')
-  .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets')
+  .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets itself')
 
 /** Returns the schema of a sink that uses HTTP, with a login and TLS. */
 function httpSink<T extends z.ZodRawShape>(more: T) {
@@ -40,7 +43,7 @@ function httpSink<T extends z.ZodRawShape>(more: T) {
   return z
     .union(
       [httpUrl.transform(given => map.parse({ url: given })), map],
-      'must be a URL, or a map with url',
+      'must be a URL, or a map with "url"',
     )
     .optional()
 }
@@ -118,7 +121,7 @@ export const ship = section({
   file: z
     .union(
       [path.transform(given => fileSettings.parse({ path: given })), fileSettings],
-      'must be a path, or a map with path',
+      'must be a path, or a map with "path"',
     )
     .optional()
     .describe('Writes logs to a file as JSON lines, for Filebeat, Logstash or Vector to read.'),

@@ -98,13 +98,13 @@ const stop = section({
   delay: duration
     .optional()
     .describe(
-      "How long the service keeps running after it was removed from the registries in `register`, or from the list that Traefik polls. This gives other load balancers time to notice the change and finish their requests. It can't be longer than `drain`. Default: `3s`.",
+      "How long the service keeps running after it is removed from the registries in `register`, or from the list that Traefik polls. This gives other load balancers time to notice the change and finish their requests. It can't be longer than `drain`. Default: `3s`.",
     ),
   silent: z // for balancers that do not answer
     .enum(['proceed', 'wait'], 'must be proceed or wait')
     .default('proceed')
     .describe(
-      "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer either answers or has failed.",
+      "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer responds or is declared failed.",
     ),
 })
 
@@ -329,7 +329,7 @@ export const service = settings({
     ),
   pool: poolName
     .optional()
-    .describe('The pool in which the service is a server while it is ready. Requires `port`.'),
+    .describe('The pool that the service joins while it is ready. Requires `port`.'),
   register: register
     .optional()
     .describe(
@@ -450,7 +450,7 @@ export const service = settings({
     if (given.finish !== undefined || fd !== undefined)
       report([], '"finish" and "ready.fd" only work with a "command" that runs directly on the host')
     if (given.stop.to === 'all')
-      report(['stop', 'to'], 'only the main process of a container can receive the stop signal')
+      report(['stop', 'to'], "only a container's main process can receive the stop signal")
   }
   checkSchedule(given, report)
   const hasFixedPort =

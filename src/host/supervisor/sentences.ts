@@ -91,7 +91,7 @@ export interface DiskUser {
 const WITHOUT_LIMITS = {
   'no-systemd': [
     "the agent is not running as root under systemd, or Muster's package did not install muster.slice",
-    'Run every application on a separate host or in a separate container',
+    'Run each application on a separate host or in a separate container',
   ],
   'no-controller': [
     'systemd cannot use the cgroup controllers on this host',
@@ -112,7 +112,7 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   129: 'signal 1, SIGHUP',
   130: 'signal 2, SIGINT',
   131: 'signal 3, SIGQUIT',
-  132: 'signal 4, SIGILL: the program may be built for another CPU',
+  132: 'signal 4, SIGILL: the program may have been built for a different CPU',
   134: 'signal 6, SIGABRT',
   135: 'signal 7, SIGBUS',
   136: 'signal 8, SIGFPE',

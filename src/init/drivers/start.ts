@@ -22,7 +22,7 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
     problem =
       response === undefined
         ? 'the agent is not responding. To see why: journalctl -u muster -n 30'
-        : 'the agent is up, but cannot join the cluster. It keeps trying. To see why: muster why'
+        : 'the agent is up, but cannot join the cluster. It will keep trying. To see why: muster why'
     if (!hasBalancer) return response !== undefined
     return response?.members.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
   }

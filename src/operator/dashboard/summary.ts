@@ -91,9 +91,12 @@ function lossOf(contact: Contact, node: string): [title: string, advice: string]
     case 'busy':
       return [
         `Too many dashboard tabs are open on ${node}.`,
-        'Close one of them. This page keeps trying.',
+        'Close one of them. This page will keep trying to connect.',
       ]
     default:
-      return [`No contact with ${node}.`, 'The site itself may still work. This page keeps trying.']
+      return [
+        `No contact with ${node}.`,
+        'The site itself may still work. This page will keep trying to connect.',
+      ]
   }
 }

@@ -3,7 +3,7 @@ import { type InternalRoutes, params } from '../../cluster/api/server.ts'
 import { STAGES } from '../../cluster/api/index.ts'
 
 const deployNumber = params.wholeNumber(z.int().min(1))
-const release = z.string().regex(/^[0-9a-f]{12,28}$/, 'must be the id of a release')
+const release = z.string().regex(/^[0-9a-f]{12,28}$/, 'must be a release ID')
 const volumesQuery = z.object({ application: params.text, isQuick: params.flag })
 const responses = () => import('./responses.ts')
 

@@ -31,11 +31,11 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     topic: 'host',
     severity: 'warning',
     subject: ({ application }) => application,
-    summary: ({ node, application }) => say`${node} has a diverged copy of the data of ${application}`,
+    summary: ({ node, application }) => say`${node} has a diverged copy of ${application}'s data`,
     description: ({ node, application }) =>
       say`${application} continued with its data on another host while ${node} was unreachable, so the copies differ. ${node} stopped the application but keeps its files, which may have writes that the other copy lacks`,
     next: ({ application }) => [
-      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has already settled that. Muster cannot merge the copies. To find the files of the diverged copy`,
+      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has already settled that. Muster cannot merge the copies. To find the diverged copy's files`,
       shell`muster volumes ${application}`,
     ],
   },

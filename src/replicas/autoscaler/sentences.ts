@@ -147,7 +147,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
     description: ({ pool, replicas, servers, forMs }) =>
       say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has been below that target for ${age(forMs)}`,
     next: ({ workload }) =>
-      say`Ask the orchestrator why the replicas of ${workload} are not becoming ready`,
+      say`Check in the orchestrator why the replicas of ${workload} are not becoming ready`,
   },
   'scale-orchestrator-waits': {
     ...NOT_SCALED,

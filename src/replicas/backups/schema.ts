@@ -30,7 +30,7 @@ export const backup = section({
   password: line
     .optional()
     .describe(
-      'The password of the off-site repository. If you lose it, nobody can read the backups in that repository.',
+      'The password for the off-site repository. If you lose it, nobody can read the backups in that repository.',
     ),
   env: z
     .record(text.regex(/^\w+$/), line)

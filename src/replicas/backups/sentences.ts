@@ -64,7 +64,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     summary: ({ application, node }) => say`The backups of ${application} on ${node} are damaged`,
     description: ({ application, node, problem }) =>
-      say`the check of the backups of ${application} on ${node} failed: ${problem}`,
+      say`the backup check for ${application} on ${node} failed: ${problem}`,
     next: ({ application, node }) => [
       say`If the application's data is intact, delete the damaged backups so that ${node} starts over. Run this on that host`,
       shell`muster volumes delete ${application}/backups/restic`,
@@ -76,7 +76,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     description: ({ application, node }) =>
       say`snapshots of ${application} that ${node} uploaded have disappeared from backup.repository within the last day. The latest one will be uploaded again`,
     next: ({ application }) => [
-      'Find out who deleted them, and check the lifecycle rules and keys of the bucket. To see what is left',
+      "Find out who deleted them, and check the bucket's lifecycle rules and access keys. To see what is left",
       shell`muster backup ${application} --list`,
     ],
   },
@@ -86,7 +86,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     description: ({ application, node, id, atMs }) =>
       say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future for ${node}. Restores still choose the right snapshot, but the ages of backups may be wrong`,
     next: ({ id }) => [
-      "Correct the clocks of the application's hosts. Once there is a newer snapshot, run this in the application's directory",
+      "Correct the clocks on the application's hosts. Once there is a newer snapshot, run this in the application's directory",
       shell`muster volumes delete --snapshot ${id}`,
     ],
   },

@@ -52,7 +52,7 @@ export class DeployJobs {
     const read = await file.read().catch((failure: unknown) => {
       log.warn(
         { reason: messageOf(failure) },
-        'cannot read the saved progress of the last deploy; everything else works',
+        "cannot read the last deploy's saved progress; nothing else is affected",
       )
       return undefined
     })
@@ -97,7 +97,7 @@ export class DeployJobs {
     )
     if (record === undefined)
       throw new NotFoundError(
-        `the agent of ${this.#deps.node} has no record of that deploy of ${service}`,
+        `the agent on ${this.#deps.node} has no record of that deploy of ${service}`,
       )
     if (after !== undefined && wait !== undefined)
       await record.waitForNews(after, wait, this.#deps.clock)
@@ -111,7 +111,7 @@ export class DeployJobs {
 
   /** Aborts all deploys, and reports that to the balancers and the event log. Can be called twice. */
   async stop(): Promise<void> {
-    this.#agentStop.abort(new Error('the agent that runs the deploy is stopping'))
+    this.#agentStop.abort(new Error('the agent running the deploy is stopping'))
     await Promise.all(this.#runs)
   }
 
@@ -175,7 +175,7 @@ export class DeployJobs {
       .catch((failure: unknown) => {
         log.warn(
           { reason: messageOf(failure) },
-          'cannot save the progress of the deploy; the deploy continues',
+          "cannot save the deploy's progress; the deploy continues",
         )
         return file.deleteIfStale()
       })

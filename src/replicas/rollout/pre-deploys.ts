@@ -77,6 +77,6 @@ export class PreDeploys {
   #find(id: string): PreDeploy {
     const preDeploy = [...this.#last.values()].find(last => last.id === id)
     if (preDeploy !== undefined) return preDeploy
-    throw new NotFoundError(`the agent of ${this.#deps.node} restarted, so the result is unknown`)
+    throw new NotFoundError(`the agent on ${this.#deps.node} restarted, so the result is unknown`)
   }
 }

@@ -88,7 +88,7 @@ export class ProgressReporter implements Disposable {
     } catch (failure) {
       log.debug(
         { node, reason: messageOf(failure) },
-        'cannot report the progress of the deploy to a load balancer; the deploy continues',
+        "cannot report the deploy's progress to a load balancer; the deploy continues",
       )
     }
   }

@@ -76,10 +76,10 @@ export type Rollout =
   | { readonly code: 'rollout-no-pool'; readonly pool: string }
 
 export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
-  'rollout-waits': 'waiting until the old instance may stop',
+  'rollout-waits': 'waiting until the old instance can be stopped',
   'rollout-no-image': ({ problem }) => say`the old instance keeps running: ${problem}`,
   'rollout-no-replica':
-    'no replica runs on this host now, which is normal; the next replica that starts here will use the new version',
+    'no replica is currently running on this host, which is normal; the next replica that starts here will use the new version',
   'rollout-placing': 'waiting for the hosts to start the missing replicas',
   'rollout-waking': ({ unschedulable }) =>
     say`waiting until this host starts a replica${ifKnown`; it currently cannot (${unschedulable})`}`,

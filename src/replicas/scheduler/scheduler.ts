@@ -511,7 +511,7 @@ export class Scheduler {
     memory
       .byInstance()
       .then(note, (failure: unknown) =>
-        log.debug({ reason: messageOf(failure) }, 'cannot measure the memory of replicas'),
+        log.debug({ reason: messageOf(failure) }, "cannot measure the replicas' memory usage"),
       )
   }
 
@@ -531,7 +531,7 @@ export class Scheduler {
       .catch((failure: unknown) =>
         log.warn(
           { path, reason: messageOf(failure) },
-          'cannot save the replica state of this host; the replicas keep running',
+          "cannot save this host's replica state; the replicas keep running",
         ),
       )
   }

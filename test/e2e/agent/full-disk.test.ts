@@ -101,5 +101,5 @@ test('a sink that keeps up gets all lines, although the disk of the logs is full
     await until(() => shippedCount() >= 100 * round)
   }
   expect(readFileSync(file, 'utf8')).not.toContain('muster.gap')
-  expect(agent.process.output).not.toContain('cannot save the progress')
+  expect(agent.process.output).not.toContain("cannot save the deploy's progress")
 })

@@ -104,11 +104,11 @@ test('without an agent, commands name the log of the unit and the error in the c
   rmSync(directory, { recursive: true })
   expect([broken.status, absent.status]).toEqual([3, 3])
   expect(broken.stderr).toMatch(
-    /no agent answers[^]*systemctl status muster, and journalctl -u muster\n/,
+    /no agent is responding[^]*systemctl status muster, and journalctl -u muster\n/,
   )
   expect(broken.stderr).toContain('muster.yaml:1:9: unknown key "nme" in node; did you mean "name"?')
   expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up, .*muster init here\n$/)
-  expect(absent.stderr).toMatch(/no agent answers[^]*To start an agent: muster up\n$/)
+  expect(absent.stderr).toMatch(/no agent is responding[^]*To start an agent: muster up\n$/)
 })
 
 test('muster members -watch runs until Ctrl-C and exits with 0', async () => {

@@ -74,7 +74,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
     reason: expect.stringContaining('was killed'),
   })
   expect(restarted?.index).toBeGreaterThan(before.at(-1)?.index as number)
-  expect(second.process.output).toContain('removed an incomplete last record of the event log')
+  expect(second.process.output).toContain('removed an incomplete record')
 
   const then = JSON.parse((await history(second, '--at', moment, '-o', 'json')).stdout) as HistoryPools
   expect(then.servers).toMatchObject([

@@ -201,7 +201,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 (is|has been) out of .*: its cluster member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
+      /^m7 (is|has been) out of .*: its cluster member failed \d+ [sm] ago .* checks fail: nothing listens on/,
     ),
   ).toBe(1)
   expect(await says(lb, 'm8', /^m8 .*left the cluster \d+ [sm] ago/)).toBe(0)

@@ -72,5 +72,5 @@ test.concurrent('an alert names the limit of open files, if it is lower than max
   tier.node = join(tier.directory, 'node')
   install(tier.node, `#!/bin/sh\nulimit -n 1024\nulimit -Sn 256\nexec ${process.execPath} "$@"`)
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { max_connections: 5_000 })
-  await untilStatusHas(lb, /only 280 of the 5,?000 connections.* only 1,?024 files/)
+  await untilStatusHas(lb, /only 280 of the 5,?000 connections.* limited to 1,?024 open files/)
 })

@@ -69,7 +69,7 @@ test('a host without a replica pulls the new image, and later heals with it alth
   writeFileSync(version, 'v2')
   const load = loadOn(tier, { ratePerSecond: 20 })
   const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
-  expect(output).toContain('no replica runs on this host now')
+  expect(output).toContain('no replica is currently running on this host')
   await untilOnly('v2')
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 

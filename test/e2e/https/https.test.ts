@@ -190,7 +190,7 @@ test('two balancers that start together order once, and a third one has the cert
   )
   // The site has no server, so `why` ends with status 1.
   await expect(tier.ask(first, 'why', NAME)).rejects.toThrow(
-    /the certificate shop.example.test is valid until .*, on lb-1, lb-2 and lb-3/,
+    /the certificate shop.example.test is valid until .* on lb-1, lb-2 and lb-3/,
   )
 })
 
@@ -348,7 +348,7 @@ describe('with one balancer', () => {
       .split('\n')
       .filter(line => line.includes('read cert'))
     expect(reads).toEqual([expect.stringMatching(/balancer at \d+\.\d+/)])
-    await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another cluster key')
+    await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('a different cluster key')
     await expect(
       tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/internal/certificates`),
     ).rejects.toThrow('exit code 35')

@@ -82,6 +82,6 @@ test('logs -f --all-hosts shows each line of three hosts, and after an outage th
     const shown = follower.linesFrom(`host-${host}`)
     expect(shown).toEqual(written(host).slice(0, shown.length))
   }
-  expect(follower.messages().match(/does not answer/g)).toHaveLength(2)
+  expect(follower.messages().match(/does not answer|is not responding/g)).toHaveLength(2)
   expect(runsOnFirst()).toBe(2) // the killed service has run again
 })

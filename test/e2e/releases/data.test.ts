@@ -134,9 +134,9 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   expect(await deploy({ web: named }, 2)).toContain('To keep the data where it is')
   await deploy({ web: { ...named, ...onSecond() } })
   ask('+stray.txt')
-  await muster(0, 'backup')
+  expect(await muster(1, 'backup')).toContain('INCOMPLETE')
   expect(await muster(1, 'doctor')).toMatch(
-    /wiki on host-2 wrote "stray.txt" outside its volumes.*data: \[.*stray.txt/, // V19
+    /wiki on host-2 wrote files such as "stray.txt" outside its volumes.*muster deploy/, // V19
   )
   expect(await muster(2, 'rollback')).toContain('stray.txt')
   await muster(0, 'rollback', '--canary-time', '0', ACCEPT)
@@ -185,7 +185,7 @@ test('a container keeps its files over a crash and a restart, and a deploy moves
   await muster(0, 'restart', 'web')
   expect(paths.map(ask)).toEqual(['x', 'x', 'x'])
 
-  const volumes = ['web-data:/data', 'web-www-var:/www/var']
+  const volumes = ['web-www-var:/www/var', 'web-data:/data']
   expect(await deploy({ web: { ...web, image: 'notes:2' } }, 2)).toContain(
     `volumes: [${volumes.join(', ')}]`,
   )

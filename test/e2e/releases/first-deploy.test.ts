@@ -203,7 +203,7 @@ test('files that two hosts have written are kept from one, and saved from the ot
     [],
     [
       ['Should Muster keep them?', '\r'],
-      ['Whose files', '\r'],
+      ['Which host has', '\r'],
     ],
   )
   const { output, status } = await fleet.muster('shop', ['backup', '--list'])

@@ -6,7 +6,7 @@ import { eventually, until } from '../../harness/wait.ts'
 import { canLimitCpu, CpuLimits } from '../../support/cpu-limits.ts'
 
 /** The lines that would be false of hosts that are only slow. */
-const FALSE_LINE = /not answer|was lost|failed|rolling back$|when it is back|warning/m
+const FALSE_LINE = /not answer|not responding|was lost|failed|rolling back$|when it is back|warning/m
 
 function servicesOf({ env }: DeployTier) {
   return {

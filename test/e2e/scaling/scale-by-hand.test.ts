@@ -34,7 +34,7 @@ test('muster scale sets the number for the whole cluster, and status, history an
   expect(await tier.ask(lb, 'scale', 'web', '2')).toContain('web: 2 replicas. Set manually')
 
   expect(await readyIn(lb)).toHaveLength(2)
-  expect(await tier.ask(host, 'status')).toContain('until: muster scale web --auto.\n  2 on host-2')
+  expect(await tier.ask(host, 'status')).toContain('To undo: muster scale web --auto.\n  2 on host-2')
   expect(await tier.ask(lb, 'history', 'web')).toMatch(
     /scale web 2[\s\S]*web: 1 → 2 replicas +Set manually/,
   )
@@ -43,7 +43,7 @@ test('muster scale sets the number for the whole cluster, and status, history an
     metrics => metrics.includes('muster_host_replicas{service="web",host="host-2"} 2'),
   )
   await expect(tier.ask(host, 'scale', 'web', '0')).rejects.toThrow(/exit code 4\n.*0 --force/)
-  await expect(tier.ask(host, 'scale', 'wbe', '2')).rejects.toThrow(/has `scale` for "wbe".*web/)
+  await expect(tier.ask(host, 'scale', 'wbe', '2')).rejects.toThrow(/`scale` setting for "wbe".*web/)
   expect(await tier.ask(host, 'scale', 'web', '--auto')).toContain(
     'web: 1 replica. The replica count is fixed.',
   )

@@ -17,7 +17,7 @@ test('a build gets no file into its release that only root may read', async () =
   const { output } = await ending
 
   expect(await host('grep -rl MARKER /run/state/apps/shop/trees || :')).toBe('')
-  expect(output).toContain('the build user cannot read the output')
+  expect(output).toContain('the build user cannot read the build output')
 })
 
 test('a crash is quoted as it was written, and with no part of a secret', async () => {

@@ -71,7 +71,7 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   const keyOfBoth = async () =>
     /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list'))?.[1] ?? ''
   const key = await eventually(keyOfBoth, Boolean) // a response is one packet, and can be late
-  await expect(askWith(CLUSTER, tier.ip(1), '/v1/status')).rejects.toThrow('another cluster key')
+  await expect(askWith(CLUSTER, tier.ip(1), '/v1/status')).rejects.toThrow('a different cluster key')
   expect(await askWith(key, tier.ip(1), '/v1/status')).toMatchObject({ status: 200 })
   expect((await apiRequest(web.socket, 'GET /v1/plan')).restart).toEqual([])
 
@@ -178,7 +178,7 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   )
   for (const key of [CLUSTER, rotated, BALANCER])
     await expect(askWith(key, tier.ip(1), '/internal/certificates', 'POST')).rejects.toThrow(
-      'another cluster key',
+      'a different cluster key',
     )
   await expect(tier.ask(thief, 'join', tier.gossip(1))).rejects.toThrow('exit code 1')
   await expect(orderWith(BALANCER, authority)).rejects.toMatchObject({

@@ -165,7 +165,9 @@ test('a restart replaces all replicas, new ones first, and a host without a repl
   const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await fewestServing()).toBe(2)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
-  expect(output).toMatch(/: ready, and in rotation[^]*: no replica runs on this host now.*$/)
+  expect(output).toMatch(
+    /: ready, and in rotation[^]*: no replica is currently running on this host.*$/,
+  )
   expect(await fleet.versions()).toEqual(['v2'])
   await fleet.untilServing(2)
 })
@@ -197,7 +199,7 @@ test('without any replica, a restart reads env_file again, and says that nothing
   writeFileSync(variables, 'VERSION=v2')
   expect(await tier.ask(fleet.lb, ...RESTART)).toContain('nothing was restarted')
   expect(await tier.ask(fleet.hosts[0] as TierAgent, 'restart', 'web')).toMatch(
-    /web: no replica runs on this host now.*\n.*nothing was restarted/,
+    /web: no replica is currently running on this host.*\n.*nothing was restarted/,
   )
   writeFileSync(variables, 'VERSION=v3')
   await until(async () => (await fleet.versions()).join() === 'v2')
@@ -220,7 +222,7 @@ test('plan and apply tell the truth about a new, a changed and a removed service
   for (const host of fleet.hosts)
     edit(host, ({ web }) => ({ web: { ...web, environment: { A: 'b' } } }))
   expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; future replicas')
-  expect(await tier.ask(idle, 'apply')).toContain('web: no replica runs on this host now')
+  expect(await tier.ask(idle, 'apply')).toContain('web: no replica is currently running on this host')
   expect(await tier.ask(busy, 'apply')).toMatch(/the new instance starts first[^]*web: ready, and gets/)
   await until(async () => !(await pidsOn(busy)).includes(before[0] as number))
 

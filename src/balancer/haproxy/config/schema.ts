@@ -63,7 +63,7 @@ const check = section({
   timeout: duration
     .prefault('500ms')
     .describe(
-      'A server is ejected if it answers no request at all for this long (at least 1 second). In TCP mode, or with `outliers: false`, this is instead the time after which a health check fails.',
+      "A server is ejected if it doesn't answer any request for this long (at least 1 second). In TCP mode, or with `outliers: false`, this is instead the time after which a health check fails.",
     ),
   fall: count(100)
     .min(1)

@@ -47,7 +47,7 @@ const WORKERS_KEPT = 16
 const WARNING_PAUSE_MS = 10_000
 
 const DROPPED_LOGS =
-  'HAProxy dropped log lines, so the access log has gaps. This happens when it is too busy; requests are not affected'
+  'HAProxy dropped log lines, so the access log has gaps. This happens when HAProxy is too busy; requests are not affected'
 
 /** Adds up the counters of all workers. HAProxy itself counts from 0 after each reload. */
 export class RunningTotals {

@@ -182,10 +182,7 @@ export class EventLog implements AsyncDisposable {
   /** Reads records. Never throws: logs and skips segments that cannot be read. */
   read(query: EventLogQuery): Promise<EventLogPage> {
     const onError = (path: string, failure: unknown) =>
-      this.#deps.log.warn(
-        { path, reason: messageOf(failure) },
-        'a part of the event log cannot be read',
-      )
+      this.#deps.log.warn({ path, reason: messageOf(failure) }, 'part of the event log cannot be read')
     return this.#readWhenWritten(() => readPage(this.#writer.segments, query, onError))
   }
 
@@ -323,7 +320,7 @@ export class EventLog implements AsyncDisposable {
     if (incompleteBytes > 0)
       log.warn(
         { directory, bytes: incompleteBytes },
-        'removed an incomplete last record of the event log',
+        'removed an incomplete record from the end of the event log',
       )
     if (damagedLines > 0)
       log.warn(
@@ -333,7 +330,7 @@ export class EventLog implements AsyncDisposable {
     if (readError !== undefined)
       log.warn(
         { directory, reason: readError },
-        'the newest file of the event log cannot be read; starting a new file',
+        'the newest event log file cannot be read; starting a new file',
       )
     this.#isLoaded = true
     this.#pools = this.#pools.appliedTo(loaded.pools) // adds the changes that are only in memory

@@ -66,7 +66,7 @@ test.each<[string, RequestListener, RegExp]>([
     /closed the connection$/,
   ],
   ['a response without an end', endless, /returned more than 32 MiB$/],
-  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /did not answer in HTTP/],
+  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /did not send an HTTP response/],
   [
     'half a response',
     (request, response) => response.write('["a",', () => request.socket.destroy()),

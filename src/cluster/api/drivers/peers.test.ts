@@ -51,7 +51,7 @@ test('an agent without the cluster key can neither ask another agent nor answer 
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   await expect(askPeer('web-1', address, { keys: [OTHER_KEY] }, STATUS)).rejects.toThrow(
-    'it has another cluster key',
+    'it has a different cluster key',
   )
 })
 
@@ -65,7 +65,7 @@ test('an open connection gets no response after its key was removed, unless its 
 
   keys[0] = honestKeys[0] = OTHER_KEY
 
-  await expect(thief.send('web-1', address, STATUS)).rejects.toThrow('it has another cluster key')
+  await expect(thief.send('web-1', address, STATUS)).rejects.toThrow('it has a different cluster key')
   expect(await honest.send('web-1', address, STATUS)).toMatchObject({ status: 200 })
 })
 
@@ -101,7 +101,7 @@ test('only an agent with the balancer key opens a stream', async () => {
 test('if no agent listens, the error names the host and the address', async () => {
   const address = await freeAddress()
   await expect(askPeer('web-9', address, { keys: [KEY] }, STATUS)).rejects.toThrow(
-    `the agent of web-9 does not answer on 127.0.0.1:${address.port}: connect ECONNREFUSED`,
+    `the agent on web-9 is not responding at 127.0.0.1:${address.port}: connect ECONNREFUSED`,
   )
 })
 

@@ -223,11 +223,11 @@ function withSender(request: Received, ip: string): Received {
 }
 
 function unreachableText(name: string, address: Address, cause: unknown): string {
-  const where = `the agent of ${name} does not answer on ${formatAddress(address)}`
+  const where = `the agent on ${name} is not responding at ${formatAddress(address)}`
   // The alert of a server that does not know the key has different names in OpenSSL's versions.
   const isOtherKey = /alert|handshake|psk|decrypt/i.test(messageOf(cause))
   return isOtherKey
-    ? `${where}: it has another cluster key (cluster.encrypt)`
+    ? `${where}: it has a different cluster key (cluster.encrypt)`
     : `${where}: ${messageOf(cause)}`
 }
 

@@ -39,7 +39,7 @@ export const Alert = z
     sinceMs: number
       .optional()
       .describe(
-        "When the alert's condition became true, as a Unix time in milliseconds. Only load balancers know this.",
+        "When the alert's condition became true, as a Unix time in milliseconds. Only available on load balancers.",
       ),
     isPending: boolean
       .optional()
@@ -59,7 +59,7 @@ export type Alert = Infer<typeof Alert>
 export const Status = z
   .enum(['ok', 'degraded', 'outage', 'unknown'])
   .describe(
-    '`outage` if a critical alert is firing, `degraded` if a warning is firing, `ok` if neither is, and `unknown` if no load balancer reports.',
+    '`outage` if a critical alert is firing, `degraded` if a warning is firing, `ok` if neither is, and `unknown` if no load balancer is reporting.',
   )
 export type Status = Infer<typeof Status>
 
@@ -87,7 +87,7 @@ export const Summary = z
   .object({
     status: Status,
     headline: text.describe("The request count and the alert's summary, as text."),
-    count: SummaryCount.optional().describe('Absent in a summary of a past time.'),
+    count: SummaryCount.optional().describe('Absent if the summary describes a point in the past.'),
     alert: Alert.optional().describe(
       'The most severe alert that is firing, or the alert that causes it. Absent if the status is `ok`.',
     ),

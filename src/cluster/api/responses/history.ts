@@ -47,7 +47,7 @@ export const ReceiptRecord = record('receipt', {
   ...ReceiptReport.shape,
   commands: texts
     .optional()
-    .describe('The commands that were sent to HAProxy. Absent in the response of `GET /v1/why`.'),
+    .describe('The commands that were sent to HAProxy. Absent in the response to `GET /v1/why`.'),
   problem: text.optional().describe('The reason why the change was not completed.'),
   part: integer
     .optional()
@@ -169,7 +169,7 @@ export const HistoryRecord = z
     ScaleRecord,
     AddressRecord,
   ])
-  .describe('A record of the event log.')
+  .describe('A record in the event log.')
 export type HistoryRecord = Infer<typeof HistoryRecord>
 
 const begins = isoTime.optional().describe('The time of the oldest record in the event log.')
@@ -203,7 +203,7 @@ export const HistoryPools = z
     agent: z
       .object({ event: text, at: isoTime })
       .optional()
-      .describe('The last start, stop or handover of the agent before `at`.'),
+      .describe("The agent's last start, stop or handover before `at`."),
     summary: Summary.optional().describe('The status at that time. Only present on load balancers.'),
     alerts: z
       .array(Alert)
@@ -212,7 +212,7 @@ export const HistoryPools = z
     whole: boolean.describe('False if servers may be missing, because some records are damaged.'),
     begins,
   })
-  .describe('The pools at a past time.')
+  .describe('The state of the pools at a point in the past.')
 export type HistoryPools = Infer<typeof HistoryPools>
 
 export const History = z

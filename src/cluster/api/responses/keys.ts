@@ -2,9 +2,7 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { ROLES } from './constants.ts'
 
-export const Role = z
-  .enum(ROLES)
-  .describe('The role of a key, which determines the requests that the key allows.')
+export const Role = z.enum(ROLES).describe("The key's role, which determines the requests it can make.")
 export type Role = Infer<typeof Role>
 
 export const KeyReport = z

@@ -84,7 +84,7 @@ export type MetricHistory = Infer<typeof MetricHistory>
 export const FailedRequests = z
   .object({
     pool: text.describe(
-      'The pool of the requests. Empty for refused connections, and for requests that matched no route.',
+      'The pool that the requests were routed to. Empty for refused connections, and for requests that matched no route.',
     ),
     status: integer.optional().describe("The HTTP status. Absent if the client didn't receive one."),
     what: text.describe(
@@ -110,7 +110,7 @@ export const SlowRequests = z
     meanMs: number,
     maxMs: number,
   })
-  .describe('The requests for one path whose responses took 250 ms or more to start.')
+  .describe('The requests to one path that waited 250 ms or more for the response to start.')
 export type SlowRequests = Infer<typeof SlowRequests>
 
 export const FailureList = z.object({

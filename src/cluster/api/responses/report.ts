@@ -40,7 +40,7 @@ export const ReportAddress = z
         ),
         note: text.describe('For example `ready; still has 14 connections, oldest 3 m`.'),
         needsLook: boolean.describe(
-          'True if the load balancer is unexpectedly unable to serve the virtual IP properly.',
+          'True if an unexpected problem prevents the load balancer from serving the virtual IP properly.',
         ),
       }),
     ),
@@ -65,7 +65,7 @@ export const ReportContainer = z
     notes: texts.describe('Notes on labels that are ignored or do not work as intended.'),
   })
   .describe(
-    "A container with labels, which Muster didn't start. Muster doesn't have its log, and can't restart it.",
+    "A labeled container that Muster didn't start. Muster doesn't have its log, and can't restart it.",
   )
 export type ReportContainer = Infer<typeof ReportContainer>
 
@@ -89,7 +89,7 @@ export const ReportServer = z.object({
   member: text
     .optional()
     .describe(
-      'The member that runs the server. Absent for a server that is hard-coded in the template, on which no actions are possible.',
+      'The member that runs the server. Absent for a server that is hard-coded in the template. Such a server does not support any actions.',
     ),
   container: ReportContainer.optional().describe(
     "Only present for a server that comes from container labels. In a user interface, show the container's name for such a server.",
@@ -116,7 +116,7 @@ export const ReportServer = z.object({
   weight: integer
     .optional()
     .describe(
-      "The server's weight. Only present while the server is in rotation, and if the pool's servers have different weights.",
+      "The server's weight. Only present while the server is in rotation and the pool's servers have different weights.",
     ),
   isBackup: boolean
     .optional()
@@ -129,7 +129,7 @@ export const ReportServer = z.object({
   unreachable: text
     .optional()
     .describe(
-      "The reason why the server's agent can't be asked for restarts, logs or metrics. Absent if the agent is reachable.",
+      "Why restarts, logs and metrics are unavailable from the server's agent. Absent if the agent is reachable.",
     ),
 })
 export type ReportServer = Infer<typeof ReportServer>
@@ -241,12 +241,12 @@ export const HealthReport = z
       .array(SinkReport)
       .optional()
       .describe(
-        'The log sinks of all hosts, if this load balancer has `log.ship` itself. Absent in a report of a past time.',
+        'The log sinks of all hosts, if this load balancer has `log.ship` itself. Absent in historical reports.',
       ),
     providers: z
       .array(ReportProvider)
       .optional()
-      .describe('The providers of this load balancer. Absent in a report of a past time.'),
+      .describe('The providers configured on this load balancer. Absent in historical reports.'),
     routes: z.array(ReportRoute),
     refusals: z
       .array(ReportRefusal)
@@ -262,7 +262,7 @@ export const HealthReport = z
     changes: z
       .array(ReportChange)
       .describe(
-        'The changes of the last hour, newest first. The list has at most 50 entries, and always includes the last five changes.',
+        'The changes made in the last hour, newest first. The list has at most 50 entries, and always includes the last five changes.',
       ),
   })
   .describe('Everything that the dashboard shows, except for traffic metrics.')
@@ -278,7 +278,7 @@ export const TrafficMetrics = z.object({
       'The mean time to the first byte, in milliseconds. Absent below 10 requests per second, because the value would be stale.',
     ),
   times: ResponseTimes.optional().describe(
-    'The response times of the last 10 seconds, or of a longer period if there were few requests. Absent if there was no response in the last hour, or if the access log is off.',
+    'The response times over the last 10 seconds, or over a longer period if there were few requests. Absent if there was no response in the last hour, or if the access log is off.',
   ),
 })
 export type TrafficMetrics = Infer<typeof TrafficMetrics>

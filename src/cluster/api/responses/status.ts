@@ -27,7 +27,7 @@ export const ServerReport = z.object({
     "The member's name, or `member:port` if the member has several servers in the pool.",
   ),
   container: ReportContainer.optional().describe(
-    "Only present for a server that comes from container labels. The container's name is the one to show to people.",
+    "Only present for a server that comes from container labels. Use the container's name when you display the server.",
   ),
   address: text,
   state: text,

@@ -5,7 +5,7 @@ import { askPatiently } from './ask-patiently.ts'
 test.for([
   ['a slow response does not end a restore (V30)', new LateResponseError(), 2, 'answered'],
   ['an agent that never answers in time does', new LateResponseError(), 99, 'did not answer in time'],
-  ['so does an agent that is gone', new Error('ECONNREFUSED'), 1, 'no agent answers'],
+  ['so does an agent that is gone', new Error('ECONNREFUSED'), 1, 'no agent is responding'],
 ] as const)('%s', async ([, cause, failures, result]) => {
   let attempts = 0
   const ask = async () => {

@@ -149,7 +149,7 @@ function linkCaches({ layer, user }: BuildOptions): void {
 async function takeResult(folder: string, options: BuildOptions): Promise<void> {
   const cwd = posix.resolve(options.layer, '../../current/app')
   const { argv, env } = inBuild({ command: ['tar', '-c', '.'], cwd }, options)
-  const failure = 'the build user cannot read the output of the build:'
+  const failure = 'the build user cannot read the build output:'
   await run(scriptCommand('take-build.sh', folder, ...argv), { env, signal: options.signal, failure })
 }
 
@@ -191,7 +191,7 @@ async function runCommand(
   } catch (failure) {
     if (!(failure instanceof ProgramError)) throw failure
     const advice = KILLED.includes(failure.status)
-      ? 'The build was killed. When memory runs out, the kernel kills the build first, so add swap, or build with a Dockerfile'
+      ? 'The build was killed, possibly because the host ran out of memory. Add swap, or build with a Dockerfile'
       : missingPackage
     if (advice === undefined) throw failure
     throw new Error(`${failure.message}\n${advice}`, { cause: failure })

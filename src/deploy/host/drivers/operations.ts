@@ -449,7 +449,8 @@ async function vacate(
     signal.throwIfAborted()
     return result
   }
-  if (!(await waitForStop(CLEAN_STOP_MS))) onLine('waiting for all services of the application to stop')
+  if (!(await waitForStop(CLEAN_STOP_MS)))
+    onLine("waiting for all of the application's services to stop")
   if (isClean) await files.killProcesses()
   await waitForStop()
   await files.killProcesses()
@@ -620,7 +621,7 @@ async function checkHook(
   const { callHook } = await import('../../../balancer/vip/index.ts')
   for (const input of inputs ?? []) {
     const problem = await callHook('check', input, systemClock, signal)
-    if (problem !== undefined) throw new Error(`the check of balancer.failover.hook failed: ${problem}`)
+    if (problem !== undefined) throw new Error(`balancer.failover.hook failed its check: ${problem}`)
     onLine('balancer.failover.hook passed its check')
   }
 }

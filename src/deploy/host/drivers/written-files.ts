@@ -237,7 +237,7 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
 async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
   await save(place, saved, 'scratch').catch(failure =>
     onLine(
-      `warning: the caches, logs and temporary files of the old release could not be saved: ${messageOf(failure)}`,
+      `warning: the old release's caches, logs and temporary files could not be saved: ${messageOf(failure)}`,
     ),
   )
 }

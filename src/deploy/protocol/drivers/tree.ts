@@ -203,7 +203,7 @@ export function lengthOf(ranges: readonly Range[], entries: readonly Entry[]): n
     isFile(entries[index]) &&
     offset + length <= (entries[index]?.bytes ?? 0)
   const sum = sumOf(ranges, ([, , length]) => length)
-  if (!ranges.every(isInside) || sum > BATCH_BYTES) throw new Error('a range of a file is invalid')
+  if (!ranges.every(isInside) || sum > BATCH_BYTES) throw new Error('a byte range in a file is invalid')
   return sum
 }
 

@@ -333,7 +333,7 @@ export class Memberlist implements AsyncDisposable {
           response: this.#swim.createPushPull(message.join),
           afterResponse: () =>
             void this.#merge(message, message.join, peerIp).then(
-              reason => reason && log.warn({ reason }, 'refused the member list of a peer'),
+              reason => reason && log.warn({ reason }, "refused a peer's member list"),
             ),
         }
       default:

@@ -55,7 +55,7 @@ export function decryptPayload(
     if (plaintext === undefined) continue
     return version === 0 ? removePadding(plaintext) : plaintext
   }
-  throw new UndecryptableError('none of the keys of the receiver can decrypt the message')
+  throw new UndecryptableError("none of the receiver's keys can decrypt the message")
 }
 
 /**

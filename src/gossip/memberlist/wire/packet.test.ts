@@ -97,7 +97,7 @@ test('a node with a key refuses packets with an unknown key and packets without 
   const keyring = new Keyring([random.bytes(32)])
   const [foreign = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([random.bytes(32)]) })
   expect(() => openPacket(foreign, { keyring })).toThrow(
-    'none of the keys of the receiver can decrypt the message',
+    "none of the receiver's keys can decrypt the message",
   )
   expect(() => openPacket(PING, { keyring })).toThrow(PacketRefusedError)
 })

@@ -70,9 +70,9 @@ test('a peer with another key is told the reason, which it can show to its user'
   const foreign = sealStream(encodeMessage(PING), { ...o, keyring: new Keyring([random.bytes(16)]) })
   expect(responseTo(sealed)).toBe('the sender encrypts, but the receiver has no key')
   expect(responseTo(clear, keyring)).toBe('the receiver has a key, but the sender does not encrypt')
-  expect(responseTo(foreign, keyring)).toBe('none of the keys of the receiver can decrypt the message')
+  expect(responseTo(foreign, keyring)).toBe("none of the receiver's keys can decrypt the message")
   expect(responseTo(Uint8Array.of(0x0a, 0xff, 0, 0, 0), keyring)).toMatch(
-    /^the encrypted stream has too many bytes/,
+    /^the encrypted stream is too large/,
   )
 })
 

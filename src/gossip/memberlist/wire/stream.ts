@@ -125,7 +125,7 @@ export class StreamReader {
     if (bytes.length < HEADER_BYTES) throw new NeedMoreError(HEADER_BYTES - bytes.length)
     const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
     if (length > MESSAGE_BYTES_MAX)
-      throw new StreamRefusedError(`the encrypted stream has too many bytes (${length})`)
+      throw new StreamRefusedError(`the encrypted stream is too large (${length} bytes)`)
     const end = HEADER_BYTES + length
     if (bytes.length < end) throw new NeedMoreError(end - bytes.length)
     const header = bytes.subarray(0, HEADER_BYTES)

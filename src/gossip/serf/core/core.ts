@@ -228,7 +228,7 @@ export class SerfCore {
       return [warning('two addresses are using the same member name', { member: name })]
     if (this.#config.resolveConflicts === false) {
       const sentence =
-        'another node has our name; there is no vote, since resolving conflicts is disabled'
+        'another node has our name; no vote is held, because conflict resolution is disabled'
       return [warning(sentence, { member: name })]
     }
     return this.state === 'alive' ? this.queries.startVote(rival, nowMs) : []

@@ -84,8 +84,8 @@ test('malformed responses count as failures, with the wording of Serf, and ackno
   ]).requests.send('list')
   expect([responses.error, responses.responses]).toEqual(['3/3 nodes reported failure', 3])
   expect(responses.messages).toEqual({
-    a: 'the response is not about keys: [7 128]',
-    b: 'the response is not about keys: []',
+    a: 'the response is not a key response: [7 128]',
+    b: 'the response is not a key response: []',
     c: 'the response is unreadable: [8 193]',
   })
 })

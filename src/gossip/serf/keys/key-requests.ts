@@ -85,6 +85,6 @@ function decodeResponse(payload: Uint8Array): Pick<KeyResponse, 'result' | 'mess
   const response = ifValid(() => decodeSerfMessage(payload))
   if (response?.type === 'keyResponse') return response
   const hasRightType = payload[0] === KEY_RESPONSE_TYPE
-  const problem = hasRightType ? 'the response is unreadable' : 'the response is not about keys'
+  const problem = hasRightType ? 'the response is unreadable' : 'the response is not a key response'
   return { result: false, message: `${problem}: [${payload.join(' ')}]`, keys: undefined }
 }

@@ -47,7 +47,7 @@ export class RpcTimedOutError extends MusterError {
   readonly code = 'RPC_TIMED_OUT'
 
   constructor(command: string, timeoutMs: number) {
-    super(`no response to ${command} within ${timeoutMs} ms; the agent may still perform it`)
+    super(`no response to ${command} within ${timeoutMs} ms; the agent may still run the command`)
   }
 }
 

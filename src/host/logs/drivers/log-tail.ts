@@ -69,7 +69,7 @@ const BUFFER = Buffer.alloc(64 * 1024)
 const TOO_FAST =
   'a service is logging too fast for the agent to copy every line; muster logs still shows them'
 const CANNOT_READ =
-  'cannot read the log of a service, or cannot write to the log directory; trying again. The service can still write its log'
+  "cannot read a service's log or write to the log directory; trying again. The service can still write its log"
 
 /**
  * Returns which lines of a log must be kept because a sink has not confirmed them. Undefined if the log

@@ -115,7 +115,7 @@ export class CommandRun {
   #close(options: { readonly remove: boolean }): Promise<void> {
     this.#timer?.cancel()
     this.#closing ??= this.#runtime.release(options).catch((failure: unknown) => {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot remove the files of a command')
+      this.#deps.log.warn({ reason: messageOf(failure) }, "cannot remove a command's files")
     })
     return this.#closing
   }

@@ -57,7 +57,7 @@ export class PortCheck {
       this.#log.warn({ port, holder }, 'another process is listening on the port of a service')
     this.foreignListener = holder === undefined ? undefined : { port, holder }
     if (holders.includes(undefined) && (wasReady || holder === undefined)) return undefined
-    if (holder !== undefined) return `${holder} listens on port ${port}, and is not part of the service`
+    if (holder !== undefined) return `${holder} listens on port ${port}, but is not part of the service`
     return hasAnswered && isLocal(ip)
       ? `port ${port} accepted a connection, but is now closed again`
       : undefined

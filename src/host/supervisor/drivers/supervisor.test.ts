@@ -295,7 +295,7 @@ test('the log says that a service is ready again after a failure, and that a ser
 
 test.for([
   ['#!/bin/sh\r\n', 'Windows line endings'],
-  ['#!/opt/ruby/bin/ruby -w\n', 'names /opt/ruby/bin/ruby, which is missing'],
+  ['#!/opt/ruby/bin/ruby -w\n', '/opt/ruby/bin/ruby, which is missing'],
 ])('a script that begins with %j is not said to be missing', async ([text = '', words = '']) => {
   const script = join(directory, 'start')
   writeFileSync(script, text, { mode: 0o755 })

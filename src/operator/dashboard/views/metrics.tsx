@@ -103,7 +103,7 @@ function Heading() {
         <span class="look">{lacks.map(sentence).join(' ')} </span>
         {together && `${balancers.length === 2 ? 'Both' : 'All'} load balancers combined. `}
         {hasDeploys &&
-          `Dashed lines are deploys${summary.value.alert ? ', and the dotted one is the alert' : ''}. `}
+          `Dashed lines mark deploys${summary.value.alert ? ', and the dotted line marks the alert' : ''}. `}
         {notes.length > 0 && (
           <button
             type="button"

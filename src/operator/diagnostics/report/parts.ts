@@ -385,7 +385,7 @@ export function jobsFor(facts: Facts): ReportJob[] {
     .flatMap(({ service }) => service ?? [])
     .map(({ name, node }) => ({
       title: `Starting ${name} on ${node}`,
-      note: 'it gets requests when it is ready',
+      note: 'it will get requests once it is ready',
     }))
   return [...drains.map(drainJob), ...stops, ...starts]
 }

@@ -77,7 +77,7 @@ const RULES: readonly Rule[] = [
     pattern: /^http-request tarpit(?! .*status 4\d\d)/,
     effect: 'behaviour',
     advice:
-      'This line answers with 500, so Muster counts every tarpitted request as failed, and a bot can trigger an alert. Write "tarpit deny_status 429".',
+      'This rule responds with a 500, so Muster counts every tarpitted request as failed, and a bot can trigger an alert. Write "tarpit deny_status 429".',
   },
   {
     pattern: /^hard-stop-after /,

@@ -275,7 +275,7 @@ function processesOf(
     account.name(
       autostart,
       'none',
-      `The program ${names.program_name} is left out, because Muster starts all of its services. Continue to start it manually`,
+      `The program ${names.program_name} is left out, because Muster would start it automatically. Keep starting it manually`,
     )
     return []
   }

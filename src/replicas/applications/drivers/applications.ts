@@ -306,7 +306,7 @@ export class Applications {
   }
 
   #get(name: string): Application {
-    if (!APPLICATION_NAME.test(name)) throw new NotFoundError('that is not the name of an application')
+    if (!APPLICATION_NAME.test(name)) throw new NotFoundError('that is not a valid application name')
     const application = this.#all.get(name) ?? this.#open(name)
     this.#all.set(name, application)
     return application

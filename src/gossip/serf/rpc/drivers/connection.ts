@@ -128,7 +128,11 @@ export class RpcConnection {
       for (let reply = this.#reader.next(); reply !== undefined; reply = this.#reader.next())
         this.#handle(reply)
     } catch (cause) {
-      this.end(new RpcProtocolError(`the agent's response is not RPC: ${messageOf(cause)}`, { cause }))
+      this.end(
+        new RpcProtocolError(`the agent's response is not a valid RPC message: ${messageOf(cause)}`, {
+          cause,
+        }),
+      )
     }
   }
 

@@ -138,7 +138,7 @@ export class SnapshotFile {
       if (invalid > 0)
         this.#deps.log.warn(
           { path: this.#path, lines: invalid },
-          'skipped invalid lines of the snapshot',
+          'skipped invalid lines in the snapshot',
         )
       this.#fileBytes = content.lastIndexOf(NEWLINE) + 1 // without an incomplete last line
     } catch (failure) {
@@ -170,8 +170,7 @@ export class SnapshotFile {
 
   #disable(reason: string): void {
     this.#isDisabled = true
-    const sentence =
-      'cannot use the path of the snapshot; after a restart, this node will not know its peers'
+    const sentence = 'cannot use the snapshot path; after a restart, this node will not know its peers'
     this.#deps.log.error({ path: this.#path, reason }, sentence)
   }
 

@@ -24,7 +24,7 @@ test('the output of a container is read to its end, also if the log cannot be wr
     { clock: systemClock, log },
   )
   await output.follow('web', new AbortController().signal)
-  expect(warnings).toEqual(['cannot write the log of a service; its lines are lost'])
+  expect(warnings).toEqual(["cannot write a service's log; its lines are lost"])
   engine.close()
   rmSync(directory, { recursive: true })
 })

@@ -80,8 +80,7 @@ export class ContainerLog {
       this.#hasFailed = false
     } catch (failure) {
       const fields = { path: this.#path, error: messageOf(failure) }
-      if (!this.#hasFailed)
-        this.#log.warn(fields, 'cannot write the log of a service; its lines are lost')
+      if (!this.#hasFailed) this.#log.warn(fields, "cannot write a service's log; its lines are lost")
       this.#hasFailed = true
     }
   }

@@ -295,7 +295,7 @@ export class ContainerRuntime implements Runtime {
       const record = isSaved ? saved : recordIn(running)
       return withContainer(record ?? recordOf(this.#spec, NO_PROCESS), running)
     } catch (failure) {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot look for the containers of a service')
+      this.#deps.log.warn({ reason: messageOf(failure) }, "cannot list a service's containers")
       return saved?.startTime === '' ? saved : undefined // an agent in a container never sees the process
     }
   }
@@ -381,7 +381,7 @@ export class ContainerRuntime implements Runtime {
     const fields = { container: id.slice(0, 12), signal }
     this.#deps.log.error(
       fields,
-      'Docker is not responding; sending the signal directly to the main process of the container',
+      "Docker is not responding; sending the signal directly to the container's main process",
     )
     try {
       if (this.#record !== undefined) signalProcess(this.#record, signal)

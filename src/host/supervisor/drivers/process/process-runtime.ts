@@ -177,7 +177,7 @@ export class ProcessRuntime implements Runtime {
       if (status === null) log.warn({ timeoutMs: finish.timeout }, 'the finish command was killed')
       return status ?? undefined
     } catch (failure) {
-      log.warn({ error: messageOf(failure) }, 'cannot run the finish command of a service')
+      log.warn({ error: messageOf(failure) }, "cannot run a service's finish command")
       return undefined
     }
   }
@@ -289,7 +289,7 @@ export class ProcessRuntime implements Runtime {
       signalGroup(ended, 'SIGKILL')
     } catch (failure) {
       const fields = { pid: ended.pid, error: messageOf(failure) }
-      this.#deps.log.warn(fields, 'cannot kill the child processes of a service')
+      this.#deps.log.warn(fields, "cannot kill a service's child processes")
     }
     this.#childrenTimer = this.#deps.clock.after(LEFTOVERS_WAIT_MS, () => this.#killLeftovers())
     this.#recordFile.save(undefined)
@@ -319,7 +319,7 @@ export class ProcessRuntime implements Runtime {
     try {
       killLeftovers(this.#spec, this.#paths)
     } catch (failure) {
-      this.#deps.log.warn({ error: messageOf(failure) }, 'cannot kill the child processes of a service')
+      this.#deps.log.warn({ error: messageOf(failure) }, "cannot kill a service's child processes")
     }
   }
 

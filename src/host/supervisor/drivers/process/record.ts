@@ -85,7 +85,7 @@ export class RecordFile {
       if (!hasCode(failure, 'ENOENT'))
         this.#log.warn(
           { path: this.#path, error: messageOf(failure) },
-          'cannot read the record of a service',
+          "cannot read a service's record",
         )
       return undefined
     }
@@ -117,7 +117,7 @@ export class RecordFile {
       else await writeFileAtomic(this.#path, JSON.stringify({ ...record, owner: this.#owner }))
     } catch (failure) {
       const fields = { path: this.#path, error: messageOf(failure) }
-      if (!isRetry) this.#log.warn(fields, 'cannot write the record of a service; trying again')
+      if (!isRetry) this.#log.warn(fields, "cannot write a service's record; trying again")
       this.#retry = this.#clock.after(RETRY_MS, () => {
         this.#saving = this.#saving.then(() => this.#write(record))
       })

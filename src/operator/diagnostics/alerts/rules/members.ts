@@ -64,7 +64,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       return say`${about.name} ${trafficState(about)}: its cluster member ${start}${checks}${probes}`
     },
     next: ({ member, facts }) => {
-      const check = `Check that host${facts.cluster.hasTunnel ? ", and the tunnel's UDP port in both directions" : ''}. If it does not come back`
+      const check = `Check that host${facts.cluster.hasTunnel ? ", and check that the tunnel's UDP port is open in both directions" : ''}. If it does not come back`
       const ip = parseHostPort(member.address, 0)?.host
       const data = facts.raised
         .filter(each => each.code === 'data-host-silent')
@@ -147,7 +147,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     next: ({ facts, pool }) =>
       facts.cluster.applications.includes(applicationOf(pool))
         ? say`Deploy ${applicationOf(pool)} again with that load balancer listed in its muster.yaml, so that the load balancer gets its routes and certificates`
-        : 'Add the pool to balancer.pools, or correct the pool setting of the service',
+        : "Add the pool to balancer.pools, or correct the service's pool setting",
   },
 }
 

@@ -97,7 +97,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   },
   'event-log': {
     ...UNWRITABLE_DISK,
-    description: ({ node, problem }) => say`the event log of ${node} cannot be written: ${problem}`,
+    description: ({ node, problem }) => say`the event log on ${node} cannot be written: ${problem}`,
   },
   drift: {
     topic: 'server',
