@@ -26,7 +26,7 @@ const DATABASE = `#!/bin/sh
 mkdir -p $PGDATA/global && cd $PGDATA && touch global/pg_control
 case $VERSION in bad | hung) rm rows; echo 'FATAL: wrong format'; [ $VERSION = bad ] && exit 1; exec sleep 600 ;; esac
 echo "start $VERSION" >>rows
-trap 'sleep 1; echo end >>rows; exit' TERM
+trap 'sleep \${STOP_SECONDS:-1}; echo end >>rows; exit' TERM
 httpd -f -p 80 & wait`
 /** It saves only when it stops. */
 const REDIS = `#!/bin/sh
@@ -428,7 +428,9 @@ test('a build reaches its new databases, and a failed one leaves nothing in the 
 test('a first deploy that fails does not bind the next one to its password (V31)', async () => {
   const { deploy, kept } = application('tickets')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
-  await deploy({ db: { ...db, env: { POSTGRES_PASSWORD: 'a/b' } }, jobs: { command: 'false' } }, 1)
+  // The database of the failed deploy is still shutting down when the next deploy begins.
+  const env = { POSTGRES_PASSWORD: 'a/b', STOP_SECONDS: '8' }
+  await deploy({ db: { ...db, env }, jobs: { command: 'false' } }, 1)
   await deploy({ db: { ...db, env: { POSTGRES_PASSWORD: 'ab' } } })
   expect([rowsOf('tickets_data'), kept(2, 'replaced')]).toEqual([
     'start 1',

@@ -1,11 +1,14 @@
 /** Keeps the present contents of volumes as pinned snapshots, before something else could delete them. */
 import { listContainers } from '../../../base/docker/index.ts'
-import { formatBytes } from '../../../base/tools/index.ts'
+import { formatBytes, poll } from '../../../base/tools/index.ts'
 import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
 import type { DirectorySnapshot } from '../../../host/volumes/schema.ts'
 import type { DataPlace } from '../../../replicas/applications/index.ts'
 import { shortIdOf } from '../../../replicas/backups/index.ts'
 import { setContainersAside } from './written-files.ts'
+
+/** How long a deploy waits for the containers of a failed deploy to shut down. */
+const SHUTDOWN_WAIT_MS = 120_000
 
 /**
  * Copies a volume that nothing writes to.
@@ -38,6 +41,11 @@ export async function startOver(
   onLine: (line: string) => void,
 ): Promise<void> {
   const { volumes } = place
+  // A rollback doesn't wait for its containers to exit, so a database may still be shutting down.
+  if (await volumes.findWriter(volume)) {
+    onLine(`waiting for the container that uses the volume ${volume} to stop`)
+    await poll(async () => !(await volumes.findWriter(volume)), { pauseMs: 250, timeoutMs: SHUTDOWN_WAIT_MS })
+  }
   const snapshot = await keepCopy(place, { volume, generation: 0, reason: 'replaced' })
   if (snapshot === undefined) return
   const holders = await listContainers(volumes.docker, { volume: [volumes.sourceOf(volume)] })

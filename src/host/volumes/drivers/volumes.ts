@@ -169,11 +169,17 @@ export class Volumes {
     return await this.inspect(name)
   }
 
-  /** @throws if a container can write to the volume now. Processes aren't checked, because a deploy kills them */
-  async assertNoWriter(name: string): Promise<void> {
+  /** Returns the name of a container that can write to the volume now. Processes aren't checked, because a deploy kills them. */
+  async findWriter(name: string): Promise<string | undefined> {
     const [writer] = name === DATA_DIR ? [] : await listWriters(this.docker, this.sourceOf(name))
+    return writer?.Name.slice(1)
+  }
+
+  /** @throws if a container can write to the volume now */
+  async assertNoWriter(name: string): Promise<void> {
+    const writer = await this.findWriter(name)
     if (writer !== undefined)
-      throw new Error(`the container ${writer.Name.slice(1)} still uses the volume ${name}. Stop it`)
+      throw new Error(`the container ${writer} still uses the volume ${name}. Stop the container, and try again`)
   }
 
   /** Changes a volume's record, if it has one. */
