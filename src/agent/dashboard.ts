@@ -47,7 +47,8 @@ const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
 const NOT_REVOKED_ON_DISK =
   'the keys no longer work, but the change could not be saved to disk. Delete dashboard-keys.json in state_dir before the agent next starts'
-const NOT_SAVED = 'The key cannot be saved, so it only works until this agent exits. Is the disk full?'
+const NOT_SAVED =
+  'The key could not be saved, so it will only work until this agent exits. Is the disk full?'
 
 export class Dashboard {
   readonly #config: AgentConfig

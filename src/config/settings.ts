@@ -25,14 +25,20 @@ type Row = [
 ]
 
 /**
- * The table behind `SETTINGS`, for the command line, Serf's files and the documentation. The help texts
- * have the defaults in parentheses.
+ * The table behind `SETTINGS`, for the command line, Serf's files and the documentation.
  */
 const ROWS: readonly Row[] = [
-  ['node.name', 'text', 'node', 'node_name', 'NAME', 'unique name in the cluster (the hostname)'],
+  [
+    'node.name',
+    'text',
+    'node',
+    'node_name',
+    'NAME',
+    'unique name in the cluster (default: the hostname)',
+  ],
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
-  ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (0.0.0.0:7946)'],
+  ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (default: 0.0.0.0:7946)'],
   ['cluster.advertise', 'text', 'advertise', 'advertise', 'ADDR', 'address that other members use'],
   ['cluster.interface', 'text', 'iface', 'interface', 'NAME', 'network interface for gossip'],
   [
@@ -50,7 +56,7 @@ const ROWS: readonly Row[] = [
     'retry-interval',
     'retry_interval',
     'TIME',
-    'maximum delay between attempts to join (30s)',
+    'maximum delay between attempts to join (default: 30s)',
   ],
   [
     'cluster.retry_max',
@@ -68,7 +74,7 @@ const ROWS: readonly Row[] = [
     'profile',
     'profile',
     'NAME',
-    'gossip timing profile: lan, wan, local (lan)',
+    'gossip timing profile: lan, wan, local (default: lan)',
   ],
   ['cluster.encrypt', 'text', 'encrypt', 'encrypt_key', 'KEY', 'base64 key of 16, 24 or 32 bytes'],
   ['cluster.balancer_key', 'text', ''],
@@ -98,7 +104,14 @@ const ROWS: readonly Row[] = [
     'file that stores tags set at run time',
   ],
   ['cluster.compress', 'inverted', 'disable-compression', '', '', 'do not compress gossip'],
-  ['cluster.protocol', 'number', 'protocol', 'protocol', 'N', 'Serf protocol version, 4 or 5 (5)'],
+  [
+    'cluster.protocol',
+    'number',
+    'protocol',
+    'protocol',
+    'N',
+    'Serf protocol version, 4 or 5 (default: 5)',
+  ],
   ['cluster.rpc', 'text', 'rpc-addr', 'rpc_addr', 'ADDR', "TCP address for Serf's RPC (off)"],
   ['cluster.rpc_auth', 'text', '', 'rpc_auth'],
   [
@@ -118,7 +131,14 @@ const ROWS: readonly Row[] = [
   ['cluster.disable_name_resolution', 'boolean', '', 'disable_name_resolution'],
   ['cluster.skip_leave_on_interrupt', 'boolean', '', 'skip_leave_on_interrupt'],
   ['event_handlers', 'list', 'event-handler', 'event_handlers', 'SPEC', '[FILTER=]SCRIPT; repeatable'],
-  ['log.level', 'text', 'log-level', 'log_level', 'LEVEL', 'trace, debug, info, warn, err (info)'],
+  [
+    'log.level',
+    'text',
+    'log-level',
+    'log_level',
+    'LEVEL',
+    'trace, debug, info, warn, err (default: info)',
+  ],
   ['log.format', 'text', ''],
   ['log.syslog', 'boolean', 'syslog', 'enable_syslog', '', 'log to syslog as well'],
   ['log.syslog_facility', 'text', '', 'syslog_facility'],
@@ -134,8 +154,15 @@ const ROWS: readonly Row[] = [
   ['dashboard.host', 'text', ''],
   ['services_dir', 'text', ''],
   ['stop_timeout', 'text', ''],
-  ['state_dir', 'text', 'state-dir', '', 'DIR', 'directory for persistent state (/var/lib/muster)'],
-  ['run_dir', 'text', 'run-dir', '', 'DIR', 'directory for sockets and locks (/run/muster)'],
+  [
+    'state_dir',
+    'text',
+    'state-dir',
+    '',
+    'DIR',
+    'directory for persistent state (default: /var/lib/muster)',
+  ],
+  ['run_dir', 'text', 'run-dir', '', 'DIR', 'directory for sockets and locks (default: /run/muster)'],
 ]
 
 /** Settings that take an address or `false`. */

@@ -68,7 +68,7 @@ const NOTES = {
   'no-balancer-key':
     'this load balancer has no balancer key, which it needs to serve HTTPS. Copy cluster.balancer_key from /etc/muster/muster.yaml on another load balancer into the same file on this host',
   'no-key': ({ peer }: { peer: string }) =>
-    say`the cluster of ${peer} has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
+    say`the cluster that ${peer} belongs to has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
 }
 
 /** Ends a sentence that names the hosts which others reach at a public address. */

@@ -38,7 +38,7 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
   } catch (cause) {
     signal.throwIfAborted() // then the directory is not the problem
     const problem = `cannot use the run directory ${runDir}: ${messageOf(cause)}; nothing was started`
-    const advice = 'Make it writable for this user, or choose another with -run-dir'
+    const advice = 'Make the directory writable for this user, or choose another one with -run-dir'
     throw new RunDirError(`${problem}. ${advice}`, { cause })
   }
   if (lock !== undefined) return lock
@@ -69,6 +69,6 @@ export function claimDirectory(setting: keyof typeof MODES, path: string): void 
   }
   if (otherUid === undefined) return
   throw new RunDirError(
-    `${path} belongs to another user (uid ${otherUid}), who could take over the agent; nothing was started. Remove it, chown it to the agent's user, or choose a different ${setting}`,
+    `${path} belongs to another user (uid ${otherUid}), who could take over the agent; nothing was started. Remove the directory, chown it to the agent's user, or choose a different ${setting}`,
   )
 }

@@ -232,7 +232,7 @@ export class HostServices {
       const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
       if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
       if (spec.schedule !== undefined)
-        return `${name}: uses these settings from its next run (${spec.schedule})`
+        return `${name}: uses the new settings from its next run (${spec.schedule})`
       if (change === 'new')
         return `${name}: new${spec.scale ? '; this host runs some of the replicas' : ''}`
       const files = before === undefined ? [] : envFileChanges(before, spec)

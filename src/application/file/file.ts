@@ -173,7 +173,7 @@ export const APPLICATION_KEYS = {
     .min(1)
     .optional()
     .describe(
-      "A directory of files that have content hashes in their names. During a deploy, the old and the new release both serve each other's files from this directory.",
+      "A directory of files that have content hashes in their names. During a deploy, each release also serves the other release's files from this directory, so that both old and new pages can load their assets.",
     ),
   secrets: z
     .record(

@@ -78,7 +78,7 @@ export function withSecrets(
     if (application.isInherited(path))
       report(
         path,
-        `${application.name} does not inherit secrets. Set this secret in the file that you pass with -f, either to a new value or to the same one`,
+        `${application.name} does not inherit secrets. Set this secret in the file that you pass with -f, either to a new value or to the value in the base file`,
       )
   }
   const secrets: string[] = []

@@ -353,7 +353,7 @@ test('a balancer may leave unless it is the only one and its pools have servers'
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
   const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
-    'lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 2 servers; no load balancer would send requests to them; ' +
+    'lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 2 servers, which would stop receiving requests; ' +
       'to continue anyway: --force --reason "why"',
   )
   await alone.assertMayLeave([{ name: 'web', servers: [] }])

@@ -157,7 +157,7 @@ export class OperatorDrains {
     if (pool !== undefined && otherBalancers(serf).length === 0) {
       const servers = formatCount(pool.servers.length, 'server')
       const reason = `no other load balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
-      throw new RefusedError(refusalText(`${reason}; no load balancer would send requests to them`))
+      throw new RefusedError(refusalText(`${reason}, which would stop receiving requests`))
     }
     this.#refuseIfNoOtherPlace({ server }, refusalText)
     if (!isServerName(server)) return // no balancer accepts servers of such a member

@@ -147,7 +147,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     description: ({ container, member, route }) =>
       say`container ${container} on ${member} gets no requests for ${route}, because the load balancer's own configuration already uses this domain`,
     next: ({ host }) =>
-      say`To let labels claim it, add ${quoteLine(host)} to balancer.labels.hosts there`,
+      say`To let labels claim the domain, add ${quoteLine(host)} to balancer.labels.hosts in the agent's configuration on the load balancer`,
   },
   'route-taken': {
     ...REFUSAL,
@@ -171,7 +171,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   'pool-without-cluster': {
     ...REFUSAL,
     description: ({ server, pool }) =>
-      say`${server} was not added to pool ${pool}, because the pool does not accept cluster members. If it was already in rotation, it stays there until a listed server takes over`,
+      say`${server} was not added to pool ${pool}, because the pool does not accept cluster members. If the server was already in rotation, it stays there until a server from the pool's list takes over`,
     next: ({ pool }) =>
       say`To accept members, add cluster: true to balancer.pools.${pool}.from in the agent's configuration on the load balancer`,
   },
@@ -193,8 +193,8 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
       say`${server} gets no requests, because pool ${pool} does not allow its address`,
     next: ({ pool, ip }) =>
       applicationOf(say`${pool}`)
-        ? say`Deploy ${applicationOf(say`${pool}`)} again, with that host in its muster.yaml. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
-        : say`If it should serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in the agent's configuration on the load balancer`,
+        ? say`Deploy ${applicationOf(say`${pool}`)} again, with this server's host in its muster.yaml. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
+        : say`If this server belongs in the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in the agent's configuration on the load balancer`,
   },
   'member-unconfirmed': {
     ...REFUSAL,

@@ -135,7 +135,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'vip-no-interface': {
     ...CANNOT_HOLD,
     description: ({ ip, interface: name }) =>
-      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this load balancer cannot hold the virtual IP. It still works at its own addresses`,
+      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`none of this host's interfaces has ${ip} in its subnet`}, so this load balancer cannot hold the virtual IP. It still works at its own addresses`,
     next: ({ interface: name }) =>
       ifKnown`Bring ${name} up and give it its own IP address, because VRRP needs one. If that is the wrong interface, correct balancer.failover.interface` ||
       'Check that balancer.address is correct, and that the interface is up and has its own IP address. You can also name the interface in balancer.failover.interface',

@@ -153,7 +153,7 @@ async function askForHost(service: string, holders: readonly Found[]): Promise<s
   const first = holders[0]?.host ?? ''
   if (Object.keys(choices).length < 2) return first
   return await ask({
-    text: `Several hosts have such files, and Muster can't merge them. Which host has the files that ${service} should keep? The other copies are saved as snapshots, which "muster backup --list" shows.`,
+    text: `The application has written files on several hosts, and Muster can't merge them. Which host has the files that ${service} should keep? The other copies are saved as snapshots, which "muster backup --list" shows.`,
     choices,
     default: first,
   })

@@ -101,7 +101,7 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no response)`
   const name = printable(server)
   const hint = result.drains.some(({ addresses }) => addresses !== undefined)
-    ? `; to move the virtual IP to it: ${shell`muster move-address ${name}`}`
+    ? `; to move the virtual IP back to this load balancer: ${shell`muster move-address ${name}`}`
     : ''
   report(options, `${name} is no longer drained${notYet}${hint}`, result)
   await warnIfUnwell(options, server)

@@ -45,7 +45,7 @@ export const command: CommandSpec = {
   notes:
     'This command writes muster.yaml. For a haproxy.cfg, it also writes the template haproxy.cfg.hbs. ' +
     'Existing settings in muster.yaml are kept. The command reports every line that would work differently in Muster. ' +
-    'If such a difference affects behavior, nothing is written and the exit status is 1.',
+    'If any of those lines would change behavior, nothing is written and the exit status is 1.',
   examples: [
     'muster import /etc/haproxy/haproxy.cfg',
     'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file cluster.key --pool web',

@@ -50,12 +50,12 @@ async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>)
     return printJson({ config: CONFIG_FILE, notes, isStarted, next, nextBalancer })
   const missing = setup.balancer ? 'pools' : 'services'
   printMessage(`next, add this host's ${missing} to ${CONFIG_FILE}, and run: muster apply`)
-  printMessage('to add a host to the cluster, run this on it:')
+  printMessage('to add a host to the cluster, run this on the new host:')
   print(next)
   if (nextBalancer === undefined) return
   printMessage(
     setup.balancer
-      ? 'to add a second load balancer, run this command on it. Never run the command on other hosts, because it gives access to all TLS keys:'
+      ? 'to add a second load balancer, run this command on the new host. Never run the command anywhere else, because it gives access to all TLS keys:'
       : 'the cluster has no load balancer yet. To add one, run this on the new host:',
   )
   print(nextBalancer)

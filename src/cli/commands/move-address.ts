@@ -176,7 +176,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
 
 function movedText({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean): string {
   if (left !== undefined)
-    return `the hook sent the clients to ${to}${ifKnown`, except the clients of ${left}, which that load balancer cannot serve; to send them too, add --yes`}`
+    return `the hook sent the clients to ${to}${ifKnown`, except the clients of ${left}, which ${to} cannot serve; to send them too, add --yes`}`
   if (from === to) return `${to} already holds ${ip}`
   const back = shell`muster move-address ${from}` + (isOneOfSeveral ? shell` --address ${ip}` : '')
   return `${ip} moved from ${from} to ${to}; to move it back: ${back}`

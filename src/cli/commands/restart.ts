@@ -71,7 +71,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     const command = shell`muster restart ${replica.service} --on ${replica.node}`
     if (replica.hasOthers)
       throw new UsageError(
-        `the first replica on a host can only be restarted together with the others there. To do that: ${command}`,
+        `the first replica on a host can only be restarted together with the other replicas on that host. To do that: ${command}`,
       )
     return await runRestart({ ...options, on: replica.node }, replica.service)
   }

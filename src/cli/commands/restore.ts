@@ -24,7 +24,7 @@ export const command: CommandSpec = {
     option('--time <TIME>', 'use the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
     listOption('--snapshot <ID>', 'restore the snapshot with this ID (see muster backup --list)'),
-    listOption('--skip <HOST>', 'continue without this host, if it is also down'),
+    listOption('--skip <HOST>', 'continue without this host if it is down'),
     ACCEPT,
     option(
       '--yes',

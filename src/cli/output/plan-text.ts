@@ -92,7 +92,7 @@ function addressTexts(settings: PlanReport['settings']): string[] {
       .filter(ip => !after.includes(ip))
       .map(
         ip =>
-          `${ip}: this load balancer releases the address. Clients can only reach it while another load balancer holds it`,
+          `${ip}: this load balancer releases the address. Clients can only reach the address while another load balancer holds it`,
       ),
     'all load balancers need the same balancer.address and balancer.failover',
   ]

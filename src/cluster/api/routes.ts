@@ -97,7 +97,7 @@ export const ROUTES = {
     query: z.object({
       what: params.subject.describe('Returns only records about this name or address.'),
       at: params.time.describe(
-        'Returns the state of the pools at this time instead of records. All other parameters except `what` are then ignored.',
+        'Instead of records, returns the state that the pools had at this time. All other parameters except `what` are then ignored.',
       ),
       since: params.time.describe('Returns only records from this time onward.'),
       until: params.time.describe('Returns only records up to this time.'),

@@ -88,7 +88,7 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
     ...KEY_CHANGED,
     description:
       'after a restart, this agent would use a different cluster key from the one that the cluster uses now',
-    next: 'If you are moving all hosts to the new key, restart their agents with `muster handover`. Otherwise, run `muster keys --list`, and copy the key into cluster.encrypt or into the cluster.keyring file',
+    next: 'If you are moving all hosts to the new key, restart their agents with `muster handover`. Otherwise, run `muster keys --list`, and copy the current key into cluster.encrypt or into the cluster.keyring file',
   },
   'next-balancer-key': {
     ...KEY_CHANGED,

@@ -114,7 +114,9 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   for (const { node, problem } of missed) output.say(`${problem}. ${later}`, labelOf(node))
   if (end === 'done') return
   const stop =
-    end === 'agent-stopped' ? 'the agent that was running it stopped' : `stopped by ${stoppedBy}`
+    end === 'agent-stopped'
+      ? 'the agent that was running the deploy stopped'
+      : `stopped by ${stoppedBy}`
   const failed = hosts.find(({ state }) => state === 'failed')
   const hint =
     failed &&

@@ -177,7 +177,9 @@ export async function fromAnyCopy(
       if (cause instanceof ConnectionError) throw cause
       const problem = `cannot read the snapshot in ${copy.isOffsite ? 'backup.repository' : copy.host}: ${messageOf(cause)}`
       if (copy === copies.at(-1))
-        throw new Error(`${problem}\nIf it is damaged, choose another one with --snapshot`, { cause })
+        throw new Error(`${problem}\nIf the snapshot is damaged, choose another one with --snapshot`, {
+          cause,
+        })
       work.output.say(`warning: ${problem}\nTrying another copy`)
     }
 }

@@ -50,7 +50,7 @@ export const DATA_REFUSALS = {
   ) =>
     [
       `this will ${transferText(fields.transfer, fields.nowMs)}`,
-      'The application stops briefly. If the volume has contents, they are kept as a snapshot',
+      'The application stops briefly. If the volume is not empty, its contents are saved as a snapshot',
       ...(fields.transfer.source.kind === 'snapshot'
         ? [
             `If the damage happened before that time, choose an earlier snapshot with --time or --snapshot. ${toList({ fileOption })}`,
@@ -88,7 +88,7 @@ export const DATA_REFUSALS = {
   'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
     `no load balancer is responding, so Muster cannot confirm which release the hosts should run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
   'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
-    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both in "hosts", and then deploy, which lets you choose from the remaining snapshots: muster deploy${fileOption}`,
+    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both hosts in "hosts", and then deploy, which lets you choose from the remaining snapshots: muster deploy${fileOption}`,
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
     `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", but no host of that kind runs all of those services. Add one such host to the "hosts" of each of those services, or use hosts of one kind`,
   'volume-left': (
@@ -177,7 +177,7 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
-    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If this is a staging copy, it would change production's data, so use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If you are deploying a staging copy, it would change production's data, so use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
     `--from: no volume is known on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
@@ -189,7 +189,7 @@ export const DATA_REFUSALS = {
   'volume-older': (doubt: Doubt) =>
     `this release would start on data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. If you want that, ${consentText(doubt)}`,
   'volume-split': (doubt: Doubt<{ to: string }>) =>
-    `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, give its services: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, give the volume's services this line: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
     [
       `${volumeText(doubt)} was used by ${doubt.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${doubt.other}`,
@@ -197,7 +197,7 @@ export const DATA_REFUSALS = {
       `If this is another application, or to continue WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
     ].join('\n'),
   'volume-not-empty': (doubt: Doubt) =>
-    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give the written files a volume of their own\nTo mix both, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
+    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give the written files a volume of their own\nTo mix them with the existing files, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
   'no-copy-for-image': (
     doubt: Doubt<{
       service: string
@@ -220,7 +220,7 @@ export const DATA_REFUSALS = {
     const { service, variables } = doubt
     const commands = variables.flatMap(name => passwordCommandOf(name, service) ?? [])
     return [
-      `the image of ${service} reads ${joinNames(variables)} only when it creates a new database. Restore the previous value, or change it in the database first`,
+      `the image of ${service} reads ${joinNames(variables)} only when it creates a new database. Restore the previous value, or first set the new value in the database`,
       ...commands.map(line => `  ${shell`muster run ${service}`}${fileOption} -- sh -c '${line}'`),
       `${commands.length > 0 ? 'That command prompts for the new password. From then on, the running release cannot open new connections. ' : ''}Once you have changed it, ${consentText(doubt)}`,
     ].join('\n')
@@ -253,7 +253,7 @@ export const DATA_REFUSALS = {
       ),
     ].join('\n'),
   'written-files-unread': (unread: Writer<Consent & { problem: string }>) =>
-    `${writerText(unread.replica)} may have written data outside its volumes, but the check failed: ${printable(unread.problem)}\nTo continue without such files, ${consentText(unread)}`,
+    `${writerText(unread.replica)} may have written data outside its volumes, but the search for such files failed: ${printable(unread.problem)}\nTo continue without them, ${consentText(unread)}`,
 }
 
 const WAITS: Record<Engine, string> = {
@@ -295,7 +295,7 @@ export const DATA_NOTES = {
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
     `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy again (you will need the application's secrets): muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
-    `note: ${service} will run ${image} again, because that image wrote these files. Set that image in muster.yaml too, or the next deploy changes the image again`,
+    `note: ${service} will run ${image} again, because that image wrote the restored files. Set that image in muster.yaml too, or the next deploy will change the image again`,
   'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
     `note: the pre_deploy command of ${service} has run since this snapshot was taken, so the restored data may lack a migration. To run it again: ${shell`muster run ${service}`}${fileOption} -- COMMAND`,
   'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
@@ -361,7 +361,7 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
   }
   return [
     ...lines,
-    'If it is not data, and each deploy may delete it:',
+    'If these files are not data, and each deploy may delete them:',
     `  ephemeral: ${yamlList(ephemeral)}`,
   ]
 }

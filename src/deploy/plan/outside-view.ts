@@ -97,7 +97,7 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
     summary: ({ ip }) => say`Users cannot reach ${ip}`,
     description: ({ ip, ports }) =>
       say`your machine cannot connect to ${ip}, port ${ports}, although it can reach another load balancer. Users who are sent to that address cannot load the site`,
-    next: "Open the ports in both the host's firewall and your provider's. If that is not the host's public address, set public_ip in \"hosts\"",
+    next: "Open the ports in both the host's firewall and your provider's. If that address is not the host's public one, set public_ip in \"hosts\"",
   },
   'hosts-split': {
     ...WARNING,

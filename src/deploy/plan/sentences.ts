@@ -84,7 +84,7 @@ const REFUSALS = {
     recorded,
     isHearsay,
   }: On<{ ip: string; recorded?: string; isHearsay?: boolean }>) =>
-    `this host reports that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No load balancer confirms that record, so the false information may come from another host' : ''}. If ${ip} is correct, give the host this setting in "hosts": cluster: { bind: ${ip} }. If not, it may be compromised. ${toSkip(host)}`,
+    `this host reports that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No load balancer confirms that record, so the false information may come from another host' : ''}. If ${ip} is correct, give the host this setting in "hosts": cluster: { bind: ${ip} }. If not, the host may be compromised. ${toSkip(host)}`,
   'address-taken': ({ host, holder }: On<{ holder: string }>) =>
     `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${toSkip(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
@@ -98,7 +98,7 @@ const REFUSALS = {
     [
       `the load balancers run on ${joinNames(from)}, but muster.yaml chooses ${joinNames(to)}, because the default is the first two hosts`,
       `To keep them where they are, add this line: balancers: ${yamlList(from)}`,
-      `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new ones`,
+      `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new load balancers`,
     ].join('\n'),
   'false-balancer': ({ host }: On) =>
     `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust this host, add it to "balancers" alongside the others. If not, it may be compromised. ${toSkip(host)}`,
@@ -155,7 +155,7 @@ const REFUSALS = {
   'other-application': ({ commit, domain }: { commit: string; domain: string }, wording) =>
     `${nameInUse(wording)}. If it is the same application, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
   'commit-missing': ({ commit, user }: { commit: string; user: string }) =>
-    `${user} deployed the commit ${commit}, which your code doesn't include. Get it first, for example with: git pull\nTo deploy without that commit, add --force`,
+    `${user} deployed the commit ${commit}, which your code doesn't include. Get that commit first, for example with: git pull\nTo deploy without that commit, add --force`,
   'code-was-left': (left: ReleaseRef, { fileOption }) =>
     `${releaseText(left)} was rolled back, and this deploy would bring it back. Commit a fix first, or revert that commit\nIf that release did not cause the problem: ${shell`muster deploy --force`}${fileOption}`,
 
@@ -178,7 +178,7 @@ const REFUSALS = {
     return `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list.length > 0 ? `. The hosts have ${list.join('; ')}` : ''}`
   },
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
-    `this host has ${releaseText(past)}, but no load balancer confirms it. If you trust that host: ${rollbackTo(past, wording)}`,
+    `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host: ${rollbackTo(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
     `${releaseText(past)} is from before the deploy with --clean, so it has the old secrets, and may still be vulnerable. To roll back anyway: ${rollbackTo(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
@@ -186,11 +186,11 @@ const REFUSALS = {
   'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
     incomplete(
       past,
-      `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and none of the current hosts has it`,
+      `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and none of the current hosts has that service`,
       wording,
     ),
   'release-lacks-files': (past: ReleaseRef & { hosts: Names }, wording) =>
-    incomplete(past, `no host has its files for ${joinNames(past.hosts)}`, wording),
+    incomplete(past, `no host has the release's files for ${joinNames(past.hosts)}`, wording),
   'protection-removed': (past: ReleaseRef & { key: string; pool: string }, wording) =>
     `that release has no ${past.key}, so anyone could access ${past.pool}. To keep that protection, use git revert and muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
 } satisfies Table
@@ -220,7 +220,7 @@ const NOTES = {
   'data-not-served': ({ service, paths }: { service: string; paths: Names }) =>
     `note: ${service} does not serve the data in ${joinNames(paths)}. If users must be able to download some of these files, such as uploaded images, list their directory in "public_data". Never list a directory that contains a database`,
   'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
-    `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may be reachable there through another domain, or another spelling of the path. Protect them in the application as well`,
+    `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may therefore be reachable through another domain, or another spelling of the path. Protect them in the application as well`,
   'secrets-change': ({ settings }: { settings: Names }) =>
     `note: this deploy changes ${someOf(settings)}`,
   'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>

@@ -54,7 +54,7 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ ip }) => ip,
     summary: ({ ip }) => say`${ip} is sending unreadable packets`,
     description: ({ ip }) =>
-      say`${ip} is sending packets that this node cannot read, so they are ignored`,
-    next: `If it is one of your hosts, ${RIGHT_KEY}`,
+      say`${ip} is sending packets that this node cannot read, so the packets are ignored`,
+    next: `If the sender is one of your hosts, ${RIGHT_KEY}`,
   },
 }

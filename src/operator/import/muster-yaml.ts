@@ -35,7 +35,7 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
   const add = (section: string, name: string, value: unknown, comment = ''): void => {
     if (document.hasIn([section, name]) && !options.force)
       throw new ImportError(
-        `${options.path} already has ${section}.${name}. Nothing was written; --force replaces it`,
+        `${options.path} already has ${section}.${name}. Nothing was written; --force replaces that entry`,
       )
     const node = document.createNode(value)
     for (const { value: inner } of isMap<unknown, unknown>(node) ? node.items : [])
@@ -105,7 +105,9 @@ function commentFor(settings: ImportedSettings, differences: readonly ImportDiff
         difference =>
           ` changed by the import: ${toOneLine(`${placeOf(difference)}: ${difference.text}`)}`,
       ),
-    ...(hasNoPool ? [' pool: web # uncomment this line so that load balancers send it requests'] : []),
+    ...(hasNoPool
+      ? [' pool: web # uncomment this line so that load balancers send requests to this service']
+      : []),
   ].join('\n')
 }
 

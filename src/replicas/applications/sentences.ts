@@ -43,9 +43,10 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     topic: 'host',
     severity: 'warning',
     forMs: USUAL_START_MS,
-    summary: ({ node, application }) => say`${node} cannot switch ${application} to its release`,
+    summary: ({ node, application }) =>
+      say`${node} cannot switch ${application} to the correct release`,
     description: ({ application, problem }) =>
-      say`this host cannot switch ${application} to the release that should be running, so its services are unchanged: ${problem}`,
+      say`this host cannot switch ${application} to the release that should be running, so the application's services are unchanged: ${problem}`,
     next: 'Fix the cause. The agent retries every second',
   },
 }

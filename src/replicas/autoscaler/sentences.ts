@@ -120,7 +120,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-servers-missing': {
     ...NOT_SCALED,
     description: ({ pool, replicas, servers, forMs, caller }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has been below that target for ${age(forMs)}, although ${caller} runs its scale.command`,
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has been below that target for ${age(forMs)}, although ${caller} runs the pool's scale.command`,
     next: 'Check whether the new servers start and join the pool',
   },
   'scale-orchestrator-fails': {

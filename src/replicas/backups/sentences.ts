@@ -108,7 +108,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     description: ({ application, volume, node }) =>
       say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer has its database. No service will start on this volume, and its last snapshot is pinned`,
     next: ({ application, volume }) => [
-      "If it is on a separate disk, mount that disk. Otherwise run this in the application's directory",
+      "If the volume is on a separate disk, mount that disk. Otherwise run this in the application's directory",
       shell`muster restore ${application} --volume ${volume}`,
     ],
   },
@@ -136,7 +136,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     description: ({ application, host, node, atMs }) =>
       say`${host} stores the data of ${application}, but is not responding. ${node} has ${atMs ? say`a copy from ${timeText(atMs)}` : 'no complete copy'}`,
     next: ({ application, host }) => [
-      "If it does not come back soon, run this in the application's directory",
+      "If the host does not come back soon, run this in the application's directory",
       shell`muster restore ${application} --from ${host}`,
     ],
   },

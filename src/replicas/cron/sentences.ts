@@ -32,7 +32,7 @@ export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
         : say`${service} did not run at ${timeText(atMs)}, because ${MISSES[kind === 'overlap' ? kind : 'missed']}`,
     next: ({ service, kind }) =>
       kind === 'missed'
-        ? ['Once one of its hosts is back, run the job manually', shell`muster run ${service}`]
+        ? ["Once one of the job's hosts is back, run the job manually", shell`muster run ${service}`]
         : [
             'This alert clears after the next successful run. To read the log',
             shell`muster logs ${service} --all-hosts`,

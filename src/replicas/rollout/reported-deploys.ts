@@ -180,10 +180,13 @@ function endOf({
   if (end === 'done') return { outcome: 'complete' }
   if (end === 'failed') return { outcome: 'failed', reason: problem }
   if (end === undefined || end === 'agent-killed')
-    return { outcome: 'unknown', reason: 'the agent that was running it did not report a result' }
+    return {
+      outcome: 'unknown',
+      reason: 'the agent that was running the deploy did not report a result',
+    }
   const reason =
     end === 'agent-stopped'
-      ? 'the agent that was running it stopped'
+      ? 'the agent that was running the deploy stopped'
       : `stopped by ${stoppedBy ?? user}`
   return { outcome: 'failed', reason }
 }

@@ -91,7 +91,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-draining': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
   'rollout-long-requests': ({ atMostMs, open }) =>
-    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance still accepts new requests, because its pool has no other server. With \`port: auto\`, the new one would start now`,
+    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance still accepts new requests, because its pool has no other server. With \`port: auto\`, the new instance would start now`,
   'rollout-transfers': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.transfers) for ${describeTransfers(open)} of the old instance`,
   'rollout-stopping': 'the old instance is finishing its open requests and stopping',

@@ -99,7 +99,7 @@ test('a balancer names a missing keepalived and an address outside its subnets, 
   const balancer = tier.addBalancer()
   tier.addServer()
   await untilSaid(balancer, /the program keepalived is missing/)
-  await untilSaid(balancer, /no interface of this host has 192.0.2.7/)
+  await untilSaid(balancer, /none of this host's interfaces has 192.0.2.7/)
   await tier.untilServing()
   expect(await ask(tier.siteAt(tier.ip(1)))).toBe('web-1')
   await install()

@@ -72,7 +72,7 @@ test('a restore asks, takes another copy if one is damaged, and can be undone af
 
   await fleet.muster('wiki', ['backup'])
   for (const host of [1, 2]) on(host, damage)
-  expect(await restore(1, '--yes')).toMatch(/If it is damaged[^]*everything runs as before/)
+  expect(await restore(1, '--yes')).toMatch(/If the snapshot is damaged[^]*everything runs as before/)
   for (const host of [1, 2])
     await muster(0, 'volumes', 'delete', 'backups/restic', '--yes', '--host', fleet.tier.ip(host))
   await muster(0, 'backup')

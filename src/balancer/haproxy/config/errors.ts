@@ -42,7 +42,7 @@ export class ConfigRefusedError extends MusterError {
   constructor(refusedPath: string, message: string) {
     super(
       `HAProxy refused the new configuration, saved as ${refusedPath}. ` +
-        `The previous one, if any, is still in use. HAProxy reported:\n${message}`,
+        `The previous configuration, if any, is still in use. HAProxy reported:\n${message}`,
     )
   }
 }

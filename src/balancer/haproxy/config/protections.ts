@@ -130,7 +130,7 @@ export function checkProtections(
       'requires the first entry of "domains" to be the domain to redirect to, without a path',
     )
   for (const name of redirected.map(hostOf).filter(name => domains.map(hostOf).includes(name)))
-    report(['redirect_from'], `${name} is also in "domains"; remove it from that list`)
+    report(['redirect_from'], `${name} is also in "domains"; remove it from "redirect_from"`)
   const isPlain = domains.some(name => name.startsWith(PLAIN) || !front.hasTls)
   if (pool.basic_auth !== null && isPlain && !front.hasProxy)
     report(

@@ -423,7 +423,7 @@ export const BALANCER_KEYS = {
           .transform(name => name.toLowerCase()),
       ),
     ).describe(
-      'The domains that containers on any host may claim with labels, such as `*.apps.example.org`. A domain that is in `tls.hosts` or in a route must be listed explicitly. By default, containers on this host may claim any other domain, and containers on other hosts may claim none.',
+      'The domains that containers on any host may claim with labels, such as `*.apps.example.org`. A domain that is in `tls.hosts` or in a route must be listed explicitly. By default, containers on this host may claim any domain that is not in `tls.hosts` or in a route, and containers on other hosts may claim none.',
     ),
     pools: listOf('must be the name of a pool', poolName)
       .prefault([])

@@ -243,7 +243,7 @@ export class HaproxyControl {
     await this.#withSession(session => limit(session, key, 'flooded'))
     this.#log.warn(
       { ...poolVisitorOf(key) },
-      "one client's requests are slowing down a pool; they are now queued in HAProxy",
+      "one client's requests are slowing down a pool; those requests are now queued in HAProxy",
     )
   }
 

@@ -207,7 +207,7 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
     pskCallback: () => pskOf(key),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
-      raw && new Error('it sent a certificate instead of authenticating with the key'),
+      raw && new Error('it sent a certificate instead of authenticating with the pre-shared key'),
   }
 }
 

@@ -96,7 +96,7 @@ export const FailedRequests = z
     ),
     server: text.optional().describe("The server's name. Absent if the requests reached no server."),
     count: integer,
-    lastMs: number.describe('The time of the most recent of these requests.'),
+    lastMs: number.describe('The time of the most recent request in this group.'),
   })
   .describe('A group of similar failed requests.')
 export type FailedRequests = Infer<typeof FailedRequests>

@@ -166,7 +166,7 @@ export type ReportRoute = Infer<typeof ReportRoute>
 
 export const ReportAction = z.object({
   label: text.describe('The text of the button.'),
-  command: text.optional().describe('The same action on the command line, if there is one.'),
+  command: text.optional().describe('The command that does the same as the button, if there is one.'),
   method: z.enum(['POST', 'DELETE']),
   path: text.describe(
     'The path of the request, including its parameters, such as `/v1/drain?server=api-2`.',

@@ -479,7 +479,7 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
   if (last?.release !== EMPTY_RELEASE) return
   const warn = (failure: unknown) =>
     onLine(
-      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, because their data may not have been copied yet: ${messageOf(failure)}`,
+      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, because the application's data may not have been copied yet: ${messageOf(failure)}`,
     )
   const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
   if (!(await poll(() => isStopped(context, stateDir), wait)))
@@ -553,7 +553,7 @@ async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContex
   )
   if (problem !== undefined || latest === undefined)
     throw new Error(
-      `the backup of ${volume} failed: ${problem ?? 'it has no snapshot'}\nTo continue without one, add that volume to backup.exclude`,
+      `the backup of ${volume} failed: ${problem ?? 'it has no snapshot'}\nTo continue without a backup, add that volume to backup.exclude`,
     )
   await repository.pin(latest.id)
   context.onLine(`the volume ${volume} was backed up to the pinned snapshot ${shortIdOf(latest)}`)

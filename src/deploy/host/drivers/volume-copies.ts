@@ -44,7 +44,10 @@ export async function startOver(
   // A rollback doesn't wait for its containers to exit, so a database may still be shutting down.
   if (await volumes.findWriter(volume)) {
     onLine(`waiting for the container that uses the volume ${volume} to stop`)
-    await poll(async () => !(await volumes.findWriter(volume)), { pauseMs: 250, timeoutMs: SHUTDOWN_WAIT_MS })
+    await poll(async () => !(await volumes.findWriter(volume)), {
+      pauseMs: 250,
+      timeoutMs: SHUTDOWN_WAIT_MS,
+    })
   }
   const snapshot = await keepCopy(place, { volume, generation: 0, reason: 'replaced' })
   if (snapshot === undefined) return

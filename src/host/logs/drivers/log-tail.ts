@@ -67,7 +67,7 @@ const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
 /** All logs are read with this one buffer, one after the other. */
 const BUFFER = Buffer.alloc(64 * 1024)
 const TOO_FAST =
-  'a service is logging too fast for the agent to copy every line; muster logs still shows them'
+  'a service is logging too fast for the agent to copy every line; muster logs still shows all lines'
 const CANNOT_READ =
   "cannot read a service's log or write to the log directory; trying again. The service can still write its log"
 

@@ -90,7 +90,7 @@ export function makeDirectories(config: SupervisorConfig): void {
       accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
     } catch (cause) {
       const advice =
-        'No service was started. Give this user access to the directory, or choose another one'
+        "No service was started. Give the agent's user access to the directory, or choose another directory"
       throw new StateDirError(`cannot write to ${path}: ${messageOf(cause)}. ${advice}`, { cause })
     }
   }

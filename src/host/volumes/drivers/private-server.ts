@@ -117,7 +117,7 @@ export async function verifyServer(
     (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
   if (markers > markersBefore)
     throw new Error(
-      `${server.image} created a new, empty database instead of using that data. It may be looking for its files at another path`,
+      `${server.image} created a new, empty database instead of using the existing data. It may be looking for its files at another path`,
     )
 }
 

@@ -179,7 +179,9 @@ export class Volumes {
   async assertNoWriter(name: string): Promise<void> {
     const writer = await this.findWriter(name)
     if (writer !== undefined)
-      throw new Error(`the container ${writer} still uses the volume ${name}. Stop the container, and try again`)
+      throw new Error(
+        `the container ${writer} still uses the volume ${name}. Stop the container, and try again`,
+      )
   }
 
   /** Changes a volume's record, if it has one. */

@@ -301,7 +301,7 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
     named.length > 0 &&
       `Members inherit options that contain this server's host name (${named.join(', ')}), so their certificates must match that name.`,
     valueOf(model.all, 'weight') === '0' &&
-      'Members get "weight 0" like this server, so they get no requests. Change their line in the template.',
+      'Members get "weight 0" like this server, so they get no requests. Change the line for members in the template.',
     has('redir') && 'Members do not get "redir", so they serve the requests themselves.',
     has('addr') &&
       valueOf(model.own, 'addr') !== model.host &&
@@ -331,7 +331,7 @@ function differingKeywords(servers: readonly Server[]): string[] {
 }
 
 const UNKNOWN_OPTION =
-  'Muster does not recognize an option of this server, so it cannot tell whether members need it. Check their line in the template.'
+  'Muster does not recognize an option of this server, so it cannot tell whether members need it. Check the line for members in the template.'
 const HOST_NAME =
   "This address is not an IP address. If you install an agent on that host, give it the server's name (node.name). Otherwise the host is listed twice."
 

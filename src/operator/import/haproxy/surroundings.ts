@@ -44,7 +44,7 @@ const RULES: readonly Rule[] = [
     effect: 'behaviour',
     advice:
       "These logs will no longer reach syslog, unless your syslog listens inside the chroot. HAProxy's systemd unit mounts /dev/log there, but Muster does not. " +
-      'Write "log stdout len 4096 format raw local0" instead, and read them with: muster logs access',
+      'Write "log stdout len 4096 format raw local0" instead, and read the logs with: muster logs access',
   },
   {
     pattern: /^load-server-state-from-file (?!none)/,

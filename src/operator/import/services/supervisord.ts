@@ -67,7 +67,7 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
     row(
       '.+',
       'behaviour',
-      'Muster does not send these events, so this listener is left out. `finish.command` runs every time a service exits',
+      "Muster does not send supervisord's events, so this listener is left out. `finish.command` runs every time a service exits",
     ),
   ],
   'fcgi-program': [

@@ -103,7 +103,7 @@ function haproxyWords({ server }: ServerCase): string {
 function loopbackHint({ server, service }: ServerCase): string {
   const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
   return answersAtHome && server.probe?.failure === 'refused'
-    ? '; the service only answers local connections, so make it listen on 0.0.0.0. If it already does, add the source address of this load balancer to firewall.allow on that host'
+    ? "; the service only answers local connections, so make it listen on 0.0.0.0. If it already does, add the source address of this load balancer to firewall.allow on the service's host"
     : ''
 }
 

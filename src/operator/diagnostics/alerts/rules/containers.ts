@@ -46,7 +46,7 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
     description: containerState,
     next: ({ labeled: { pool, container, unlistedHost } }) => {
       if (unlistedHost !== undefined)
-        return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts. Until then, this load balancer treats it like any unknown domain`
+        return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts. Until then, this load balancer treats that domain like any unknown domain`
       if (pool === undefined) return 'See docs/reference/labels.md'
       return [
         say`To read its log, run this on ${container.host}`,

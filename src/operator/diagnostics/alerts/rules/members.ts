@@ -84,7 +84,8 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       about.member.status === 'failed'
         ? say`${nameAndTraffic(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
         : say`${nameAndTraffic(about)}, but the agent on ${about.member.name} is not responding. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
-    next: ({ member }) => say`Restart the agent on ${member.name}. Its services keep running`,
+    next: ({ member }) =>
+      say`Restart the agent on ${member.name}. The services on that host keep running`,
   },
   'member-flaps': {
     ...MEMBER,
@@ -95,7 +96,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
         ? say`${nameAndTraffic(about)}: its cluster member had ${count(about.member.failures, 'failure')} recently, so it is treated as failed until it is stable`
         : say`${nameAndTraffic(about)}, but it is flapping: its cluster member failed and came back ${recentFailures(about)} times in 10 minutes`,
     next: ({ member }) => [
-      'Check the load and the network on that host. To see when it failed',
+      'Check the load and the network on that host. To see when the host failed',
       shell`muster history ${member.name}`,
     ],
   },
@@ -107,7 +108,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       const { refused, rival } = about.member
       return refused.length > 0
         ? say`${about.name} is not in any pool, because the load balancers refuse its announcement: ${refused[0]}`
-        : say`${nameAndTraffic(about)}: ${rival?.name} already uses ${rival?.endpoint}, so one of the two announces the wrong address or port`
+        : say`${nameAndTraffic(about)}: ${rival?.name} already uses ${rival?.endpoint}, so one of the two members announces the wrong address or port`
     },
     next: 'Correct its address, name or tags',
   },

@@ -137,8 +137,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       return facts.filter(Boolean).join('. ')
     },
     next: ({ full }) =>
-      ifKnown`If these are your users, raise the open file limit, currently ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
-      'If these are your users, raise balancer.max_connections',
+      ifKnown`If the connections come from your users, raise the open file limit, currently ${full?.filesMax} (LimitNOFILE, or ulimit -Hn). Then stop and start the agent` ||
+      'If the connections come from your users, raise balancer.max_connections',
   },
   'client-limited': {
     topic: 'server',
@@ -151,7 +151,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
         flooded: say`${address} had most of the open requests while ${poolText(facts, pool)} was overloaded. For ${LIMITED_MINUTES} minutes, requests from that address will wait in HAProxy whenever the servers are slow`,
         refused: say`${address} had many open requests, and ${poolText(facts, pool)} had no capacity for more. Further requests from that address waited without being served, or got a 429`,
       })[offence] + (others.length > 0 ? say`. Also limited: ${others}` : ''),
-    next: 'If that is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address occupy all workers, set client_limits: false for the service or its pool',
+    next: 'If that address is your own proxy or CDN, add it to balancer.trusted_proxies. To let one address occupy all workers, set client_limits: false for the service or its pool',
   },
   'unlisted-proxy': {
     topic: 'server',

@@ -127,7 +127,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     description: ({ name, variables, groups }) =>
       say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}`,
     next: ({ name }) => [
-      'If they should be the same, correct env or env_file, then run',
+      'If the values should be the same, correct env or env_file, then run',
       shell`muster restart ${name} --all-hosts`,
     ],
   },
