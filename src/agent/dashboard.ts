@@ -46,7 +46,7 @@ interface DashboardDeps {
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
 const NOT_REVOKED_ON_DISK =
-  'the keys no longer work, but the change could not be saved to disk. Delete dashboard-keys.json in state_dir before the agent next starts'
+  'the keys were revoked, but the change could not be saved to disk. Delete dashboard-keys.json in state_dir before the agent next starts'
 const NOT_SAVED =
   'The key could not be saved, so it will only work until this agent exits. Is the disk full?'
 
@@ -81,7 +81,10 @@ export class Dashboard {
     const failure = await dashboard.#listen()
     // Several agents on one machine have the same default address.
     if (failure !== undefined && config.dashboard.listen !== undefined)
-      deps.log.warn({ reason: failure.message }, 'cannot open dashboard.listen; everything else works')
+      deps.log.warn(
+        { reason: failure.message },
+        'cannot listen on the address in dashboard.listen; everything else works',
+      )
     return dashboard
   }
 
@@ -96,7 +99,7 @@ export class Dashboard {
     } catch (failure) {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot serve dashboard.host; everything else works',
+        'cannot serve the dashboard at dashboard.host; everything else works',
       )
     }
   }
@@ -127,7 +130,9 @@ export class Dashboard {
       'DELETE /v1/keys': async ({ which, user }) => {
         const revoked = await keys.revoke(which)
         if (revoked.length === 0)
-          throw new NotFoundError('no key has this id or user; see: muster dashboard --list')
+          throw new NotFoundError(
+            'no key matches this ID or user. To list the keys: muster dashboard --list',
+          )
         record(user, shell`--revoke ${which}`)
         if (!keys.isSaved) throw new RefusedError(NOT_REVOKED_ON_DISK)
         return { keys: revoked }
@@ -225,7 +230,7 @@ function notBalancerText(serf: Serf): string {
   const names = otherBalancers(serf).slice(0, 10).join(', ')
   const advice =
     names === ''
-      ? 'This host does not know of any load balancer.'
+      ? "There is no load balancer in this host's member list."
       : `Run \`muster dashboard\` on: ${names}`
   return `Only load balancers serve the dashboard, and ${serf.local().name} is not one. ${advice}`
 }

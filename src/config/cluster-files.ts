@@ -46,7 +46,7 @@ export function readBalancerKey(
   if (clusterKeys?.some(clusterKey => Buffer.from(clusterKey).equals(key)))
     report.problem(
       setting,
-      'must differ from the cluster key, which all hosts have. To create another key, run: muster keygen',
+      'must differ from the cluster key, because every host has that key. To create another key, run: muster keygen',
     )
   if (balancer === undefined)
     report.warn(

@@ -130,7 +130,7 @@ function bindOf(
   const addresses = world.addressesOf(name)
   if (addresses === undefined)
     return problem(
-      `there is no network interface "${name}" with an address; this host has ${world.ownAddressesText()}`,
+      `there is no network interface "${name}" with an address; this host's addresses are ${world.ownAddressesText()}`,
     )
   if (!isWildcard(bind.ip)) {
     if (addresses.includes(bind.ip)) return bind

@@ -112,7 +112,7 @@ test('invalid YAML and duplicate keys cause errors with their places', () => {
 
 test('a list instead of a map causes an error that says what to write', () => {
   expect(messageFor(() => load('services: [{ command: a }]'))).toContain(
-    'muster.yaml:1:1: services: must be a map from names to their settings, not [{"command":"a"}]',
+    'muster.yaml:1:1: services: must be a map of names to settings, not [{"command":"a"}]',
   )
 })
 

@@ -68,7 +68,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       const problems = sources
         .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
         .map(({ other, path }) => {
-          const message = `${path.join('.')}: ${other.place(path)?.where} has a different value, but a host can only use one. Set it in only one application`
+          const message = `${path.join('.')}: ${other.place(path)?.where} sets a different value, but a host can only have one value for this setting. Set it in only one application`
           return { path: path.join('.'), where, message }
         })
       const claimant = { name, balancer: value.balancer }

@@ -109,5 +109,5 @@ test('1000 service directories are used, with a warning', () => {
   for (let i = 0; i < 1000; i++) write(`web-${i}/run`, '#!/bin/sh\n')
   const { services, warnings } = load()
   expect(services).toHaveLength(1000)
-  expect(warnings).toEqual([expect.stringContaining('has 1000 services')])
+  expect(warnings).toEqual([expect.stringContaining('contains 1000 services')])
 })

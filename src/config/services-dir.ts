@@ -57,7 +57,7 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
   }
   const count = Object.keys(services).length
   if (count > SERVICES_EXPECTED)
-    warnings.push(`${directory}: has ${count} services, which will take minutes to start`)
+    warnings.push(`${directory}: contains ${count} services, which will take minutes to start`)
   const place: SettingsSource['place'] = ([section, name]) => {
     const isOwn = section === 'services' && Object.hasOwn(services, String(name))
     return isOwn ? { where: `${directory}/${String(name)}`, details: [] } : undefined

@@ -39,7 +39,14 @@ const ROWS: readonly Row[] = [
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
   ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (default: 0.0.0.0:7946)'],
-  ['cluster.advertise', 'text', 'advertise', 'advertise', 'ADDR', 'address that other members use'],
+  [
+    'cluster.advertise',
+    'text',
+    'advertise',
+    'advertise',
+    'ADDR',
+    'address advertised to other members',
+  ],
   ['cluster.interface', 'text', 'iface', 'interface', 'NAME', 'network interface for gossip'],
   [
     'cluster.join',
@@ -112,7 +119,7 @@ const ROWS: readonly Row[] = [
     'N',
     'Serf protocol version, 4 or 5 (default: 5)',
   ],
-  ['cluster.rpc', 'text', 'rpc-addr', 'rpc_addr', 'ADDR', "TCP address for Serf's RPC (off)"],
+  ['cluster.rpc', 'text', 'rpc-addr', 'rpc_addr', 'ADDR', "TCP address for Serf's RPC (default: off)"],
   ['cluster.rpc_auth', 'text', '', 'rpc_auth'],
   [
     'cluster.broadcast_timeout',

@@ -27,7 +27,7 @@ function clusterSection(setup: Setup): string {
     )
   if (balancerKey !== undefined)
     lines.push(
-      `  balancer_key: ${scalar(balancerKey)} # protects the certificates; keep it secret, and only on load balancers`,
+      `  balancer_key: ${scalar(balancerKey)} # protects the certificates; keep it secret, and set it only on load balancers`,
     )
   return [...lines, ''].join('\n')
 }

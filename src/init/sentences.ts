@@ -54,7 +54,7 @@ const NOTES = {
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
     say`${process} is using the default gossip port (Docker Swarm does this, for example), so Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>
-    say`other hosts will reach this host at ${bind}, although it also has ${others}. To use another address, edit the cluster section of /etc/muster/muster.yaml`,
+    say`other hosts will reach this host at ${bind}, although it can also use ${others}. To choose another address, edit the cluster section of /etc/muster/muster.yaml`,
   'public-ip': ({
     bind,
     gossipPort,
@@ -68,7 +68,7 @@ const NOTES = {
   'no-balancer-key':
     'this load balancer has no balancer key, which it needs to serve HTTPS. Copy cluster.balancer_key from /etc/muster/muster.yaml on another load balancer into the same file on this host',
   'no-key': ({ peer }: { peer: string }) =>
-    say`the cluster that ${peer} belongs to has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
+    say`${peer}'s cluster has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
 }
 
 /** Ends a sentence that names the hosts which others reach at a public address. */

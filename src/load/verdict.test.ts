@@ -39,7 +39,7 @@ test('if all answered POSTs are missing in the ledger, the result asks whether i
   for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
   log.reconcile([])
   expect(findObjections(log.stats(2))).toEqual([
-    '2 requests were lost, 2 of them POSTs that got a good response but are not in any ledger; does --ledger belong to these servers?',
+    '2 requests were lost, 2 of them POSTs that got a good response but are not in any ledger; check that --ledger names the ledger that these servers write',
   ])
 })
 

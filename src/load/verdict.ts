@@ -39,7 +39,8 @@ export function findObjections(stats: LoadStats): string[] {
  */
 function unexecutedText({ unexecuted, kinds }: LoadStats): string {
   if (unexecuted === 0) return ''
-  const hint = kinds.post?.good === 0 ? '; does --ledger belong to these servers?' : ''
+  const hint =
+    kinds.post?.good === 0 ? '; check that --ledger names the ledger that these servers write' : ''
   return `, ${unexecuted} of them POSTs that got a good response but are not in any ledger${hint}`
 }
 

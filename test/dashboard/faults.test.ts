@@ -137,7 +137,7 @@ test('an open page says that its agent is gone, and is right again soon after th
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
   const ends = {
-    killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer/i],
+    killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer|not responding/i],
     'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /restarts/],
   } as const
   for (const [how, [end, words]] of Object.entries(ends)) {

@@ -197,7 +197,7 @@ test.concurrent('a container that returns with its old name and a new address is
       rows => rows.join() === `${first.address} alive`,
     )
   const thief = await cluster.start('muster', 'c', 11, [`-join=${ours.address}`])
-  await thief.process.untilOutput('another node won the vote for our name')
+  await thief.process.untilOutput('another node won the vote for this name')
   expect(await addressSeenBy(ours)).toEqual([`${first.address} alive`])
   await thief.process.end('SIGKILL')
   await first.process.end('SIGKILL')
@@ -208,7 +208,7 @@ test.concurrent('a container that returns with its old name and a new address is
   )
   expect((await addressSeenBy(real))[0]).toMatch(`${first.address} `) // Serf keeps the dead one until it is reaped
   await new Promise(done => setTimeout(done, 6_000)) // the vote is over
-  expect(back.process.output).not.toContain('another node won the vote for our name')
+  expect(back.process.output).not.toContain('another node won the vote for this name')
   expect(await addressSeenBy(ours)).toEqual([`${back.address} alive`])
 })
 

@@ -494,7 +494,7 @@ async function restore(): Promise<void> {
   await writeExample(third)
   assert.match(
     await type('shop', 'deploy', 1),
-    /the volume data on 203.0.113.11 has the data of db.*on 203.0.113.12[^]*--accept /,
+    /the volume data on 203.0.113.11 contains the data of db.*on 203.0.113.12[^]*--accept /,
   )
   await type('shop', 'force-leave host-2 --prune')
   assert.match(

@@ -102,7 +102,7 @@ async function returns(): Promise<void> {
   await keepOn(otherThan(host))
   await host.boot()
   for (const { name } of ALL)
-    await doctorSays(new RegExp(`${name} continued with its data .* the copies differ`))
+    await doctorSays(new RegExp(`${name} ran on another host .* copies of its data differ`))
   await eventually(
     () => host.sh('docker ps -q; pgrep -f orders.p[y] || :'),
     writers => writers === '',

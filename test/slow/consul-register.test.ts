@@ -227,7 +227,7 @@ test('a token without the right is named, a better one needs no restart, and a f
   await tier.signal(consul.name, 'STOP')
   await tier.signal('web-2', 'TERM')
   expect(await web.process.exited).toBe(0)
-  expect(web.process.output).toContain('although a registry may still list it')
+  expect(web.process.output).toContain('even though a registry may still list it')
 })
 
 test('each container of a service without a pool is announced at a port that answers', async () => {

@@ -161,7 +161,7 @@ describe('in one cluster', () => {
     await addPod(cluster, 'ports-b', ['10.1.2.2'], { ports: [{ name: 'main', containerPort: 3002 }] })
     await addPod(cluster, 'ports-c', ['10.1.2.3'])
     const withPort = (port: string | number) => follow(scope, { service: 'ports', port })
-    const both = `ports-a 10.1.2.1:3001 ready; ports-b 10.1.2.2:3002 ready; "ports-c" lacks the port that the service's targetPort names`
+    const both = `ports-a 10.1.2.1:3001 ready; ports-b 10.1.2.2:3002 ready; "ports-c" has no port that matches the service's targetPort`
     const byNumber = await withPort(80)
     await untilShows(byNumber, both)
     await untilShows(await withPort('http'), both)

@@ -122,7 +122,7 @@ test("the group is found at count 0, and Nomad's deployments, limits and autosca
   await untilListed(provider, [])
   expect(provider.alerts?.()).toEqual([])
   expect(await workload.observe(NEVER)).toEqual({
-    name: "group front of Nomad's job shop",
+    name: 'group front of Nomad job shop',
     replicas: 0,
   })
 
@@ -152,7 +152,7 @@ test('tags choose among the jobs of a service, and only a clear job is scaled', 
   const [blue, green] = [`${tier.ip(2)}:3000 ready`, `${tier.ip(3)}:3000 ready`]
   const both = await follow(scope, at(nomad))
   await untilListed(both, [blue, green])
-  await expect(both.workload?.observe(NEVER)).rejects.toThrow('name one in from.nomad.job')
+  await expect(both.workload?.observe(NEVER)).rejects.toThrow('choose one with from.nomad.job')
   const live = await follow(scope, at(nomad), { tags: ['live'], datacenter: 'dc1' })
   await untilListed(live, [blue])
   expect((await live.workload?.observe(NEVER))?.name).toContain('job blue')

@@ -109,7 +109,7 @@ test('services stop and start again without loss while their balancer has the ot
     await tier.signal('web-2', 'TERM')
     expect(await backends[0]?.process.exited).toBe(0)
     expect(backends[0]?.process.output).not.toMatch(
-      /still use (the service|it)|could not be asked|cannot ask the (load )?balancers/,
+      /still use (the service|it)|are still using it|could not be asked|cannot ask the (load )?balancers/,
     )
     const again = backendOf(tier, backend, 2)
     await untilReady(lb, NAMES)

@@ -40,7 +40,7 @@ describe('with an open port', () => {
     await swarm.createService('web-admin', '--replicas=0')
     const id = await swarm.docker('service inspect --format={{.ID}} web-admin')
     for (const name of ['web', id.slice(0, 2)])
-      expect(await problemOf(name)).toContain(`Swarm does not know the service ${name};`)
+      expect(await problemOf(name)).toContain(`Swarm has no service named ${name};`)
   })
 
   test("of several ports, the pool's counts; a task that is out of reach is named, with what helps", async () => {
@@ -111,7 +111,7 @@ describe('with an open port', () => {
       /:2375 refused the connection/,
     )
     expect(await problemWith({ DOCKER_HOST: swarm.addressOf(WORKER) })).toMatch(
-      /not a swarm manager.*address to the managers/,
+      /not a swarm manager.*address to the addresses of the manager nodes/,
     )
     expect(await problemWith({ DOCKER_API_VERSION: '1.999' })).toMatch(
       /too new.*unset DOCKER_API_VERSION/,

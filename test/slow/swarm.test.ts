@@ -67,7 +67,7 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 
   await swarm.docker('service rm web')
-  await untilAlert(balancer, /Swarm does not know the service web/)
+  await untilAlert(balancer, /Swarm has no service named web/)
   expect(await readyIn(balancer)).toEqual([])
 })
 

@@ -78,7 +78,7 @@ test('Traefik serves from a cluster without a balancer, and restarts and stops l
   await fixed.process.exited
   await untilAnswering(tier, 'web-3')
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
-  expect(fixed.process.output).not.toContain('Traefik may still use it')
+  expect(fixed.process.output).not.toContain('Traefik may still be using it')
 })
 
 test('a stop waits for a Traefik that is late, and a dead host leaves its document', async () => {

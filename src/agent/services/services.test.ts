@@ -272,7 +272,7 @@ test('a service that was deleted from the configuration is drained for its confi
   left = 1
   services.change([], {})
   await vi.waitFor(() => expect(supervised.services()).toEqual([]), LONG_TIMEOUT)
-  expect(logged).toContain('stopping the service although load balancers still use it')
+  expect(logged).toContain('stopping the service even though load balancers are still using it')
 })
 
 test('a new drain time also applies to the running process, which is not restarted', async () => {

@@ -232,7 +232,7 @@ export class HostServices {
       const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
       if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
       if (spec.schedule !== undefined)
-        return `${name}: uses the new settings from its next run (${spec.schedule})`
+        return `${name}: the new settings take effect at its next run (${spec.schedule})`
       if (change === 'new')
         return `${name}: new${spec.scale ? '; this host runs some of the replicas' : ''}`
       const files = before === undefined ? [] : envFileChanges(before, spec)
@@ -262,7 +262,7 @@ export class HostServices {
         byHand === undefined
           ? 'If other hosts have higher limits, those limits apply'
           : `The replica count stays at ${byHand}, because it was set manually; to undo that: ${shell`muster scale ${name} --auto`}`
-      return `${name}: has new scale settings (${number} in the cluster). ${limit}`
+      return `${name}: scale settings changed (replicas across the cluster: ${number}). ${limit}`
     })
   }
 
@@ -495,7 +495,7 @@ export class HostServices {
     const known = [...this.#deps.supervisor.wanted('configuration'), ...all]
     const names = [...new Set(known.map(({ name }) => name))].join(', ') || 'none'
     const host = this.#deps.serf.local().name
-    throw new NotFoundError(`${host} has no service ${service}; its services: ${names}`)
+    throw new NotFoundError(`${host} has no service ${service}; its services are: ${names}`)
   }
 
   /**

@@ -149,7 +149,7 @@ export async function addCompose(
   for (const path of new Set(shared))
     if (shared.some(other => other !== path && isWithin(other, path)))
       await draft.warn(
-        `${path} is inside another mounted directory, but as separate volumes the two won't share any files.`,
+        `${path} is inside another mounted directory, but the two become separate volumes, so they won't share any files.`,
       )
   await addJobs(readings)
   await connect(
@@ -239,7 +239,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
   const secrets = secretsPatternOf(draft)
   if (textsIn([args, labels]).join().search(secrets) !== -1)
     await draft.warn(
-      `The build and the labels of ${name} get no secrets, because anyone with the image could read them.`,
+      `Secrets are not passed to the build or labels of ${name}, because anyone with the image could read them.`,
     )
   if (
     /-[\w-]*(pass(word)?|secret|token|key)[= ](?![$/"'-])/.test(
@@ -363,8 +363,8 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   const problem = source.endsWith('.sock')
     ? 'it could give the service root access to the host'
     : /\.(db|sqlite3?)$/.test(target)
-      ? 'a volume cannot be a single file. Keep it in a directory'
-      : isFile && !isSent && 'git has no such file'
+      ? 'a volume cannot be a single file. Move the file into a directory, and mount that directory'
+      : isFile && !isSent && 'the file is not tracked by git'
   if (problem) return draft.warn(`${name} does not get ${source}: ${problem}.`).then(() => [])
   const hasFiles =
     isSent &&
@@ -443,13 +443,13 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
   const entrances = await entrancesOf(readings.filter(({ keys }) => !backendOf(keys)))
   const answer = await draft.ask(
     {
-      text: `Which service should answer the requests for your domain? ${entrances.length > 1 ? `The Compose file has ${joinNames(entrances)}. ` : ''}Write SERVICE:PORT, or none.`,
+      text: `Which service should handle requests for your domain? ${entrances.length > 1 ? `The candidates in the Compose file are ${joinNames(entrances)}. ` : ''}Enter SERVICE:PORT, or "none".`,
       default: entrances[0] ?? 'none',
       check: text =>
         text === 'none' ||
         readings.some(({ name }) => text !== name && text.replace(/:\d+$/, '') === name)
           ? undefined
-          : 'Write, for example: web:3000',
+          : 'Enter a value such as web:3000',
     },
     entrances.length !== 1 ||
       readings.some(({ keys }) => !backendOf(keys) && keys.ports?.some(({ host_ip }) => host_ip)),

@@ -240,7 +240,7 @@ export async function addRedis(
   if (isOff) return {}
   const isOpen = hasHost && !has(/REDIS_PASS/)
   const warning = isOpen
-    ? ' It has no setting for a password, so other applications on these hosts could use it too.'
+    ? ' The application has no setting for a Redis password, so other applications on these hosts could use that server too.'
     : ''
   const question = {
     text: `${service} can use Redis. Should Muster run a new Redis server for it?${warning}`,

@@ -66,9 +66,10 @@ async function addSettings(
     .map(path => path.slice(0, -3).replaceAll('/', '.'))
   const settings = await draft.ask(
     {
-      text: "Muster can't tell which Python module has Django's settings for production. Which is it?",
+      text: "Muster can't tell which Python module contains Django's production settings. Which is it?",
       default: others[0] ?? named ?? '',
-      check: text => (/^[\w.]+$/.test(text) ? undefined : 'Write, for example: mysite.settings'),
+      check: text =>
+        /^[\w.]+$/.test(text) ? undefined : 'Enter a module name such as mysite.settings',
     },
     named === undefined || others.some(other => other !== named),
   )

@@ -58,7 +58,7 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   draft.add('web', web)
   const port = await draft.ask(
     {
-      text: "The Dockerfile doesn't EXPOSE exactly one port. On which port does the container serve HTTP? It also gets that number as $PORT.",
+      text: "The Dockerfile doesn't EXPOSE exactly one port. On which port does the container serve HTTP? Muster also passes that number to the container as $PORT.",
       default: String(ports.find(each => each !== 443) ?? 8080),
       check: answer => (/^\d{1,5}$/.test(answer) ? undefined : 'Write a number'),
     },

@@ -78,13 +78,13 @@ export async function needsOf(
     : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
   const answer = await draft.ask(
     {
-      text: `${reason} Write NAME=VALUE, or only NAME for a secret, with spaces between them.`,
+      text: `${reason} Enter each as NAME=VALUE, or just NAME for a secret, and separate them with spaces.`,
       default: lacksAddress ? usualNames : '',
       isAboutVariables: true,
       check: text =>
         /^(\s*[A-Za-z_]\w*(=([^\s"'\\]|"[^"\\]*"|'[^']*')*)?(\s|$))*$/.test(text.trimEnd())
           ? undefined
-          : 'Write, for example: DB_HOST JWT_KEY TITLE="My shop"',
+          : 'Enter a list such as: DB_HOST JWT_KEY TITLE="My shop"',
     },
     lacksAddress || lacksExample,
   )
@@ -94,7 +94,7 @@ export async function needsOf(
     if (value !== undefined) typed[name] = textFor(name, value, draft)
   }
   for (const addon of addonsOf(part).filter(name => !kindIn(name) && !name.includes('redis')))
-    draft.notes.add(`The add-on ${addon} of app.json is left out.`)
+    draft.notes.add(`The add-on ${addon} in app.json is left out.`)
 
   const places = placesIn(variables, database, part, ofImage)
   const decided = {
@@ -241,7 +241,7 @@ export function publicDataQuestion(root: unknown, data: readonly string[]): Ques
   )
   if (served.length === 0) return undefined
   return {
-    text: 'Which of these directories have files that anyone may download by URL, such as uploaded images? Links to files in the others will get a 403 error.',
+    text: 'Which of these directories contain files that anyone may download by URL, such as uploaded images? Links to files in the others will get a 403 error.',
     choices: Object.fromEntries(served.map(path => [path, path])),
     isMany: true,
     default: served.filter(path => /(^|\/)(uploads?|media|images?|avatars)(\/|$)/.test(path)).join(' '),

@@ -342,7 +342,7 @@ export async function askDomains(
     text: `Which requests should go to the service "${service}"? Enter path prefixes or a separate domain, for example: /api /uploads admin.example.org`,
     default: likely,
     check: text =>
-      entriesOf(text).every(isDomainWithPath) ? undefined : 'Write paths that begin with /, or domains',
+      entriesOf(text).every(isDomainWithPath) ? undefined : 'Enter domains, or paths that begin with /',
   })
   return unlessEmpty(entriesOf(answer))
 }
@@ -442,12 +442,12 @@ function askPort(
   const known = variable ?? (project.search(READS_PORT).length > 0 ? 'PORT' : undefined)
   return draft.ask(
     {
-      text: `Muster found no sign that ${service} reads the PORT environment variable. On which port does it listen? Give the number, the environment variable that sets it, or "none" if it isn't a web server.`,
+      text: `Muster found no sign that ${service} reads the PORT environment variable. On which port does it listen? Enter the number, the environment variable that sets it, or "none" if it isn't a web server.`,
       default: known ?? project.search(FIXED_PORT)[0]?.match[1] ?? 'PORT',
       check: text =>
         /^(\d{2,5}|[A-Za-z_]\w*)$/.test(text.trim())
           ? undefined
-          : 'Write, for example: 3000, PORT or none',
+          : 'Enter a value such as 3000, PORT or none',
     },
     known === undefined,
   )
@@ -474,7 +474,7 @@ export function addWorkers(
     draft.add(name, { ...service, schedule, scale: service['data'] || schedule ? undefined : 1, env })
   }
   for (const name of Object.keys(scripts ?? {}))
-    draft.notes.add(`The script ${name} of app.json is left out. Run it with: muster run`)
+    draft.notes.add(`The script ${name} in app.json is left out. Run it with: muster run`)
 }
 
 /** @param language makes each command find what the build has installed. An image needs none */

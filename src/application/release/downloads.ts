@@ -38,7 +38,7 @@ export function downloadCommandsOf(
       'export MISE_PYTHON_PRECOMPILED_ARCH="$(uname -m)"',
       // `install-into` crashes if it cannot read the list of versions.
       shell`version=$("$mise" latest ${tool})`,
-      `[ -n "$version" ] || { echo 'mise knows no such version'; exit 1; }`,
+      `[ -n "$version" ] || { echo 'mise cannot find this version'; exit 1; }`,
       // An installation notes its path, so the cache gets the copy.
       shell`"$mise" install-into ${language}@"$version" "$folder"`,
       'cp -a "$folder" "$cache.new"',

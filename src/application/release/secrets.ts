@@ -128,7 +128,7 @@ export function withSecrets(
           `${other.name} has no address. A service only has an address if it has a "port", lists exactly one host in "hosts", and does not use "domains" or "scale"`,
         )
     if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
-      report(at('env'), 'a container has no DATA_DIR. Give it "volumes"')
+      report(at('env'), 'a container has no DATA_DIR. Use "volumes" instead')
     const domains = substitute(service.domains, at('domains'), variables, report) as
       | string[]
       | undefined
@@ -280,7 +280,7 @@ function checkService(
   if (settings.schedule !== undefined && service.domains !== undefined)
     report('domains', 'a service with a "schedule" cannot receive requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
-    report('hosts', 'a service with data runs on one host; name it in "hosts"')
+    report('hosts', 'a service that stores data runs on one host; list only that host in "hosts"')
 }
 
 function checkBackup(
@@ -292,7 +292,7 @@ function checkBackup(
   for (const key of ['exclude', 'include'] as const)
     for (const name of backup[key])
       if (!known.includes(plainPath(name)))
-        report(key, `no service has the volume ${name}${hintFor(name, known)}`)
+        report(key, `no service uses the volume ${name}${hintFor(name, known)}`)
   if (repository === undefined ? password !== undefined : !/^\w+:./.test(repository))
     report('repository', 'must be a location outside the hosts, such as s3:s3.example.com/shop')
   else if (repository !== undefined && !password)

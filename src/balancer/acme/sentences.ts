@@ -105,7 +105,7 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`the certificate ${name} expired at ${utc(until)}${ifKnown`; ${orderedBy} is renewing it`}`,
   'certificate-unused': ({ name }) =>
     say`HAProxy does not use the certificate ${name}, because no bind line in the template contains acme.crt (see the HTTPS guide in Muster's manual)`,
-  'certificate-own': 'renew the file, then run muster apply',
+  'certificate-own': 'replace the file with a renewed certificate, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
     say`${name} does not resolve to an address (${detail}). Add a DNS record for each load balancer${nextOrder(retryInMs)}`,
   'acme-no-response': ({ name, ip, detail, retryInMs }) =>
@@ -154,7 +154,7 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
     next: (message: CertificateMessage): NextStep =>
       isOwn(message)
         ? [
-            'Renew the file, or remove it from tls.certificates if Muster already manages a certificate for its domains. Then run',
+            'Replace the file with a renewed certificate, or remove the file from tls.certificates if Muster already manages a certificate for its domains. Then run',
             'muster apply',
           ]
         : [

@@ -38,7 +38,7 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
     })
   const first = await Promise.any(asking).catch(() => undefined)
   if (first !== undefined || failures.length === 0) return first ?? { addresses: [] }
-  throw new NotFoundError(`cannot ask the load balancers for their virtual IPs: ${failures[0]}`)
+  throw new NotFoundError(`cannot get the list of virtual IPs from the load balancers: ${failures[0]}`)
 }
 
 /**

@@ -529,7 +529,9 @@ test('the drain of an active balancer needs --yes if connections would break, an
     /no other load balancer.*--force/,
   )
   addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
-  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(
+    /would break.*nft command is missing.*--yes/,
+  )
   fakeCluster.frozen.add('lb-1')
   await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
     'its agent is not responding',

@@ -219,7 +219,7 @@ export class LeavingServices implements Drainer {
       if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
     } catch (failure) {
       const fields = { service: name, reason: messageOf(failure) }
-      log.warn(fields, 'cannot ask the load balancers whether they still use the service')
+      log.warn(fields, 'cannot check whether the load balancers still use the service')
     } finally {
       this.alerts.delete(name)
       course.waitsFor = undefined
@@ -248,7 +248,10 @@ export class LeavingServices implements Drainer {
     const agents = await waitForTraefik(address, untilMs, this.#deps, signal)
     slow.cancel()
     if (agents.length > 0)
-      log.warn({ service: name, agents }, 'stopping the service although Traefik may still use it')
+      log.warn(
+        { service: name, agents },
+        'stopping the service even though Traefik may still be using it',
+      )
     await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
   }
 
@@ -502,7 +505,7 @@ export class LeavingServices implements Drainer {
     const balancers = [...usedBy.keys(), ...silent]
     if (balancers.length > 0) {
       const fields = { service, phase, use: describeUse(use), silent }
-      log.warn(fields, 'stopping the service although load balancers still use it')
+      log.warn(fields, 'stopping the service even though load balancers are still using it')
       const what = `${service} is stopping, but is still in use by ${balancers.join(', ')}`
       if (phase === 'drain') eventLog.append({ kind: 'guard', guard: 'drain', what })
     }

@@ -75,7 +75,7 @@ test('a server that is announced as ready but does not answer gets no traffic, a
   const a = await web('127.0.21.2')
   balancer.setServers([{ ...a.server, ip: '127.0.21.4' }])
   const reason = () => balancer.status().pools[0]?.servers[0]?.reason
-  await until(() => JSON.stringify(reason()).includes('nothing listens on'))
+  await until(() => JSON.stringify(reason()).includes('nothing is listening on'))
   expect(stateOf(balancer, a.server)).toBe('entering')
 })
 

@@ -81,7 +81,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
     severity: 'info',
     summary: ({ pool }) => say`${pool} is in maintenance mode`,
     description: ({ pool, by }) =>
-      say`${by} put ${pool} into maintenance mode, so its users get a page with status 503`,
+      say`${by} put ${pool} into maintenance mode, so its users get a 503 page`,
     next: ({ pool }) => ['To turn maintenance mode off', shell`muster maintenance off ${pool}`],
   },
   'open-files': {
@@ -113,7 +113,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
 /** Explains what happens if the template lacks a setting. */
 export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
   'option redispatch 1': ({ setting }) =>
-    say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or wait for seconds until the health checks notice`,
+    say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or are delayed by several seconds until the health checks detect the failure`,
   'retry-on conn-failure empty-response': ({ setting }) =>
     say`${setting} is missing: if a server crashes, the requests it was handling fail. When you add it, also add "http-request disable-l7-retry unless METH_GET", so that no POST runs twice`,
   check: ({ setting, servers }) =>
@@ -138,7 +138,7 @@ export function unusedSettingsText(paths: readonly string[]): string {
 /** Explains what Muster did about a change that somebody else made in HAProxy. */
 export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
   restored: 'restored',
-  kept: 'kept because of balancer.drift: adopt, until someone runs muster apply',
+  kept: 'kept until someone runs muster apply, because balancer.drift is set to adopt',
   left: 'left alone for now, because someone keeps changing it; muster apply restores it',
 }
 

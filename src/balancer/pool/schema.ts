@@ -73,7 +73,7 @@ const dnsSettings = settings({
   port: port
     .optional()
     .describe("The servers' port, for A and AAAA records. Default: the pool's `port`."),
-  interval: interval.prefault('1s').describe('The time between two DNS lookups.'),
+  interval: interval.prefault('1s').describe('The interval between DNS lookups.'),
   hold: duration
     .refine(ms => ms <= 3_600_000, 'must be at most 1h')
     .prefault('0s')
@@ -100,7 +100,7 @@ const commandSettings = settings({
   run: commandLine.describe(
     'The command line, which is run by `sh`. `$POOL` contains the name of the pool.',
   ),
-  interval: interval.prefault('10s').describe('The time between two runs of the command.'),
+  interval: interval.prefault('10s').describe('The interval between runs of the command.'),
   timeout: interval.prefault('30s').describe('The command is killed if it runs for longer than this.'),
 })
 

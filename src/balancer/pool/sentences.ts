@@ -32,13 +32,13 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'failed-draining': 'its member failed while the server was drained',
   'failed-down': ({ member }) =>
     say`its member failed and the server failed its health checks, so it stays out of rotation until its agent is back. If only the agent is down, run: ${shell`muster drain --undo ${member}`}`,
-  'container-gone': 'its container exited, and something else now has its address',
+  'container-gone': 'its container exited, and something else is now using its address',
   left: ({ requests, lateMs }) =>
     say`its member left${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   reaped: 'its member was removed from the member list',
   withdrawn: 'its member withdrew it',
   moving: 'its member changed its address, and the server at the new address is not ready yet',
-  replaced: ({ by }) => say`${by} now has its address`,
+  replaced: ({ by }) => say`${by} is now using its address`,
   unclaimed: ({ forMs }) =>
     say`no member announces it; it will be drained unless a member announces it within ${age(forMs)}`,
   'unclaimed-unjoined': 'found in HAProxy; this node has not joined the cluster yet',
@@ -49,13 +49,14 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} is usable`,
   listed: ({ list }) => say`listed in ${list}`,
-  backup: 'its list gives it a lower priority; it gets requests only when no other server is available',
-  'list-new': ({ list }) => say`new in ${list}; it gets requests once it answers a probe`,
+  backup:
+    'it has a lower priority in the server list; it gets requests only when no other server is available',
+  'list-new': ({ list }) => say`newly listed in ${list}; it gets requests once it answers a probe`,
   'list-drains': ({ list, why }) => say`${list} ${why}`,
   'list-lost': ({ list }) =>
     say`it disappeared from ${list}, perhaps by mistake; it stays in rotation as long as it answers`,
   'list-unknown-down': ({ list }) =>
-    say`it was down, so another program may now have its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
+    say`it was down, so another program may now be using its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
   'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
     "none of its pool's providers lists it, but it stays for now, because no other server is in rotation yet",

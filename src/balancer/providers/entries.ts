@@ -66,7 +66,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
   if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of a specific host`
   if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
-  if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud's metadata service`
+  if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud metadata service`
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
   // The last characters tell the replicas apart.
   const given = entry.name

@@ -289,7 +289,7 @@ export class PoolProviders implements AsyncDisposable {
     this.#saved = servers
     this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
       const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'cannot save the server lists, but they are active')
+      this.#deps.log.warn({ reason }, 'cannot save the server lists to disk, but they remain in effect')
     })
   }
 }

@@ -106,7 +106,10 @@ export class Registrations {
     const results = await Promise.all(lists.map(({ list }) => list.untilOut(id, signal)))
     const { clock, log } = this.#deps
     if (results.includes(false) && !signal.aborted)
-      log.warn({ service: service.name }, 'stopping the service although a registry may still list it')
+      log.warn(
+        { service: service.name },
+        'stopping the service even though a registry may still list it',
+      )
     // Without a list, the instance may have left a moment ago.
     const areReadersTold =
       lists.length > 0 ? results.includes(true) : service.spec.register !== undefined

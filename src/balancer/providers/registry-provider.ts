@@ -130,7 +130,7 @@ class RegistryProvider implements Provider {
       try {
         for await (const entries of this.#registry.watch(signal)) {
           if (entries.entries.length > ENTRIES_MAX)
-            throw new Error(`it has ${entries.entries.length} entries, more than ${ENTRIES_MAX}`)
+            throw new Error(`it has ${entries.entries.length} entries, but the limit is ${ENTRIES_MAX}`)
           hasListed = true
           this.#entries = entries
           this.#update()

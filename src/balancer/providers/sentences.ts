@@ -79,13 +79,13 @@ export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
     ...SERVER_LIST,
     summary: ({ pool }) => say`Pool ${pool} has unusable entries`,
     description: ({ pool, list, entries }) =>
-      say`pool ${pool} skips some entries of ${list}: ${entries}`,
+      say`pool ${pool} is skipping some entries in ${list}: ${entries}`,
     next: 'Correct the list',
   },
   'list-ignored': {
     ...SERVER_LIST,
     severity: 'info',
-    summary: ({ pool }) => say`Pool ${pool} ignores part of its list`,
+    summary: ({ pool }) => say`Pool ${pool} is ignoring part of its server list`,
     description: ({ pool, list, entries }) =>
       say`pool ${pool} ignores the following in ${list}: ${entries}`,
     next: 'Remove the ignored data from the list, unless another program needs it',

@@ -128,7 +128,7 @@ export class RouteClaims implements RouteSource {
     this.#file.write(saved).catch((failure: unknown) => {
       this.#log.warn(
         { reason: messageOf(failure) },
-        "cannot save the containers' routes, but they are active",
+        "cannot save the containers' routes to disk, but they remain in effect",
       )
     })
   }

@@ -207,7 +207,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     ...NO_KEY,
     severity: 'info',
     description:
-      'a load balancer only sees the domains in the labels of containers on its own host, because agents need a cluster key to query each other',
+      'a load balancer can only discover domains from the labels of containers on its own host, because agents need a cluster key to query each other',
   },
   'containers-untold': {
     ...CANNOT_ASK,
@@ -215,7 +215,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     severity: 'info',
     subject: ({ host }) => host,
     description: ({ host }) =>
-      say`${host} sent an invalid list of its labeled containers, so this load balancer keeps using the ones it already knows`,
+      say`${host} sent an invalid list of its labeled containers, so this load balancer keeps using the previous list`,
     next: 'Install the same version of Muster on both hosts',
   },
   'labels-unused': {
@@ -230,9 +230,9 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   'containers-unseen': {
     topic: 'container',
     severity: 'warning',
-    summary: ({ node }) => say`${node} cannot see its containers`,
+    summary: ({ node }) => say`${node} cannot list its containers`,
     description: ({ problem }) =>
-      say`this agent cannot see which containers are running, so it keeps using the last known list: ${problem}`,
+      say`this agent cannot determine which containers are running, so it keeps using the last known list: ${problem}`,
     next: ['Check Docker', 'docker info'],
   },
   'weights-need-load': {

@@ -35,7 +35,7 @@ export const failover = section({
         'cannot be lo; name the interface on which the load balancers reach each other',
       ),
   ).describe(
-    'The network interface for the virtual IPs. Default: the interface whose subnet contains the address or, with `hook`, the interface that has `public_ips`.',
+    'The network interface for the virtual IPs. Default: the interface whose subnet contains the address or, with `hook`, the interface that the `public_ips` are assigned to.',
   ),
   router_id: orNull(z.int('must be a whole number').min(1).max(ROUTER_ID_MAX)).describe(
     'The VRRP `virtual_router_id` of the lowest virtual IP. Each higher virtual IP gets the next ID. Default: the last byte of each address.',
@@ -47,7 +47,7 @@ export const failover = section({
     )
     .prefault('100ms')
     .describe(
-      'The time between two VRRP advertisements. A standby takes over after about three missed advertisements.',
+      'The interval between VRRP advertisements. A standby takes over after about three missed advertisements.',
     ),
   drain: duration
     .prefault('60s')

@@ -202,13 +202,13 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'move-not-active': ({ ip, active }) =>
     say`this load balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
   'move-no-target': ({ ip, to }) =>
-    say`${ifKnown`${to} cannot take` || 'no other load balancer can take'} ${ip}; muster status shows the load balancers that share it`,
+    say`${ifKnown`${to} cannot take over` || 'no other load balancer can take over'} ${ip}; muster status shows the load balancers that share it`,
   'move-to-worse': ({ ip, to, health }) =>
     say`${ip} would move to ${to}, which is less healthy: ${healthText(health)}`,
   'move-breaks': ({ ip, balancer, obstacle }) =>
     say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
   'move-running': ({ ip, from, to }) =>
-    say`the move of ${ip} from ${from} to ${to} has not finished, and another move would break the connections that ${from} still has. muster status shows how many are left`,
+    say`the move of ${ip} from ${from} to ${to} has not finished, and another move would break the connections that are still open on ${from}. muster status shows how many are left`,
   'move-not-taken': ({ ip, to }) =>
     say`${to} did not take over ${ip} in time, so the address stays where it was. On ${to}, run \`muster doctor\``,
   'move-hook-fails': ({ detail }) =>
@@ -243,10 +243,10 @@ const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unk
 
 /** The explanation of each obstacle. Each text continues a sentence that begins like "on lb-1,". */
 const OBSTACLES: Readonly<Record<Obstacle, string>> = {
-  'no-nft': 'the program nft is missing. Install the package nftables there',
-  'no-ss': 'the program ss is missing. Install the package iproute2 there',
+  'no-nft': 'the nft command is missing. Install the nftables package there',
+  'no-ss': 'the ss command is missing. Install the iproute2 package there',
   'nft-refused':
-    "the kernel refused Muster's nft table. The table needs the kernel modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
+    "the kernel rejected Muster's nft table. The table needs the kernel modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
   'no-socket-destroy':
     'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that load balancer has been without the virtual IP for a minute',
   'arp-settings':

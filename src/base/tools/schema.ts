@@ -98,7 +98,7 @@ export const mapOf = <T extends z.ZodType>(value: T) =>
   z.record(
     text.regex(NAME, `a name must consist of ${NAME_RULE}`),
     value,
-    'must be a map from names to their settings',
+    'must be a map of names to settings',
   )
 
 /** A setting without a default. Templates get null if it is missing. */

@@ -162,7 +162,7 @@ async function attempt(
   if (!offers) return undefined
   const accept = await offerToKeep(written, file)
   if (accept !== undefined) return { accept, isKeeping: true, isFirst: false, clean: false }
-  terminal.say('These files still have no backup. To keep them later, run: muster deploy')
+  terminal.say('These files still have no backup. To start backing them up later, run: muster deploy')
   return undefined
 }
 

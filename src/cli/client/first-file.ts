@@ -53,7 +53,7 @@ export interface FirstFileOptions {
 type Round = 'first' | 'variables' | 'all'
 
 const EXAMPLE = { hosts: 'root@203.0.113.10', domain: 'shop.example.org' }
-const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, write: none`
+const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, enter "none"`
 
 /**
  * Writes `muster.yaml`, and its secrets into `.env.muster`. With `dryRun`, it only prints the file.
@@ -216,7 +216,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
     if (options.dryRun) return example
     if (hasTerminal()) return ask({ text, default: '', check })
     throw new UsageError(
-      shell`nothing was written. Name the hosts and the domain, as in: muster deploy --hosts ${EXAMPLE.hosts} --domain ${EXAMPLE.domain}`,
+      shell`nothing was written. Specify the hosts and the domain, for example: muster deploy --hosts ${EXAMPLE.hosts} --domain ${EXAMPLE.domain}`,
     )
   }
   const hosts = wordsOf(
@@ -260,7 +260,9 @@ async function write(
       .map(quote => `${name}=${quote}${value}${quote}\n`)
       .find(each => parseEnvFile(each)[name] === value && /^\w+=([\w:/+=.-]*\n$|['"`])/.test(each))
     if (line === undefined)
-      throw new UsageError(`${VARIABLES_FILE} cannot hold the value of ${name}, so nothing was written`)
+      throw new UsageError(
+        `the value of ${name} cannot be stored in ${VARIABLES_FILE}, so nothing was written`,
+      )
     return line
   })
   const append = (path: string, text: string, mode: number) => {

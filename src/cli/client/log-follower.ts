@@ -81,8 +81,8 @@ export class LogFollower {
     const silent = isLocal ? LOCAL : node
     if (failure instanceof NotFoundError || this.#silentNodes.has(silent)) return
     this.#silentNodes.add(silent)
-    const problem = isLocal ? 'the agent of this host does not answer' : failure.message
-    printMessage(printableLines(`${problem}; its log lines will appear once it answers again`))
+    const problem = isLocal ? 'the agent on this host is not responding' : failure.message
+    printMessage(printableLines(`${problem}; its log lines will appear once it responds again`))
   }
 }
 

@@ -66,7 +66,7 @@ export class HostLogSource {
       this.hasMore = false
       const isCutOff = timeout.aborted && this.node !== undefined
       this.failure = isCutOff
-        ? new ApiResponseError(504, `the agent of ${this.node} does not answer`)
+        ? new ApiResponseError(504, `the agent on ${this.node} is not responding`)
         : (failure as Error)
     }
   }

@@ -85,7 +85,7 @@ async function progressOf(
   } catch (failure) {
     return progress(
       'waiting',
-      `cannot ask ${node} about the connections that ${from} still has: ${messageOf(failure)}`,
+      `cannot ask ${node} how many connections are still open on ${from}: ${messageOf(failure)}`,
     )
   }
 }

@@ -178,7 +178,7 @@ async function openDashboard(connection: Connection, command: readonly string[])
   )
   print(printable(`http://localhost:${port}/#code=${secret}`))
   printMessage(
-    'The link works once, within 10 minutes. The dashboard is available until you press Ctrl-C here.',
+    'The link can be used once and expires in 10 minutes. The dashboard is available until you press Ctrl-C here.',
   )
   await once(interruptSignal(), 'abort')
 }

@@ -49,9 +49,7 @@ export async function waitForNumber(
     if (next?.isBlocked !== true) movingAtMs = systemClock.nowMs()
     if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return 'blocked'
     const progress =
-      next === undefined
-        ? 'the local agent cannot report the progress; asking again'
-        : progressText(next)
+      next === undefined ? 'the local agent is unable to report progress; retrying' : progressText(next)
     if (progress !== printed && !signal.aborted) printMessage(printable(`${goal.name}: ${progress}`))
     printed = progress
     return undefined

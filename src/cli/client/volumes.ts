@@ -72,7 +72,7 @@ export async function deleteOnThisHost(typed: string, options: VolumesOptions): 
   const { owner: application, volume } = splitName(typed)
   if (application === undefined)
     throw new UsageError(
-      printable(shell`name the application too, as in: muster volumes delete ${`shop/${volume}`}`),
+      printable(shell`include the application name, as in: muster volumes delete ${`shop/${volume}`}`),
     )
   if (process.getuid?.() !== 0) throw new UsageError('only root can delete a volume')
   const { stateDir, dockerSocket, ip, node } = await apiRequest(
@@ -111,13 +111,13 @@ async function runImport(
     if (count === 0)
       throw new UsageError(
         printable(
-          `no service in muster.yaml has the volume ${volume}${hintFor(
+          `no service in muster.yaml uses the volume ${volume}${hintFor(
             volume,
             uses.map(({ name }) => name),
           )}`,
         ),
       )
-    if (archives.has(volume)) throw new UsageError(`the volume ${volume} is named twice`)
+    if (archives.has(volume)) throw new UsageError(`the volume ${volume} was specified twice`)
     checkImportPath(path)
     archives.set(volume, path)
   }

@@ -17,7 +17,7 @@ test.for([
     [on('a', 'notes.db'), on('b', 'notes.db', 9e8)],
     /different files/,
   ],
-  ['a file that only another host reports', [on('b', 'notes.db')], /b will get all requests/],
+  ['a file that only another host reports', [on('b', 'notes.db')], /b will handle all requests/],
 ] as const)('keeping %s is the default only if that is safe', ([, found, doubt]) => {
   expect(findDoubt({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
     doubt && expect.stringMatching(doubt),

@@ -137,7 +137,7 @@ export function findDoubt(
   const [first = ''] = hosts.map(labelOf)
   return found.some(({ host }) => host === first)
     ? undefined
-    : `If you keep them, ${found[0]?.host} will get all requests for ${name}, and will also receive the credentials for any off-site backups.`
+    : `If you keep them, ${found[0]?.host} will handle all requests for ${name}, and will also receive the credentials for any off-site backups.`
 }
 
 function describe(path: WrittenPath): string {

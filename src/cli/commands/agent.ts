@@ -154,7 +154,7 @@ async function runAgent(
   } catch (failure) {
     const isEndedBySignal = startupAbort.signal.aborted
     if (!isEndedBySignal) throw failure
-    log.info({ reason: messageOf(failure) }, 'the agent was stopped before it was up')
+    log.info({ reason: messageOf(failure) }, 'the agent was stopped during startup')
   } finally {
     await syslog?.close()
   }

@@ -127,7 +127,7 @@ function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
 async function listKeys(options: DashboardOptions): Promise<void> {
   const { keys } = await apiRequest(socketOf(options), 'GET /v1/keys')
   if (formatOf(options) === 'json') return printJson({ keys })
-  if (keys.length === 0) return printMessage('This host has no keys.')
+  if (keys.length === 0) return printMessage('This host has no access keys.')
   print(formatTable([['ID', 'USER', 'ROLE', 'UNTIL', ''], ...keys.map(rowOf)]))
 }
 

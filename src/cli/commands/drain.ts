@@ -124,7 +124,9 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
   const format = formatOf(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
-    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+    throw new UsageError(
+      `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,
+    )
   const query = {
     ...targetOf(options, server),
     ...params,
@@ -179,7 +181,7 @@ function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): strin
   if (drain.takenBack) return `someone undid the drain of ${server}`
   const handsOver = (drain.replicas !== undefined && !drain.forced) || drain.addresses !== undefined
   if (!hasWaited && handsOver) return `${server} is being drained (${progressText(drain)}); ${hint}`
-  if (!hasWaited) return `${server} gets no new clients (${progressText(drain)}); ${hint}`
+  if (!hasWaited) return `${server} no longer receives new clients (${progressText(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))

@@ -36,7 +36,7 @@ async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise
 function outcomeOf(node: string, was: string, pruned: boolean): string {
   const result = pruned ? 'it was removed from the member list' : 'it is now marked as left'
   if (was === 'unknown')
-    return `This agent doesn't know a member named "${node}"; muster members lists the names`
+    return `"${node}" is not in this agent's member list; muster members lists the names`
   if (was === 'failed') return `${node} had failed; ${result}`
   if (was === 'leaving') return `${node} is already leaving${pruned ? `; ${result}` : ''}`
   if (was === 'left') return `${node} had already left${pruned ? `; ${result}` : ''}`

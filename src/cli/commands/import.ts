@@ -35,7 +35,7 @@ export const command: CommandSpec = {
       '-d, --dir <DIR>',
       'where to write the files (default: /etc/muster as root, otherwise the current directory)',
     ),
-    listOption('--join <ADDRESS>', 'join the cluster of this host, which already runs Muster'),
+    listOption('--join <ADDRESS>', 'join the cluster through the Muster host at this address'),
     KEY_FILE_OPTION,
     option('--pool <NAME>', 'add the services that have a port to this load balancer pool'),
     option('--accept-differences', 'import even if Muster has to omit lines that affect behavior'),
@@ -291,7 +291,7 @@ That way, no requests are lost while the old service stops.
 /** Returns advice for a host that has services, but joins no cluster, so that no balancer finds them. */
 function joinHint(paths: readonly string[]): string {
   return `No load balancer can find these services, because this host isn't set to join a cluster. To join one, import again with
-a host that runs Muster, a file containing its cluster key (shown by muster keys --list), and the name of the pool:
+the address of a Muster host, a file containing its cluster key (shown by muster keys --list), and the name of the pool:
   ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file cluster.key --pool web`}
 `
 }

@@ -19,7 +19,7 @@ export const command: CommandSpec = {
     option('--balancer', 'make this host a load balancer'),
     listOption(
       '--join <ADDRESS>',
-      'join the cluster of this host, which already runs Muster (default: create a new cluster)',
+      'join the cluster through the Muster host at this address (default: create a new cluster)',
     ),
     KEY_FILE_OPTION,
     option('--name <NAME>', "this host's name in the cluster (default: its hostname)"),
@@ -36,7 +36,7 @@ export const command: CommandSpec = {
 async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>): Promise<void> {
   if (process.getuid?.() !== 0)
     throw new UsageError(
-      'muster init writes /etc/muster and starts a service, so it needs root. Run it with sudo',
+      'muster init writes to /etc/muster and starts a service, so it needs root. Run it with sudo',
     )
   await assertIsNewHost(typed.force === true)
   const { setup, notes } = await configureHost({ ...DEFAULTS, ...typed, ...(await givenKeys(typed)) })

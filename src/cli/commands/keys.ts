@@ -122,7 +122,7 @@ function operationFrom(options: KeysOptions): Operation {
   const operations = Object.keys(RESULT_TEXTS) as Operation[]
   const [operation, ...more] = operations.filter(name => options[name] !== undefined)
   if (operation !== undefined && more.length === 0) return operation
-  throw new UsageError('use one of -list, -rotate, -install KEY, -use KEY and -remove KEY')
+  throw new UsageError('use one of -list, -rotate, -install KEY, -use KEY or -remove KEY')
 }
 
 /** Returns each key, and how many nodes have it. */

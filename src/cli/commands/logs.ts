@@ -119,7 +119,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
  */
 function checkSearchText(text: string | undefined): string | undefined {
   if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
-  throw new UsageError(`the text for --grep must have 1 to ${SEARCH_LENGTH_MAX} characters`)
+  throw new UsageError(`the text for --grep must contain 1 to ${SEARCH_LENGTH_MAX} characters`)
 }
 
 async function noLinesText(

@@ -67,7 +67,9 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   const { reason } = reasonParams(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
-    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+    throw new UsageError(
+      `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,
+    )
   if (to === '')
     throw new UsageError('the load balancer name is empty; muster status lists the load balancers')
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
@@ -123,7 +125,7 @@ async function chooseAddresses(
 ): Promise<readonly AddressReport[]> {
   if (all.length === 0)
     throw new NotFoundError(
-      'this agent does not know of any virtual IP. To add one, set balancer.address in /etc/muster/muster.yaml on the load balancers (see docs/guides/high-availability.md)',
+      'this agent found no virtual IP in the cluster. To add one, set balancer.address in /etc/muster/muster.yaml on the load balancers (see docs/guides/high-availability.md)',
     )
   const known = joinNames(all.map(({ ip }) => ip))
   if (options.address !== undefined) {

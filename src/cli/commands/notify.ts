@@ -5,7 +5,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import { report } from '../output/output.ts'
 
 export const command: CommandSpec = {
-  options: [option('--test', 'run the notify command on a load balancer with a test message')],
+  options: [option('--test', 'have a load balancer send a test message through its notify command')],
   notes: 'Exit status 1: the notify command failed.',
   examples: ['muster notify --test'],
   connection: 'api',

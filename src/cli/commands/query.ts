@@ -32,7 +32,9 @@ interface QueryOptions extends RpcOptions {
 async function runQuery(options: QueryOptions, name: string, payload: Uint8Array): Promise<void> {
   const timeoutMs = parseDuration(options.timeout ?? '0s') // with 0, the agent chooses
   if (timeoutMs === undefined)
-    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+    throw new UsageError(
+      `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,
+    )
   const tags = tagsFrom(options.tag ?? [])
   const reached: string[] = []
   const responses: { from: string; text: string }[] = []

@@ -22,7 +22,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    option('--on <HOST>', 'restart the service on this host of the cluster'),
+    option('--on <HOST>', 'restart the service on the specified host'),
     option('--all-hosts', 'restart the service on all hosts that run it, one at a time'),
     option('--no-wait', 'do not wait until the new instance is ready'),
   ],

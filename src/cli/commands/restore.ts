@@ -19,12 +19,12 @@ export const command: CommandSpec = {
     fileOption(),
     option(
       '--from <HOST>',
-      'recover from the loss of this host, by restoring its volumes on its backup host',
+      'recover from the loss of the specified host by restoring its volumes on its backup host',
     ),
     option('--time <TIME>', 'use the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
     listOption('--volume <NAME>', 'restore only this volume'),
     listOption('--snapshot <ID>', 'restore the snapshot with this ID (see muster backup --list)'),
-    listOption('--skip <HOST>', 'continue without this host if it is down'),
+    listOption('--skip <HOST>', 'continue without the specified host if it is down'),
     ACCEPT,
     option(
       '--yes',

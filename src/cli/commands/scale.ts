@@ -17,7 +17,7 @@ export const command: CommandSpec = {
     option('--timeout <DURATION>', 'how long to wait (default: 2m); scaling continues after a timeout'),
     option('--no-wait', 'do not wait for the replicas to start or stop'),
     option('--reason <TEXT>', 'a reason to record in the event log'),
-    option('--force', 'allow 0 replicas for a service that gets requests'),
+    option('--force', 'allow 0 replicas for a service that receives requests'),
   ],
   notes:
     'The number applies to the whole cluster until you use --auto, even across reboots. It may be outside the range set by min and max.\n\n' +
@@ -71,7 +71,8 @@ async function runScale(
   if (typed !== undefined && options.auto === true)
     throw new UsageError('give a number or --auto, not both')
   if (typed === undefined && options.auto !== true) return await show(options, name)
-  if (name === undefined) throw new UsageError('--auto needs a service; muster scale lists them')
+  if (name === undefined)
+    throw new UsageError('--auto needs a service name; muster scale lists the services')
   await change(options, name, typed === undefined ? undefined : Number(typed))
 }
 
@@ -91,7 +92,7 @@ async function change(
   const { force, reason, timeout = TIMEOUT_DEFAULT } = options
   const waitMs = parseDuration(timeout)
   if (waitMs === undefined)
-    throw new UsageError(`--timeout: "${timeout}" is not a duration; write 30s or 5m`)
+    throw new UsageError(`--timeout: "${timeout}" is not a duration; use a value such as 30s or 5m`)
   const problem = reasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
   const socket = socketOf(options)

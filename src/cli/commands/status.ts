@@ -220,7 +220,7 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
           'empty',
           '-',
           ...from(),
-          `this pool has ${isUnused ? 'never had a server, so it answers 404' : 'no server'}`,
+          `this pool has ${isUnused ? 'never had a server, so it returns 404' : 'no server'}`,
         ],
       ]
     const reason = 'hard-coded in the template; no member has this address'

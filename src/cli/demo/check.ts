@@ -78,7 +78,7 @@ function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: D
       perform: signal => killWeb(deps, third, signal),
     },
     {
-      name: 'SIGKILL to agent and process of web-4',
+      name: "SIGKILL to web-4's agent and process",
       kill: true,
       perform: async signal => {
         if (fourth === undefined) throw new Error('it was never added')

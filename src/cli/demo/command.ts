@@ -25,7 +25,7 @@ running with its dashboard until you press Ctrl-C. --template and --rate need --
 --check.
 
 Exit status: 0 if all of that happened and no request was lost or executed twice. With --check, the traffic must also follow
-each change of the servers. With --keys, it is 0 when you quit with q. Otherwise 1, or 2 for wrong usage, or 130 if the demo was interrupted
+each server change. With --keys, it is 0 when you quit with q. Otherwise 1, or 2 for a usage error, or 130 if the demo was interrupted
 before its verdict.`,
   examples: ['muster demo', 'muster demo --check --seconds 90 -o json'],
   connection: 'none',

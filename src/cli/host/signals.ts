@@ -89,7 +89,7 @@ export class Signals {
     this.#mustLeave = isFirst && !skipsLeave
     if (this.#agent !== undefined)
       return this.#handleFailure(this.#agent.stop({ leave: this.#mustLeave }))
-    this.#startAborter.abort(new Error(`received ${name} before the agent was up`))
+    this.#startAborter.abort(new Error(`received ${name} while the agent was starting`))
     if (!isFirst) this.#forceAborter.abort()
   }
 
@@ -103,7 +103,7 @@ export class Signals {
     if (this.#agent !== undefined) return this.#handleFailure(this.#agent.handover())
     // After SIGTERM or SIGINT, the services are already being stopped.
     if (!this.#startAborter.signal.aborted) this.startupAbort.keepsServices = true
-    this.#startAborter.abort(new Error('received SIGUSR2 before the agent was up'))
+    this.#startAborter.abort(new Error('received SIGUSR2 while the agent was starting'))
   }
 
   #handleFailure(ending: Promise<void>): void {

@@ -93,7 +93,7 @@ test('a logger that reads nothing is reported once, and at most a mebibyte waits
   const printed = await alone(
     `for (let i = 0; i < 30_000; i++) syslog.write(30, JSON.stringify({ msg: 'x'.repeat(100) })); await syslog.close()`,
   )
-  expect(printed).toBe('the logger command is too slow: more than 1 MiB of log lines is waiting\n')
+  expect(printed).toBe('the logger command is too slow: its backlog of log lines exceeds 1 MiB\n')
 })
 
 test('without a free file descriptor for logger, lines are lost and nothing is thrown', async () => {

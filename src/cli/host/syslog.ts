@@ -39,7 +39,7 @@ export class Syslog {
     const severity = SEVERITIES[level] ?? NOTICE
     const line = { atMs: this.#clock.wallMs(), text: messageText(record), severity }
     if (!this.#waiting.add(line))
-      this.#reportFailure('the logger command is too slow: more than 1 MiB of log lines is waiting')
+      this.#reportFailure('the logger command is too slow: its backlog of log lines exceeds 1 MiB')
   }
 
   /** Writes the remaining lines, for at most a second. */

@@ -60,7 +60,7 @@ export function schedulesText(schedules: readonly ScheduleReport[], nowMs: numbe
 function countsText({ requests, failed, clientErrors, times }: RequestCounts): string {
   const [all, bad, refused] = [requests, failed, clientErrors].map(formatNumber)
   const speed =
-    times && `; median ${Math.ceil(times.medianMs)} ms, 95 % within ${Math.ceil(times.p95Ms)} ms`
+    times && `; median ${Math.ceil(times.medianMs)} ms, 95% within ${Math.ceil(times.p95Ms)} ms`
   return `${all} in 5 min, ${bad} failed, ${refused} got a 4xx${speed ?? ''}`
 }
 

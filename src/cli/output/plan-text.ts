@@ -110,7 +110,7 @@ function certificateTexts(settings: PlanReport['settings']): string[] {
 
 function restartText(settings: readonly string[]): string {
   const how = 'run systemctl restart muster, or run muster handover and start the agent again'
-  return printable(`needs a restart of the agent (${how}): ${settings.join(', ')}`)
+  return printable(`needs an agent restart (${how}): ${settings.join(', ')}`)
 }
 
 function refusalText(method: PlanReport['method'], error: string): string {

@@ -16,13 +16,16 @@ export const command: CommandSpec = {
     ),
     option(
       '--rate <N>',
-      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, or 100 in scenarios)`,
+      `requests per second for each kind of request, 1 to ${RATE_MAX} (default: 50, or 100 in scenarios)`,
     ),
     option(
       '--kinds <LIST>',
       `the kinds of requests to send, from ${KINDS.join(',')} (default: close,keep-alive, or all in scenarios)`,
     ),
-    option('--duration <T>', 'how long a scenario or a test without COMMAND runs (default: 60s)'),
+    option(
+      '--duration <T>',
+      'how long to run a scenario, or a test that has no COMMAND (default: 60s)',
+    ),
     option(
       '--timeout <T>',
       'count a request as lost if it gets no response within this time (default: 15s)',
@@ -67,7 +70,7 @@ With -o json, the output of COMMAND goes to standard error.
 COMMAND can also write lines such as "mark NAME" to the unix socket named by ${SOCKET_VARIABLE}. Each line is answered with "ok" or an error.
 
 Exit status: 0 if COMMAND succeeded, all requests were sent, none was lost or doubled, and all unknown ones were in flight
-during a kill or freeze. Otherwise 1, or 2 for wrong usage, or 130 if the run was interrupted (the results so far are printed).
+during a kill or freeze. Otherwise 1, or 2 for a usage error, or 130 if the run was interrupted (the results so far are printed).
 See docs/guides/proving.md`,
   examples: [
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',

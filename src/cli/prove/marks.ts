@@ -70,7 +70,9 @@ export function tellProver(path: string, words: readonly string[]): Promise<void
   return new Promise((resolve, reject) => {
     const socket = connect(path, () => socket.write(`${words.join(' ').replaceAll('\n', ' ')}\n`))
     let response = ''
-    socket.setTimeout(RESPONSE_MS_MAX, () => socket.destroy(new Error('muster prove does not answer')))
+    socket.setTimeout(RESPONSE_MS_MAX, () =>
+      socket.destroy(new Error('muster prove is not responding')),
+    )
     socket.setEncoding('utf8')
     socket.on('error', reject)
     socket.on('close', () => reject(new Error('muster prove has already exited')))

@@ -69,7 +69,7 @@ test('wrong options are refused with an error that names them', async () => {
     [[...site, '--duration', '5'], /not a duration/],
     [[...site, '--duration', '5s', '--', 'x'], /cannot be combined with a COMMAND/],
     [[...site, '--seed', '5'], /only for scenarios/],
-    [['churn', ...site], /--url is only for your own site/],
+    [['churn', ...site], /--url only applies to tests of your own site/],
     [['churn', '--', 'x'], /does not accept a COMMAND/],
     [['churn', 'more'], /after --/],
   ] as const)

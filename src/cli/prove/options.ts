@@ -157,7 +157,7 @@ function refuseOwnSite(
   const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
   refuse(
     { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
-    `is only for your own site, not for ${name}`,
+    `only applies to tests of your own site, not to ${name}`,
   )
 }
 

@@ -101,7 +101,7 @@ export function present(findings: Findings, format: Format): void {
   const unknown =
     stats.unknown === 0
       ? ''
-      : `, ${stats.unknown} unknown of ${stats.atKills} in flight when servers were killed or frozen`
+      : `, ${stats.unknown} unknown out of ${stats.atKills} that were in flight when servers were killed or frozen`
   printMessage(
     `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, 0 lost, 0 doubled${unknown}`,
   )

@@ -26,8 +26,8 @@ export function socketAccess(routes: RouteTable, { method, path }: Received): Ac
 export function keyAccess({ method, path }: Received, role: Role): Access {
   const route = routeOf(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
-  if (role === 'metrics') return refuse(403, 'this key is only for GET /metrics')
-  if (role === 'traefik') return refuse(403, 'this key is only for GET /v1/traefik')
+  if (role === 'metrics') return refuse(403, 'this key only allows GET /metrics')
+  if (role === 'traefik') return refuse(403, 'this key only allows GET /v1/traefik')
   return route?.rights.includes('operator')
     ? refuse(403, 'this key is read-only; to get a key that can make changes, run: muster dashboard')
     : refuse(403, 'this request cannot be made with an API key; use the command line on this host')

@@ -46,7 +46,7 @@ export class PeerUnreachableError extends MusterError {
 export class InvalidResponseError extends MusterError {
   readonly code = 'API_INVALID_RESPONSE'
   constructor(node: string, problem: string) {
-    super(`the agent of ${node} sent an invalid response: ${problem}`)
+    super(`the agent on ${node} sent an invalid response: ${problem}`)
   }
 }
 

@@ -17,7 +17,7 @@ const RECORDS_MAX = 1_000
 const KEY_USER_CHARACTERS_MAX = 64
 
 const user = params.optionalText.describe(
-  'The name of the person who runs the command, which is recorded in the event log.',
+  'The name of the person running the command. The name is recorded in the event log.',
 )
 const service = params.text.describe('The name of a service.')
 const scaled = params.text.describe('The name of a service or pool with `scale`.')
@@ -33,7 +33,7 @@ const range = params.range.describe('How far back to look. Default: `1h`.')
 const shownPool = params.subject.describe('The name of a pool. Default: all pools combined.')
 const keyUser = params.text
   .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
-  .describe('The name of a person, which is recorded in the event log.')
+  .describe('The name of a user, to be recorded in the event log.')
 
 export const ROUTES = {
   'GET /v1/version': {
@@ -124,7 +124,7 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
       what: params.subject.describe(
-        'The name or address to explain. Default: this node and everything that it knows about.',
+        'The name or address to explain. Default: this node and everything that it tracks.',
       ),
     }),
     response: 'WhyReport',
@@ -198,11 +198,11 @@ export const ROUTES = {
   },
   'GET /v1/traefik': {
     summary:
-      "Returns the cluster's servers for Traefik's HTTP provider. Requires `api.traefik`. Responds with a 503 until the agent knows the cluster.",
+      "Returns the cluster's servers for Traefik's HTTP provider. Requires `api.traefik`. Responds with a 503 until the agent has received the cluster's member list.",
     rights: ['socket', 'traefik'],
     query: z.object({
       user: params.optionalText.describe(
-        'Set automatically from the API key. If it is present, the request counts as a poll by Traefik, which services wait for before they stop.',
+        'Set automatically from the API key. If it is present, the request counts as a poll by Traefik, and a service waits for such a poll before it stops.',
       ),
     }),
     response: 'TraefikDocument',

@@ -65,7 +65,7 @@ export const cluster = section({
   encrypt: text
     .optional()
     .describe(
-      'The cluster key, which a host needs in order to be a member. It consists of 16, 24 or 32 bytes in base64. `muster keys --rotate` stores a new key in `state_dir`. The agent then uses that key instead, until you change this setting (see [Keys](../guides/keys.md)).',
+      'The cluster key, which a host needs to join the cluster. It consists of 16, 24 or 32 bytes in base64. `muster keys --rotate` stores a new key in `state_dir`. The agent then uses that key instead, until you change this setting (see [Keys](../guides/keys.md)).',
     ),
   balancer_key: text
     .optional()

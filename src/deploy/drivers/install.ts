@@ -159,7 +159,7 @@ async function awaitPeers(
     .filter(({ publicKey }) => silent.includes(publicKey))
     .map(peer =>
       endpointOf(peer, self) === undefined
-        ? `this host shares neither IPv4 nor IPv6 with ${peer.label}`
+        ? `this host has no IP version (IPv4 or IPv6) in common with ${peer.label}`
         : `WireGuard cannot reach ${peer.label} at ${endpointOf(peer, self)}. Open UDP port ${peer.port} on that host and ${self.port} on this one, including in your provider's firewall. If that address is wrong, set public_ip in "hosts"`,
     )
   if (problems.length > 0) throw new Error(problems.join('\n'))

@@ -176,8 +176,8 @@ export class StoredData implements Disposable {
     const [latest] = all
     if (latest !== undefined && all.every(({ ip }) => ip === latest.ip)) return latest
     const problem = latest
-      ? `several hosts have files of ${volume} that were set aside. Choose one with --host`
-      : `no files of ${volume} were set aside`
+      ? `files from ${volume} were set aside on several hosts. Choose one with --host`
+      : `no files from ${volume} were set aside`
     throw new UsageError(printable(problem))
   }
 

@@ -113,7 +113,7 @@ export class Trees {
   async #copy(tree: string, host: string, others: readonly string[]): Promise<number> {
     const { output, signal } = this.#work
     const local = this.#local.get(tree)
-    const onProgress = (share: number) => output.progress(`sending, ${Math.round(share * 100)} %`, host)
+    const onProgress = (share: number) => output.progress(`sending, ${Math.round(share * 100)}%`, host)
     let problem: unknown = new Error(`no host has the files ${tree}`)
     for (const sender of local ? [local] : others.map(other => this.#senderOn(other, tree)))
       try {

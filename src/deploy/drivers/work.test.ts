@@ -25,7 +25,7 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
   } satisfies Pick<Caller, 'mayReceive'> & Record<string, unknown>
   for (const host of FILE.hosts)
     await call(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>
-      expect(String(failure)).toContain("muster.yaml doesn't give this host"),
+      expect(String(failure)).toContain("muster.yaml doesn't allow this host"),
     )
   return reached.join('')
 }

@@ -30,14 +30,14 @@ const OBSTACLES: Record<Obstacle, string> = {
 export const DATA_REFUSALS = {
   'volume-moves': (move: Doubt<{ to: string; services: Names }>) =>
     [
-      `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service with data runs on the first host unless it has "hosts"`,
-      `To keep the data where it is, give ${joinNames(move.services)} this line: hosts: ${yamlList([move.on])}`,
+      `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service that stores data runs on the first host unless it has "hosts"`,
+      `To keep the data where it is, add this line to ${joinNames(move.services)}: hosts: ${yamlList([move.on])}`,
       `To move the data to ${move.to}, which stops the application during the copy, ${consentText(move)}`,
     ].join('\n'),
   'backup-host-changes': (change: Consent & { on: string; from: string; to: string }) =>
     [
-      `${change.from} keeps the backups of ${change.on}, but muster.yaml chooses ${change.to}. The new backup host would get the data, as well as the secrets of the services that run only on ${change.on}`,
-      `To keep ${change.from}, write: backup: { host: ${JSON.stringify(change.from)} }`,
+      `${change.from} keeps the backups of ${change.on}, but muster.yaml would move them to ${change.to}. The new backup host would get the data, as well as the secrets of the services that run only on ${change.on}`,
+      `To keep the backups on ${change.from}, set: backup: { host: ${JSON.stringify(change.from)} }`,
       `To change to ${change.to}, ${consentText(change)}`,
     ].join('\n'),
   'volume-replaced': (
@@ -111,7 +111,7 @@ export const DATA_REFUSALS = {
         ? `volumes: ${yamlList(paths.map(path => `${volume}:${path}`))}`
         : `data: ${paths.length > 0 ? yamlList(paths) : true}`
     return [
-      `${volumeText(left)} has the data of ${service}, and this release would ${others.length > 0 ? `start on ${joinNames(others)} in its place` : `leave ${joinNames(dropped) || 'it'} unused`}`,
+      `${volumeText(left)} contains the data of ${service}, but this release would ${others.length > 0 ? `use ${joinNames(others)} instead` : `leave ${joinNames(dropped) || 'it'} unused`}`,
       moves
         ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${toRestore(on, { fileOption })}`
         : `To keep the data, leave this line in the service: ${line}`,
@@ -120,7 +120,7 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
-    `${volumeText(doubt)} has the data at ${doubt.from}, but this release uses ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds it at the new path, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has the data at ${doubt.from}, but this release uses ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds its data at the new path, ${consentText(doubt)}`,
   'volume-lost': (doubt: Doubt<{ hasFiles: boolean; allLost: Names }>, { fileOption }: Wording) =>
     `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
   'volume-has-backup': (
@@ -179,7 +179,7 @@ export const DATA_REFUSALS = {
   'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
     `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If you are deploying a staging copy, it would change production's data, so use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
-    `--from: no volume is known on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
+    `--from: there is no record of a volume on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
     'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
@@ -187,9 +187,9 @@ export const DATA_REFUSALS = {
   'volume-host-skipped': (named: Named) =>
     `${volumeText(named)} is new, so that host cannot be skipped`,
   'volume-older': (doubt: Doubt) =>
-    `this release would start on data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. If you want that, ${consentText(doubt)}`,
+    `this release would use data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(doubt)}`,
   'volume-split': (doubt: Doubt<{ to: string }>) =>
-    `${volumeText(doubt)} has data, and ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, give the volume's services this line: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
+    `${volumeText(doubt)} contains data, but ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, add this line to the services that use the volume: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
     [
       `${volumeText(doubt)} was used by ${doubt.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${doubt.other}`,
@@ -208,7 +208,7 @@ export const DATA_REFUSALS = {
     { fileOption }: Wording,
   ) =>
     [
-      `${doubt.service} gets a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. If the image fails on the volume itself, it can destroy the data`,
+      `${doubt.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. If the image fails on the volume itself, it can destroy the data`,
       doubt.hasBackup
         ? `To take a backup and then change the image in place, ${consentText(doubt)}`
         : `That volume has no backups, so first run: ${shell`muster volumes export ${doubt.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(doubt)}`,
@@ -302,7 +302,7 @@ export const DATA_NOTES = {
   'volume-not-restored': ({ volume }: { volume: string }) =>
     `warning: the volume ${volume} is NOT restored, because no snapshot matches it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
-    `note: ${service} runs on ${to} after this restore. To keep it there, give it this line in muster.yaml, or the next deploy will ask to move the data: hosts: ${yamlList([to])}`,
+    `note: ${service} runs on ${to} after this restore. The next deploy will ask to move the data unless you add this line to the service in muster.yaml: hosts: ${yamlList([to])}`,
   'volume-abandoned': (left: Named, { fileOption }: Wording) =>
     `warning: this release runs without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-found': (written: Advised, wording: Wording) =>

@@ -655,7 +655,7 @@ const ROWS: Record<string, Row> = {
     before: [web({ data: true })],
     command: web({ data: true }, { hosts: ['b', 'a', 'c'] }),
     refusals: ['volume-moves'],
-    says: 'give web this line: hosts: ["a"]',
+    says: 'add this line to web: hosts: ["a"]',
   },
   'nor does it change the host with the backups': {
     before: [web({ data: true })],
@@ -938,7 +938,7 @@ const ROWS: Record<string, Row> = {
     before: [db()],
     command: { ...db({ volumes: ['pgdata:/data'] }), ...RESTART, isForced: true },
     refusals: ['volume-left'],
-    says: 'the volume data on c has the data of db, and this release would start on the volume pgdata on c',
+    says: 'the volume data on c contains the data of db, but this release would use the volume pgdata on c instead',
   },
   'the revert of a move does not return to the older copy': {
     before: [

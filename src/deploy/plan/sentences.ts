@@ -56,7 +56,7 @@ const REFUSALS = {
   'foreign-muster': (_fields: On) =>
     'this host has a different version of Muster that was not installed with apt. Upgrade or remove that installation',
   'wrong-system': ({ system }: On<{ system: string }>) =>
-    `this host runs ${system}, but Muster needs Debian 12 or Ubuntu 24.04 or later, with systemd`,
+    `this host runs ${system}, but Muster needs Debian 12+ or Ubuntu 24.04+, with systemd`,
   'wrong-cpu': ({ cpu }: On<{ cpu: string }>) =>
     `this host's CPU architecture is ${cpu}, but Muster needs amd64 or arm64`,
   'disk-full': ({ mib }: On<{ mib: number }>) => `this host has less than ${mib} MiB free in /var/lib`,
@@ -126,9 +126,9 @@ const REFUSALS = {
   'lfs-pointers': ({ paths }: { paths: Names }) =>
     `the commit has only a Git LFS pointer for ${someOf(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
   'hook-not-executable': ({ setting, path }: NamedFile) =>
-    `${setting}: ${path} is not executable. Run chmod +x on it, and commit that`,
+    `${setting}: ${path} is not executable. Run chmod +x on it, and commit the change`,
   'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
-    `${setting}: ${path} does not read MUSTER_ACTION. The hook must only move the traffic when that environment variable is "activate". See ${manual}/guides/high-availability.md`,
+    `${setting}: ${path} does not read MUSTER_ACTION. The hook must move the traffic only when that environment variable is "activate". See ${manual}/guides/high-availability.md`,
   'hook-without-path': ({ setting, program, path }: NamedFile & { program: string }) =>
     `${setting}: the hosts would look for ${program} among their installed programs. To run the file in your repository, write ./${path}`,
   'variable-unset': (
@@ -277,7 +277,7 @@ const NOTES = {
     `note: ${application} needs its own deploy, because it cannot be copied here${ifKnown`: ${problem}`}`,
 
   // Only a step that runs can find these.
-  overtaken: (_fields: object) => 'another deploy got there first; planning again',
+  overtaken: (_fields: object) => 'another deploy changed the hosts first; planning again',
   'assets-missing': ({ problem }: On<{ problem: string }>) =>
     `warning: the assets of the previous release are missing here: ${problem}`,
   'not-demoted': ({ problem }: On<{ problem: string }>) =>

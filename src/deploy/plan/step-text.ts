@@ -64,7 +64,7 @@ export function stepText(step: Step): string {
     case 'stage-stopped':
       return `read ${joinNames(step.transfers.map(({ volume }) => volume))} while writes are stopped`
     case 'swap':
-      return `put that data in place of ${joinNames(step.transfers.map(({ volume }) => volume))}, and keep the old contents as a snapshot. The application is down until the switch`
+      return `replace the contents of ${joinNames(step.transfers.map(({ volume }) => volume))} with that data, and keep the old contents as a snapshot. The application is down until the switch`
     case 'stop':
       return `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}${step.startsAgain ? `. If the new release fails, release ${releaseNameOf(step.startsAgain.release)} starts again` : ''}`
     case 'switch':
@@ -112,7 +112,10 @@ export function preDeployLines(event: PreDeployEvent): string[] {
     case 'pre-deploy-output': {
       const lines = event.lines.map(line => `  ${printableLine(line)}`)
       if (event.missing <= 0) return lines
-      return [printable(`  … ${formatCount(event.missing, 'line')}, which muster logs shows`), ...lines]
+      return [
+        printable(`  … ${formatCount(event.missing, 'line')} omitted (see muster logs)`),
+        ...lines,
+      ]
     }
     case 'pre-deploy-stopping':
       return ['interrupted; waiting for the command to stop']

@@ -179,8 +179,8 @@ test('a script that fails or has no output does not answer a query, and a refuse
   await handlers.idle()
   expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
-    'an event handler failed: echo no; exit 3',
     "a handler's output was not sent as a response: echo late",
+    'an event handler failed: echo no; exit 3',
   ])
 })
 

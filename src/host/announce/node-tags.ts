@@ -309,7 +309,7 @@ export class NodeTags {
     const tags = { ...others, [RECORD_TAG]: value }
     if (freeBytesIn(tags) >= 0) return tags
     this.#warnOnce(
-      'the tags of this host have reached their size limit, so it cannot announce its services; remove node.tags',
+      "this host's tags have reached their size limit, so it cannot announce its services; remove node.tags",
     )
     return this.#ownTags
   }

@@ -10,7 +10,7 @@ export const firewall = section({
   allow: networks
     .prefault([])
     .describe(
-      'Additional IP addresses or networks that may connect to services, such as those of Prometheus or Traefik.',
+      'Additional IP addresses or networks that may connect to services, such as your Prometheus or Traefik servers.',
     ),
 })
 

@@ -53,6 +53,6 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
     description: ({ addresses }) =>
       say`${addresses} tried to connect to a service on this host, but only hosts in the cluster are allowed to connect`,
     next: ({ addresses, allow }) =>
-      say`If you trust these addresses, allow them in your application's muster.yaml (then deploy) or in the agent's configuration (then run muster apply). Add this line under firewall: allow: ${JSON.stringify([allow, addresses].flat())}`,
+      say`If you trust these addresses, allow them in your application's muster.yaml (then deploy) or in the agent's configuration (then run muster apply). Add this line to the firewall section: allow: ${JSON.stringify([allow, addresses].flat())}`,
   },
 }

@@ -102,7 +102,7 @@ export const ship = section({
     token_header: headerName
       .optional()
       .describe(
-        'The header in which to send the token, such as `api-key`. Default: `Authorization: Bearer`.',
+        'The header in which to send the token, such as `api-key`. By default, it is sent as `Authorization: Bearer TOKEN`.',
       ),
   }).describe(
     'Sends logs to an OpenTelemetry receiver over HTTP, at a URL such as `http://collector:4318`.',

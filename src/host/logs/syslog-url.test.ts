@@ -14,7 +14,7 @@ test.each([
   ['udp://logs:514', 'UDP can lose lines'],
   ['logs:514', 'must start with relp://'],
   ['relp://logs:0', 'must start with relp://'],
-  [{ url: 'tcp://logs', ca_file: '/ca.pem' }, 'has ca_file, but its URL does not use TLS'],
+  [{ url: 'tcp://logs', ca_file: '/ca.pem' }, 'sets ca_file, but its URL does not use TLS'],
 ])('log.ship.syslog: %j is refused with the reason', (syslog, reason) => {
   expect(ship.safeParse({ syslog }).error?.issues).toMatchObject([
     { message: expect.stringContaining(reason) },

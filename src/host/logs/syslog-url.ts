@@ -35,6 +35,6 @@ export function syslogProblem({ url, ...tls }: { readonly url: string }): string
     return 'must start with relp://, relp+tls://, tcp:// or tls://, followed by a host and a port'
   const [key] = Object.keys(tls)
   if (key !== undefined && !server.usesTls)
-    return `has ${key}, but its URL does not use TLS; use relp+tls:// or tls://`
+    return `sets ${key}, but its URL does not use TLS; use relp+tls:// or tls://`
   return undefined
 }

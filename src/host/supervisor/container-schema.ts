@@ -89,7 +89,7 @@ export const containerKeys = {
     .regex(/^[\w.:/@-]+$/, 'is not a valid image name')
     .optional()
     .describe(
-      'Runs the service as a Docker container from this image (see [Docker containers](../guides/containers.md)). The keys that follow come from Compose files, and require an image.',
+      'Runs the service as a Docker container from this image (see [Docker containers](../guides/containers.md)). The keys that follow are borrowed from Docker Compose, and require `image`.',
     ),
   entrypoint: argv.optional().describe("Replaces the image's entrypoint."),
   ports: z
@@ -121,6 +121,6 @@ export const containerKeys = {
     .enum(['missing', 'always'], 'must be missing or always')
     .optional()
     .describe(
-      'With `always`, Muster checks for a newer image of this name on every `muster restart` and whenever the service changes, but not after a crash or a reboot. Default: `missing`.',
+      'With `always`, Muster checks for a newer version of the image on every `muster restart` and whenever the service changes, but not after a crash or a reboot. Default: `missing`.',
     ),
 }

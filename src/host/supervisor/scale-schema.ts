@@ -31,7 +31,7 @@ const scaleSettings = settings({
     .min(1)
     .optional()
     .describe(
-      'Runs exactly this many replicas on every host that has the service, named `web`, `web.2`, `web.3` and so on. Use it instead of the other `scale` keys. More than one replica per host requires an image or `port: auto`.',
+      'Runs exactly this many replicas on every host where the service is configured, named `web`, `web.2`, `web.3` and so on. Use it instead of the other `scale` keys. More than one replica per host requires an image or `port: auto`.',
     ),
 })
 

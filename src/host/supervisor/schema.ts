@@ -138,7 +138,7 @@ const restart = section({
   quarantine_after: count(1e6)
     .default(0) // an app that waits for its database must come back by itself
     .describe(
-      'Stops restarting the service after this many consecutive runs that were shorter than `stable`. With `0`, the service is always restarted.',
+      'Stops restarting the service after this many consecutive runs that were shorter than `stable`. `0` means no limit.',
     ),
 }).transform(({ min, max = Math.max(5_000, min), ...others }, context) => {
   if (max < min)
@@ -195,7 +195,7 @@ const argv = z.array(textWithoutNul).min(1)
 
 const finish = settings({
   command: argv.describe(
-    "A program and its arguments, which run every time the service exits or is stopped. As with S6, the program gets three more arguments: the exit status (256 after a signal), the signal number (or 0), and the service's name. If the program exits with status 125, the service is not restarted.",
+    "A program, with its arguments, that runs every time the service exits or is stopped. As with S6, the program gets three more arguments: the exit status (256 after a signal), the signal number (or 0), and the service's name. If the program exits with status 125, the service is not restarted.",
   ),
   timeout: duration
     .prefault('5s')
@@ -208,7 +208,9 @@ const commandLine = z.union(
 )
 
 const step = settings({
-  command: commandLine.describe("The command of this step, written like the service's `command`."),
+  command: commandLine.describe(
+    "The command that this step runs, in the same format as the service's `command`.",
+  ),
   as_root: z
     .boolean('must be true or false')
     .default(false)
@@ -221,7 +223,7 @@ const step = settings({
     .describe('Starts the service even if this step fails.'),
   timeout: duration
     .prefault('90s')
-    .describe("If the step runs for longer than this, it is stopped and the service's start fails."),
+    .describe('If the step runs for longer than this, it is stopped and the service fails to start.'),
 })
 
 const STEPS_RULE = 'must be a command line, or a list of command lines or maps with "command"'
@@ -260,7 +262,7 @@ export const service = settings({
   pre_deploy: commandLine
     .optional()
     .describe(
-      "A command, such as a database migration, that runs once per `muster deploy` before any instance is replaced. If it fails, nothing is replaced. It is written like `command`, and uses the same user, working directory, environment variables and image. Only available in an application's `muster.yaml`.",
+      "A command, such as a database migration, that runs once per `muster deploy` before any instance is replaced. If it fails, nothing is replaced. It has the same format as `command`, and uses the same user, working directory, environment variables and image. Only available in an application's `muster.yaml`.",
     ),
   pre_deploy_timeout: duration
     .optional()
@@ -271,7 +273,7 @@ export const service = settings({
     .max(200)
     .optional()
     .describe(
-      "Makes the service a [scheduled job](../guides/scheduled-jobs.md), whose command runs only at these times, on one of the service's hosts. Use cron's five fields, such as `0 3 * * *`, or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`. If you write six fields, the first one gives the seconds.",
+      "Makes the service a [scheduled job](../guides/scheduled-jobs.md), whose command runs only at these times, on one of the service's hosts. Use cron's five fields, such as `0 3 * * *`, or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`. If you write six fields, the first one specifies the seconds.",
     ),
   timezone: line
     .refine(isTimeZone, 'must be a time zone, such as Europe/Berlin')
@@ -304,7 +306,7 @@ export const service = settings({
   env_file: listOf('must be a path', path)
     .optional()
     .describe(
-      "Files of environment variables, with one `NAME=value` per line. Values may be quoted, and ` #` starts a comment. Values in `env` take precedence. `muster restart` and `muster apply` reread the files. If anyone other than root can modify a file's path, the file is read with the permissions of `user`.",
+      "Files that contain environment variables, with one `NAME=value` per line. Values may be quoted, and ` #` starts a comment. Values in `env` take precedence. `muster restart` and `muster apply` reread the files. If anyone other than root can modify a file's path, the file is read with the permissions of `user`.",
     ),
   cwd: path
     .optional()
@@ -333,13 +335,13 @@ export const service = settings({
   register: register
     .optional()
     .describe(
-      'Registers the service in `consul`, `etcd` or `zookeeper` while it is ready (see [Announcing services](announcing.md)). Give one registry, a list of registries, or a map of settings. Requires `port`.',
+      'Registers the service in `consul`, `etcd` or `zookeeper` while it is ready (see [Announcing services](announcing.md)). Specify one registry, a list of registries, or a map of settings. Requires `port`.',
     ),
   port: z
     .union([port, z.literal('auto')], 'must be a port, or auto')
     .optional()
     .describe(
-      'The port that the service listens on, which it also gets in the environment variable `PORT`. With `auto`, every instance gets a free port between 20000 and 29999, so that a new instance can become ready before the old one stops.',
+      'The port that the service listens on, which is also passed to it in the `PORT` environment variable. With `auto`, every instance gets a free port between 20000 and 29999, so that a new instance can become ready before the old one stops.',
     ),
   ip: text
     .refine(value => isIP(value) !== 0, 'is not an IP address')
@@ -412,7 +414,7 @@ export const service = settings({
   scale: serviceScale
     .optional()
     .describe(
-      'The number of replicas in the whole cluster, which are spread over the hosts that have this service (see [Autoscaling](../guides/autoscaling.md)). A number such as `3` runs exactly that many replicas. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one replica.',
+      'The number of replicas in the whole cluster, which are spread over the hosts where this service is configured (see [Autoscaling](../guides/autoscaling.md)). A number such as `3` runs exactly that many replicas. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one replica.',
     ),
 }).transform((given, context) => {
   const report = (key: string[], message: string) => context.issues.push(conflict(key, message))

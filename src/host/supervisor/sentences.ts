@@ -214,7 +214,7 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'foreign-listener': {
     ...OF_SERVICE,
     severity: 'warning',
-    summary: ({ service, node }) => say`Another process is using the port of ${service} on ${node}`,
+    summary: ({ service, node }) => say`Another process is using ${service}'s port on ${node}`,
     description: ({ service, port, holder }) =>
       say`${holder} is listening on port ${port}, but does not belong to ${service}`,
     next: ({ port, node }) => [
@@ -237,22 +237,22 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'disk-full': {
     ...UNWRITABLE_DISK,
     description: usage =>
-      say`the disk of ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and writes to their files fail`,
+      say`the disk that contains ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and writes to their files fail`,
     next: findLargeFiles,
   },
   'disk-low': {
     topic: 'host',
     severity: 'warning',
-    summary: ({ node }) => say`The disk of ${node} is nearly full`,
+    summary: ({ node }) => say`A disk on ${node} is nearly full`,
     description: usage =>
-      say`the disk of ${usage.path} is using ${usage.percent} % of its ${usage.unit === 'bytes' ? 'space' : 'inodes'}${usersText(usage)}`,
+      say`the disk that contains ${usage.path} ${usage.unit === 'bytes' ? say`is ${usage.percent}% full` : say`has used ${usage.percent}% of its inodes`}${usersText(usage)}`,
     next: findLargeFiles,
   },
   'tasks-limit': {
     ...LIMIT_REACHED,
     summary: ({ application = 'A service', node }) =>
       say`${application} reached its process limit on ${node}`,
-    description: ({ application = 'a service of muster.yaml', node }) =>
+    description: ({ application = 'a service in muster.yaml', node }) =>
       say`in the last 10 minutes, the kernel on ${node} refused to create a new process or thread for ${application}`,
     next: ({ node }) => [
       say`If the service is leaking processes or threads, restart it. If it needs more of them, raise its pids_limit. To see the current counts, run this on ${node}`,

@@ -158,7 +158,8 @@ export class SocketClient {
   #handleEcho(id: string): void {
     const index = this.#pending.findIndex(({ sequence }) => this.#deps.recorder.idOf(sequence) === id)
     if (index < 0) return this.#handleUnexpectedEcho(id)
-    for (const message of this.#pending.splice(0, index)) this.#fail(message, 'a later echo came first')
+    for (const message of this.#pending.splice(0, index))
+      this.#fail(message, 'a later message was echoed first')
     const { sequence, sentAtMs } = this.#pending.shift() as PendingMessage
     if (sentAtMs > this.#killEndedAtMs) this.#atKill = false // the server has survived
     this.#echoed.add(id)

@@ -78,7 +78,7 @@ test('a message without an echo is lost after its timeout, or when a later echo 
   const messages = stats.failures.filter(({ how }) => how === 'WebSocket') // without connections that were slow to open
   const seen = new Set(messages.map(({ what }) => what))
   expect(
-    [...seen].filter(what => !['a later echo came first', 'no echo in time'].includes(what)),
+    [...seen].filter(what => !['a later message was echoed first', 'no echo in time'].includes(what)),
   ).toEqual([])
 })
 
@@ -89,7 +89,10 @@ test('a message whose echo arrives out of order is lost', async () => {
   })
   await vi.waitUntil(() => site.load.stats().lost > 2, LONG_TIMEOUT)
   const stats = site.load.stats()
-  expect(stats.failures[0]).toMatchObject({ what: 'a later echo came first', kind: 'websocket' })
+  expect(stats.failures[0]).toMatchObject({
+    what: 'a later message was echoed first',
+    kind: 'websocket',
+  })
 })
 
 test('messages on a broken connection are unknown only if its own server was being killed', async () => {

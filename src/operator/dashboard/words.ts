@@ -55,7 +55,7 @@ export function amount(value: number | undefined): string {
 }
 
 export function percent(share: number): string {
-  return `${Math.round(share * 100)} %`
+  return `${Math.round(share * 100)}%`
 }
 
 /** Adds a full stop, unless the text is empty or already ends like a sentence. */

@@ -157,7 +157,7 @@ export class Application {
       // The number comes from the clocks and the states of all hosts, and one of them may lie.
       if (!isPlausibleTime(deploy.number * 1_000, this.#deps.clock.wallMs()))
         throw new RefusedError(
-          `the number of deploy ${deploy.number} is a timestamp too far ahead of this host's clock`,
+          `the deploy number ${deploy.number}, which is a timestamp, is too far ahead of this host's clock`,
         )
       const others = offers.filter(({ number }) => number !== deploy.number)
       await this.#save({ offers: [deploy, ...others].slice(0, OFFERS_MAX) })

@@ -24,7 +24,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     subject: ({ application }) => application,
     summary: ({ node, application }) => say`A restore stopped ${application} on ${node}`,
     description: ({ node, application }) =>
-      say`a restore stopped ${application} on ${node}. The files on that host are kept`,
+      say`a restore stopped ${application} on ${node}. Its files are still on that host`,
     next: ({ application }) => say`Deploy ${application} from its directory`,
   },
   'copies-differ': {
@@ -33,7 +33,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     subject: ({ application }) => application,
     summary: ({ node, application }) => say`${node} has a diverged copy of ${application}'s data`,
     description: ({ node, application }) =>
-      say`${application} continued with its data on another host while ${node} was unreachable, so the copies differ. ${node} stopped the application but keeps its files, which may have writes that the other copy lacks`,
+      say`${application} ran on another host while ${node} was unreachable, so the two copies of its data differ. ${node} stopped the application but kept its files, which may contain changes that the other copy lacks`,
     next: ({ application }) => [
       say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has already settled that. Muster cannot merge the copies. To find the diverged copy's files`,
       shell`muster volumes ${application}`,

@@ -63,7 +63,7 @@ export function requireReplicas(
     serf.members().some(member => poolsIn(member).includes(name))
   throw new NotFoundError(
     exists
-      ? say`${name} has no cluster-wide \`scale\` setting, so every host decides how many replicas it runs. To scale it across the cluster, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
+      ? say`${name} has no cluster-wide \`scale\` setting, so its replica count is set separately on each host. To scale it across the cluster, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
       : say`no host or load balancer in the cluster has a \`scale\` setting for ${quote(name)}${hintFor(name, names) || others}`,
   )
 }

@@ -109,7 +109,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
     summary: ({ pool }) => say`Requests for pool ${pool} cannot wait for a replica to start`,
     description: ({ pool }) =>
       say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started`,
-    next: ({ pool }) => say`Set min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
+    next: ({ pool }) => say`Set min: 1 or, for an HTTP pool, set balancer.pools.${pool}.hold.time`,
   },
   'scale-command-failed': {
     ...NOT_SCALED,
@@ -184,7 +184,7 @@ export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS 
  */
 function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
   if (rate === 0) return 'There are no requests'
-  if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The traffic is not known'
+  if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The amount of traffic is unknown'
   const rounded = rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate)
   return say`${count(rounded, 'request')}/s would need ${count(Math.ceil(need * 10) / 10, 'replica')}`
 }

@@ -10,19 +10,19 @@ export const backup = section({
   host: line
     .optional()
     .describe(
-      "The backup host, which keeps a copy of the backups and takes over in a restore if the data's host is lost. Default: the first host other than the one that has the data.",
+      "The backup host, which keeps a copy of the backups and takes over in a restore if the host that stores the data is lost. Default: the first host that doesn't store the data.",
     ),
   interval: duration
     .refine(ms => ms >= 60_000, 'must be at least 1m')
     .optional()
     .describe(
-      'The time between two snapshots. Default: `15m`, or once a night for a database that has to be paused.',
+      'The interval between snapshots. Default: `15m`, or once a night for a database that has to be paused.',
     ),
   exclude: volumes.describe(
-    "The volumes that should not be backed up. The volume that the application's processes use is called `DATA_DIR`.",
+    "Volumes to exclude from backups. The volume that the application's processes use is called `DATA_DIR`.",
   ),
   include: volumes.describe(
-    'The bind mounts in `volumes` that should be backed up, and that should move with their service.',
+    'Bind mounts in `volumes` to include in backups and to move with their service.',
   ),
   repository: line
     .optional()

@@ -40,7 +40,7 @@ const tryNow = ({ application }: BackupAlert) =>
 export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
   'backup-late': {
     ...OF_BACKUP,
-    summary: ({ application }) => say`The backup of ${application} is late`,
+    summary: ({ application }) => say`The backup of ${application} is overdue`,
     description: ({ application, volume, place, atMs }) =>
       say`the volume ${volume} of ${application} has not been backed up to ${place}${atMs ? say` since ${timeText(atMs)}` : ''}`,
     next: tryNow,
@@ -84,7 +84,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ...OF_BACKUP,
     summary: ({ application }) => say`A snapshot of ${application} is dated in the future`,
     description: ({ application, node, id, atMs }) =>
-      say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future for ${node}. Restores still choose the right snapshot, but the ages of backups may be wrong`,
+      say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future according to ${node}'s clock. Restores still choose the right snapshot, but the ages of backups may be wrong`,
     next: ({ id }) => [
       "Correct the clocks on the application's hosts. Once there is a newer snapshot, run this in the application's directory",
       shell`muster volumes delete --snapshot ${id}`,
@@ -93,9 +93,9 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
   'snapshots-large': {
     ...OF_BACKUP,
     summary: ({ application, node }) =>
-      say`Pinned snapshots of ${application} are filling the disk of ${node}`,
+      say`Pinned snapshots of ${application} are filling the disk on ${node}`,
     description: ({ application, node, bytes }) =>
-      say`the pinned snapshots and replaced contents of ${application} use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may have the only copy of a write`,
+      say`the pinned snapshots and replaced contents of ${application} use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may contain the only copy of some data`,
     next: ({ application }) => [
       'Delete the snapshots that you no longer need with muster volumes delete --snapshot. To list them',
       shell`muster backup ${application} --list`,
@@ -106,7 +106,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, volume }) => `${application}/${volume}`,
     summary: ({ application, volume }) => say`The volume ${volume} of ${application} is lost`,
     description: ({ application, volume, node }) =>
-      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer has its database. No service will start on this volume, and its last snapshot is pinned`,
+      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer contains its database. No service will start on this volume, and its last snapshot is pinned`,
     next: ({ application, volume }) => [
       "If the volume is on a separate disk, mount that disk. Otherwise run this in the application's directory",
       shell`muster restore ${application} --volume ${volume}`,

@@ -411,7 +411,7 @@ export class ReleaseDeploy {
     throw new Error(
       signal?.aborted
         ? silenceOf(host)
-        : `its agent did not finish one step within ${formatAge(timeoutMs)}`,
+        : `its agent did not finish a step within ${formatAge(timeoutMs)}`,
     )
   }
 
@@ -562,7 +562,7 @@ function switchedOn(host: Host): Host['services'] {
 }
 
 function silenceOf({ silence }: Host): string {
-  return silence ?? 'its agent does not answer'
+  return silence ?? 'its agent is not responding'
 }
 
 function outcomeOf(service: string): RolloutOutcome {

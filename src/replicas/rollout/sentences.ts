@@ -89,11 +89,11 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-pulling': 'pulling the image',
   'rollout-pull-failed': ({ problem }) => say`this host cannot pull the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
-    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
+    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} on the old instance`,
   'rollout-long-requests': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance still accepts new requests, because its pool has no other server. With \`port: auto\`, the new instance would start now`,
   'rollout-transfers': ({ atMostMs, open }) =>
-    say`waiting at most ${age(atMostMs)} (see stop.transfers) for ${describeTransfers(open)} of the old instance`,
+    say`waiting at most ${age(atMostMs)} (see stop.transfers) for ${describeTransfers(open)} on the old instance`,
   'rollout-stopping': 'the old instance is finishing its open requests and stopping',
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in rotation on ${balancers}`,
@@ -104,7 +104,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: ${shell`muster drain --undo ${member}`}`,
   'rollout-no-pool': ({ pool }) =>
-    say`ready, but gets no requests: no load balancer has a pool ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the load balancers`,
+    say`ready, but gets no requests: no load balancer has a pool named ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the load balancers`,
 }
 
 export const toSentence = sentenceMaker<Rollout | ServiceMessage>({

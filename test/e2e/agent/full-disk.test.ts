@@ -29,8 +29,8 @@ test('a service can write its log on a full disk, and doctor and status name the
   )
   await untilReserved()
   await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
-  await expect(tier.ask(agent, 'doctor')).rejects.toThrow(`the disk of ${state} is full`)
-  expect(await tier.ask(agent, 'status')).toContain(`the disk of ${state} is full`)
+  await expect(tier.ask(agent, 'doctor')).rejects.toThrow(`the disk that contains ${state} is full`)
+  expect(await tier.ask(agent, 'status')).toContain(`the disk that contains ${state} is full`)
 
   for (let count = 0; count < 20; count++)
     expect((await get(`http://${tier.ip(1)}:3000/`)).status).toBe(200)

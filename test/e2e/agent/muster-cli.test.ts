@@ -79,7 +79,7 @@ test('muster exits with 1 for a failure, 2 for wrong usage and 3 without an agen
   ])
   expect(keys.stderr).toContain('n1  Keyring is empty (encryption not enabled)')
   expect(usage.stderr).toContain('Did you mean --name?')
-  expect(nobody.stderr).toContain('is it running')
+  expect(nobody.stderr).toContain('check that the agent is running')
   expect((await muster('force-leave', 'n1.')).exit).toBe(1)
 })
 

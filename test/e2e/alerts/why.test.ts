@@ -181,11 +181,11 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm3',
-      /^m3 is not in pool web yet: .*nothing listens on \S+\.31:3999: connection refused/,
+      /^m3 is not in pool web yet: .*nothing is listening on \S+\.31:3999: connection refused/,
     ),
   ).toBe(1)
   expect(
-    await says(lb, 'm4', /^m4 (is|has been) out of .*nothing listens on .*connection refused/),
+    await says(lb, 'm4', /^m4 (is|has been) out of .*nothing is listening on .*connection refused/),
   ).toBe(1)
   expect(
     await says(lb, 'm5', /^m5 is not answering any requests: it gets no new requests in pool web/),
@@ -201,7 +201,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 (is|has been) out of .*: its cluster member failed \d+ [sm] ago .* checks fail: nothing listens on/,
+      /^m7 (is|has been) out of .*: its cluster member failed \d+ [sm] ago .* checks fail: nothing is listening on/,
     ),
   ).toBe(1)
   expect(await says(lb, 'm8', /^m8 .*left the cluster \d+ [sm] ago/)).toBe(0)
@@ -267,7 +267,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   ).toBe(1)
   await tier.signal('m16-app', 'KILL')
   const empty =
-    /^pool solo has no server in rotation, so requests wait for up to 10 s\..*\nm16 (is|has been) out of pool solo .*nothing listens on/
+    /^pool solo has no server in rotation, so requests wait for up to 10 s\..*\nm16 (is|has been) out of pool solo .*nothing is listening on/
   expect(await says(lb, 'solo', empty)).toBe(1)
   await eventually(
     () => serf(members.get('m1') as never, 'force-leave', '-prune', 'm7'),
@@ -523,7 +523,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   )
   await plain(tier, 'm2', 12)
   await eventually(codesNow, codes => codes.includes('disk'))
-  expect(await says(lb, undefined, /ENOSPC|^the disk of \S+ is full/)).toBe(1)
+  expect(await says(lb, undefined, /ENOSPC|^the disk that contains \S+ is full/)).toBe(1)
   await onHost(tier, `rm ${state}/full`)
 
   const pid = (await lb.status()).balancer?.haproxy.pid as number

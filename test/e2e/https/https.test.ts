@@ -495,7 +495,7 @@ test('a name that points elsewhere is explained and not ordered at once, and the
     ({ why }) => why.code === 'certificate-expires',
   )
   await expect(tier.ask(balancer, 'doctor')).rejects.toThrow(
-    /own.pem expires at .*\. Renew the file, .*: muster apply/,
+    /own.pem expires at .*\. Replace the file .*: muster apply/,
   )
 
   changeBalancer(balancer, balancerOf(tier, 1, { tls: { certificates: own } }))

@@ -47,7 +47,7 @@ test('logs --all-hosts --grep finds a request and the lines of the application, 
   const newest = await search('paid [', '-n', '2')
   expect(newest.map(({ line }) => line)).toEqual(ids.slice(1).map(id => `paid [${id}]`))
   expect(await search('paid.*')).toEqual([])
-  await expect(search('')).rejects.toThrow('the text for --grep must have')
+  await expect(search('')).rejects.toThrow('the text for --grep must contain')
   // The agent filters, not the command.
   expect((await apiRequest(web.socket, 'GET /v1/logs', { grep: 'nothing' })).lines).toEqual([])
 

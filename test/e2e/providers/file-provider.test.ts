@@ -154,7 +154,7 @@ test.concurrent('while the list cannot be read, an untrusted peer at the address
   await tier.signal('web-2-web', 'KILL')
   await eventually(
     () => tier.ask(balancer, 'why', address(tier, 2)).catch(String),
-    response => response.includes('another program may now have its address'),
+    response => response.includes('another program may now be using its address'),
   )
   tier.web('stranger', 2)
   await eventually(() => get(`http://${address(tier, 2)}/`), Boolean)

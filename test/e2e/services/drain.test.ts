@@ -275,7 +275,7 @@ test.concurrent('two balancers confirm a drain, and a balancer confirms the drai
   await tier.signal('lb-3', 'TERM')
   expect(await second.process.exited).toBe(0)
   expect(second.process.output).not.toMatch(
-    /balancers still use it .*phase=drain|cannot ask the load balancers/,
+    /balancers are still using it .*phase=drain|cannot check whether the load balancers/,
   )
   await untilReady(first, ['web-11'])
 })

@@ -188,7 +188,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
     20,
   )
   await leaving.process.exited
-  expect(leaving.process.output).toMatch(/although load balancers still use it .*lb-3/)
+  expect(leaving.process.output).toMatch(/even though load balancers are still using it .*lb-3/)
   backends.set(11, backendOn(tier, 11, cluster, stop))
   for (const balancer of [first, second]) await untilReady(balancer, NAMES)
   await load.end()

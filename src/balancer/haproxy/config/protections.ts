@@ -45,7 +45,7 @@ export const PROTECTION_KEYS = {
   ip_allow_list: orNull(
     networks.refine(hasOneTo(NETWORKS_MAX), `must have 1 to ${NETWORKS_MAX} addresses or networks`),
   ).describe(
-    'The IP addresses or networks of the clients that are allowed in. All other clients get a 403. Default: all clients are allowed.',
+    'The client IP addresses or networks that are allowed access. All other clients get a 403. Default: all clients are allowed.',
   ),
   rate_limit: orNull(
     settings({
@@ -117,7 +117,7 @@ export function checkProtections(
 ): void {
   if (pool.mode === 'tcp')
     for (const key of protectionsOf(pool))
-      report([key], 'cannot be used in mode tcp, which does not see HTTP requests')
+      report([key], 'cannot be used in mode tcp, which does not parse HTTP requests')
   if (pool.max_request_body !== null && pool.protocol === 'h2')
     report(
       ['max_request_body'],

@@ -59,7 +59,7 @@ const check = section({
     'The statuses that pass an HTTP health check, such as `200`, `200-299` or `200,301-302`. Default: `200-399`.',
   ),
   port: orNull(port).describe("The port to check. Default: the server's own port."),
-  interval: duration.prefault('1s').describe('The time between two health checks of a server.'),
+  interval: duration.prefault('1s').describe('How often each server is checked.'),
   timeout: duration
     .prefault('500ms')
     .describe(
@@ -142,7 +142,7 @@ export const domains = listOf(
 /** A pool of servers for the same requests. */
 const pool = settings({
   domains: orNull(domains).describe(
-    'The domains that this pool serves. Every domain gets a route in the first frontend, a certificate, and a redirect to HTTPS. Write `http://NAME` to get only the route, or `"*"` to serve all domains that no other pool has. `NAME/api` matches only that path and the paths below it, and the servers still receive the full path.',
+    'The domains that this pool serves. Every domain gets a route in the first frontend, a certificate, and a redirect to HTTPS. Write `http://NAME` to get only the route, or `"*"` to serve all domains that no other pool serves. `NAME/api` matches only that path and the paths below it, and the servers still receive the full path.',
   ),
   ...PROTECTION_KEYS,
   client_limits: visitorLimits,
@@ -203,7 +203,7 @@ const pool = settings({
     time: duration
       .optional()
       .describe(
-        'How long a request may wait for a server. Requests can wait longer while a service with data or with `min: 0` is starting. `0s` turns waiting off. Default: `10s`, or less if `timeouts.server` is short.',
+        'How long a request may wait for a server. Requests can wait longer while a service is starting, if that service has a volume or scales to zero. `0s` turns waiting off. Default: `10s`, or less if `timeouts.server` is short.',
       ),
     requests: count(10_000)
       .min(1)
@@ -238,7 +238,7 @@ const pool = settings({
     server: duration
       .optional()
       .describe(
-        'How long to wait for data from a server during a request. Default: `30s`, or `1h` in TCP mode. WebSockets, event streams and gRPC calls get 1 hour.',
+        'How long to wait for data from a server during a request. Default: `30s`, or `1h` in TCP mode. For WebSockets, event streams and gRPC calls, the timeout is 1 hour.',
       ),
     queue: duration
       .optional()
@@ -294,7 +294,7 @@ const routeSettings = settings({
   ).describe(
     'The path prefix to match, in whole segments: `/api` matches /api and /api/x, but not /apis. `/api*` also matches /apis, and `/api$` matches only /api. Default: all paths.',
   ),
-  pool: poolName.describe('The pool that gets the matching requests.'),
+  pool: poolName.describe('The pool to which matching requests are sent.'),
 })
 
 const frontend = settings({

@@ -233,7 +233,7 @@ export class RequestQueue {
         const fields = { pool: listener.pool.name, error: messageOf(failure) }
         this.#deps.log.warn(
           fields,
-          'until the agent starts again, requests cannot be queued while the pool has no server',
+          'request queueing is unavailable for this pool until the agent restarts',
         )
       })
     await this.setPools([])

@@ -141,7 +141,7 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
     })
     sent.on('error', ({ code = '', message }: NodeJS.ErrnoException) => {
       if (['ENETUNREACH', 'EADDRNOTAVAIL'].includes(code)) fail('unclear', 'there is no route to it')
-      else if (code === 'ABORT_ERR') fail('unclear', 'the probe was cut short')
+      else if (code === 'ABORT_ERR') fail('unclear', 'the probe was aborted')
       else if (!isConnected) fail('blocked', `no connection (${code})`)
       else fail(UNTRUSTED.test(code) ? 'unclear' : 'bad', message)
     })

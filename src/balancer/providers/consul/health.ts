@@ -56,7 +56,7 @@ export type ConsulInstance = z.output<typeof ConsulInstance>
 
 function stateOf(failing: readonly Check[]): Pick<Entry, 'state' | 'why'> {
   if (failing.some(({ CheckID }) => MAINTENANCE.test(CheckID)))
-    return { state: 'draining', why: 'marks it as in maintenance' }
+    return { state: 'draining', why: 'says that it is in maintenance mode' }
   const check = failing.find(({ CheckID }) => CheckID !== NODE_CHECK)
   if (check === undefined) return { state: failing.length > 0 ? 'lost' : 'ready' }
   return {

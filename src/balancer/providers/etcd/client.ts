@@ -183,7 +183,7 @@ export class EtcdClient {
       return 'see providers.etcd.user and password_file'
     if (status === 403) return `the user needs the permission ${this.#right}`
     if (status === 404 && !failure.find(/etcdserver/))
-      return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway'
+      return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway turned on'
     return undefined
   }
 }

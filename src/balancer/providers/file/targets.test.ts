@@ -81,7 +81,9 @@ test.each([
 
 test('a file may begin with a byte order mark, and has at most 10,000 targets', () => {
   expect(readTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
-  expect(read({ targets: Array(10_001).fill('a') })).toBe('it has 10001 targets, more than 10000')
+  expect(read({ targets: Array(10_001).fill('a') })).toBe(
+    'it has 10001 targets, but the limit is 10000',
+  )
 })
 
 test('each target and each label of any file is used or named', () => {

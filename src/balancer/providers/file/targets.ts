@@ -70,7 +70,7 @@ function groupsIn(text: string): Group[] | string {
       return `its entry ${index + 1} ${problem}; the expected format is ${EXAMPLE}`
   }
   const count = (groups as Group[]).reduce((sum, { targets }) => sum + (targets?.length ?? 0), 0)
-  return count > ENTRIES_MAX ? `it has ${count} targets, more than ${ENTRIES_MAX}` : groups
+  return count > ENTRIES_MAX ? `it has ${count} targets, but the limit is ${ENTRIES_MAX}` : groups
 }
 
 function parseJson(text: string): unknown {

@@ -64,7 +64,7 @@ test('the token of a kubeconfig counts as a secret, which not each local listene
 })
 
 test('a missing or broken kubeconfig gets a sentence without its content', async () => {
-  await expect(connect()).rejects.toThrow('no API server is known')
+  await expect(connect()).rejects.toThrow('cannot find the API server')
   await expect(connect({ kubeconfig: join(home, 'other') })).rejects.toThrow('other does not exist')
   write('token: "secret')
   await expect(connect()).rejects.toThrow(

@@ -31,7 +31,7 @@ export async function connectToKubernetes(
   const addresses = given.address ?? (profile?.server === undefined ? [] : [profile.server])
   if (addresses.length === 0)
     throw new Error(
-      'no API server is known, because no kubeconfig names one and the agent is not running in a pod; set providers.kubernetes.kubeconfig',
+      'cannot find the API server, because no kubeconfig specifies one and the agent is not running in a pod; set providers.kubernetes.kubeconfig',
     )
   const endpoints = addresses.map(address => toEndpoint(address, 6443, true))
   const own = await readTls(given)

@@ -93,7 +93,7 @@ export function toEntries(
     const port = ports.find(({ name }) => (name ?? '') === portName)?.port ?? undefined
     if (port !== undefined || portName === undefined) return [{ endpoints, port }]
     for (const { pod, host } of endpoints)
-      refused.push(`${quoteLine(pod ?? host)} lacks the port that the service's targetPort names`)
+      refused.push(`${quoteLine(pod ?? host)} has no port that matches the service's targetPort`)
     return []
   })
   const isAnyReady = usable.some(({ endpoints }) =>

@@ -108,7 +108,7 @@ export class NomadWorkload implements Workload {
     // Without a policy, the block `scaling` only sets limits.
     const hasPolicy = group.Scaling?.Enabled && Object.keys(group.Scaling.Policy ?? {}).length > 0
     return {
-      name: `group ${group.Name} of Nomad's job ${job.ID}`,
+      name: `group ${group.Name} of Nomad job ${job.ID}`,
       replicas: group.Count,
       autoscaler: hasPolicy ? 'the policy in its "scaling" block' : undefined,
       deployment: isDeploying ? `deployment ${last.ID.slice(0, 8)}` : undefined,
@@ -134,7 +134,7 @@ export class NomadWorkload implements Workload {
       })
     if (Count !== replicas)
       throw new Error(
-        `the "scaling" block of Nomad's job allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
+        `the "scaling" block of the Nomad job allows only ${Min} to ${Max} replicas; set the pool's scale.min and scale.max to match`,
       )
   }
 
@@ -160,14 +160,14 @@ export class NomadWorkload implements Workload {
       )
     if (ids.length > 1)
       throw new Error(
-        `the jobs ${namesOf(ids)} all have the service ${service}; name one in ${keys.job}`,
+        `the jobs ${namesOf(ids)} all register the service ${service}; choose one with ${keys.job}`,
       )
     this.#isAsleep = false // a job that is deleted or stopped gives way
     const job = await read(id)
-    if (job.Stop) throw new Error(`Nomad's job ${quoteLine(id)} is stopped`)
+    if (job.Stop) throw new Error(`Nomad job ${quoteLine(id)} is stopped`)
     if (job.Type !== 'service')
       throw new Error(
-        `Nomad's job ${quoteLine(id)} has the type ${quoteLine(job.Type)}; only "service" can be scaled`,
+        `Nomad job ${quoteLine(id)} has the type ${quoteLine(job.Type)}; only "service" can be scaled`,
       )
     const group = this.#groupIn(job)
     this.#isAsleep = group.Count === 0
@@ -183,7 +183,7 @@ export class NomadWorkload implements Workload {
     if (group !== undefined && second === undefined) return group
     const groups = namesOf(TaskGroups.map(({ Name }) => Name))
     throw new Error(
-      `Nomad's job ${quoteLine(ID)} has the groups ${groups}; set ${keys.group} to the group that runs ${service}`,
+      `Nomad job ${quoteLine(ID)} has the groups ${groups}; set ${keys.group} to the group that runs ${service}`,
     )
   }
 

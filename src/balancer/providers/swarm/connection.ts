@@ -36,7 +36,7 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
   const endpoints = (given.address ?? [await defaultAddress(access)]).map(address => {
     if (address.startsWith('ssh://'))
       throw new Error(
-        'ssh:// is not supported; set providers.swarm.address to tcp://, or to a socket that ssh -L forwards',
+        'ssh:// is not supported; set providers.swarm.address to a tcp:// address, or to a socket that ssh -L forwards',
       )
     return toEndpoint(address, usesTls ? TLS_PORT : PLAIN_PORT, usesTls)
   })

@@ -48,7 +48,7 @@ export class Manager {
   async service(name: string, signal: AbortSignal) {
     const missing = () =>
       new NoServiceError(
-        `Swarm does not know the service ${name}; in a stack, service names have the form <stack>_<service>`,
+        `Swarm has no service named ${name}; in a stack, service names have the form <stack>_<service>`,
       )
     const path = `/services/${encodeURIComponent(name)}`
     const { value: service, text } = await this.#ask({ path, signal }, SwarmService).catch(
@@ -158,7 +158,7 @@ function helpFor(failure: StatusError, { method = 'GET', path }: HttpRequest) {
   if (status === 401 || status === 403)
     return `Muster needs permission to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
   if (status === 503 && failure.find(/not a swarm manager/))
-    return 'set providers.swarm.address to the managers'
+    return 'set providers.swarm.address to the addresses of the manager nodes'
   if (status === 400 && failure.find(/client version/)) return 'unset DOCKER_API_VERSION'
   if (status === 400 && failure.find(/HTTPS server/))
     return 'set DOCKER_TLS_VERIFY, or providers.swarm.ca_file'

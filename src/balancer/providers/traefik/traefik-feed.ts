@@ -53,7 +53,7 @@ export class TraefikFeed {
     if (pools === undefined)
       throw new ApiResponseError(
         503,
-        "this agent does not know any of the cluster's pools yet; see: muster members",
+        "this agent has not discovered any of the cluster's pools yet; see: muster members",
       )
     if (isForTraefik) this.#fetched = addressesIn(pools)
     return toDocument(pools, this.#deps.checks)

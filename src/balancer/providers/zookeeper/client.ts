@@ -19,7 +19,7 @@ const PROBLEMS: Readonly<Record<number, string>> = {
   [-111]: 'it has children',
   [-112]: 'the session has expired',
   [-115]: 'the login was refused',
-  [-124]: 'the server requires an authentication method that Muster does not have, such as SASL',
+  [-124]: 'the server requires an authentication method that Muster does not support, such as SASL',
   [-125]: 'a quota was exceeded',
 }
 const ANY_VERSION = -1

@@ -79,7 +79,7 @@ class Children {
     const names = (await client.children(this.#path))?.sort()
     if (names === undefined) return joinReadings([], 'the node does not exist')
     if (names.length > ENTRIES_MAX)
-      throw new Error(`it has ${names.length} children, more than ${ENTRIES_MAX}`)
+      throw new Error(`it has ${names.length} children, but the limit is ${ENTRIES_MAX}`)
     const paths = new Set(names.map(name => `${this.#path}/${name}`))
     this.#readings = new Map([...this.#readings].filter(([path]) => paths.has(path)))
     const readings: ParsedEntry[] = []

@@ -114,12 +114,12 @@ function readOne(tokens: string[]): RuleMatch[] {
     case 'path':
     case 'pathprefix':
       if (values.some(path => /[{}*$]/.test(path)))
-        throw new RuleError('has a regular expression for the path')
+        throw new RuleError('uses a regular expression for the path')
       if (name.toLowerCase() === 'path') return values.map(path => ({ path: `${path}$` }))
       return values.map(path => (path === '/' ? {} : { path: `${path}*` }))
     default:
       throw new RuleError(
-        `has ${name}(); only Host, HostRegexp for all subdomains, Path and PathPrefix are supported`,
+        `uses ${name}(), but only Host, HostRegexp for all subdomains, Path and PathPrefix are supported`,
       )
   }
 }
@@ -142,7 +142,7 @@ function wildcardOf(expression: string): string {
   const domain = expression.replace(ANY_BELOW, '').replace(/\$$/, '').replaceAll('\\.', '.')
   if (domain === expression || !/^(?:\.[\w-]+)+$/.test(domain))
     throw new RuleError(
-      'has a regular expression; use muster.host=*.example.org to match all subdomains',
+      'contains an unsupported regular expression; use muster.host=*.example.org to match all subdomains',
     )
   return `*${domain.toLowerCase()}`
 }

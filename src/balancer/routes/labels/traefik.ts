@@ -237,7 +237,7 @@ function readService(name: string, given: Given, container: ContainerFacts): Lab
   if (flagOf(given.take(`${prefix}passhostheader`) ?? 'true') !== true)
     fail(
       'passhostheader',
-      "must be true, because the application always gets the request's Host header",
+      "must be true, because Muster always forwards the request's Host header to the application",
     )
   const sticky = stickyOf(`${prefix}sticky`, given)
   const check = checkOf(`${prefix}healthcheck.`, given, number)

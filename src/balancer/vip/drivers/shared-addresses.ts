@@ -594,7 +594,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const faulty = this.#ofKeepalived().find(({ watchdog }) => watchdog.isFaultUnexplained(nowMs))
     const fault =
       faulty &&
-      `it is stuck in the FAULT state for ${faulty.ip}; it may not see HAProxy or the interface`
+      `it is stuck in the FAULT state for ${faulty.ip}; it may be unable to detect HAProxy or the network interface`
     const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail ?? fault
     return detail === undefined
       ? []

@@ -34,7 +34,7 @@ const endless: RequestListener = (_, response) => {
 }
 
 test.each<[string, RequestListener, RegExp]>([
-  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /did not return JSON, but "<html>/],
+  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /response that is not JSON: "<html>/],
   [
     'other JSON',
     (_, response) => response.end('[1]'),

@@ -315,7 +315,9 @@ function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   try {
     json = text.trim() === '' ? undefined : JSON.parse(text)
   } catch {
-    throw new GarbageError(`${endpoint} did not return JSON, but ${quoteLine(text.slice(0, 200))}`)
+    throw new GarbageError(
+      `${endpoint} returned a response that is not JSON: ${quoteLine(text.slice(0, 200))}`,
+    )
   }
   const limit = exceededLimit(json)
   if (limit !== undefined) throw new GarbageError(`${endpoint} returned more than ${limit} items`)

@@ -20,7 +20,10 @@ test('a TCP probe succeeds if the port is open, and otherwise gives the reason',
   const port = await listen(createServer(socket => socket.end()))
   expect(await probe({ kind: 'tcp', ip: '127.0.0.1', port }, options)).toEqual({})
   const closed = await probe({ kind: 'tcp', ip: '127.0.0.1', port: 1 }, options)
-  expect(closed).toMatchObject({ failure: 'refused', problem: 'nothing listens on 127.0.0.1:1 yet' })
+  expect(closed).toMatchObject({
+    failure: 'refused',
+    problem: 'nothing is listening on 127.0.0.1:1 yet',
+  })
 })
 
 test('an HTTP probe succeeds if the status is 200 to 399, as in HAProxy', async () => {

@@ -127,5 +127,5 @@ function failureOf(
     return { failure: 'other', problem, protocol: isHttp2 ? 'http2' : 'other' }
   }
   if (error.code !== 'ECONNREFUSED') return { failure: 'other', problem: error.message }
-  return { failure: 'refused', problem: `nothing listens on ${formatAddress(target)} yet` }
+  return { failure: 'refused', problem: `nothing is listening on ${formatAddress(target)} yet` }
 }

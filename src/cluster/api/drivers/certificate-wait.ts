@@ -30,9 +30,7 @@ export async function waitForCertificates(
   if (names.length === 0) return true
   const more =
     names.length > NAMES_SHOWN_MAX ? ` and ${names.length - NAMES_SHOWN_MAX} more domains` : ''
-  print(
-    printable(`waiting for the certificate of ${names.slice(0, NAMES_SHOWN_MAX).join(', ')}${more}`),
-  )
+  print(printable(`waiting for a certificate for ${names.slice(0, NAMES_SHOWN_MAX).join(', ')}${more}`))
   const isSettled = async () => {
     awaited = (await read()).filter(({ name }) => names.includes(name))
     return !awaited.some(report => (awaitsDns ? report.isPending : isExpectedSoon(report)))

@@ -25,7 +25,7 @@ export function responseOf(
       response.on('data', (chunk: Buffer) => {
         bytes += chunk.length
         if (bytes <= bytesMax) return void chunks.push(chunk)
-        reject(new UnreadableResponseError(`it has more than ${bytesMax} bytes`))
+        reject(new UnreadableResponseError(`it is larger than ${bytesMax} bytes`))
         outgoing.destroy()
       })
       response.on('error', reject)

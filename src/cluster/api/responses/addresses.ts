@@ -28,7 +28,7 @@ export const AddressBalancer = z
       .optional()
       .describe('The reason why a switchover would break connections, for example `no-nft`.'),
   })
-  .describe('The state of one load balancer with respect to a virtual IP.')
+  .describe("One load balancer's state for a virtual IP.")
 export type AddressBalancer = Infer<typeof AddressBalancer>
 
 export const AddressReport = z
@@ -52,7 +52,7 @@ export const AddressMoved = z.object({
   ip: text,
   from: text,
   to: text.describe(
-    'The load balancer that gets the virtual IP. It equals `from` if the request named the load balancer that is already active.',
+    'The load balancer to which the virtual IP moves. It equals `from` if the requested load balancer is already active.',
   ),
   left: texts
     .optional()

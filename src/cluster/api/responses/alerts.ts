@@ -44,9 +44,9 @@ export const Alert = z
     isPending: boolean
       .optional()
       .describe(
-        "True if the alert's condition is met, but possibly not yet for long enough for the alert to fire.",
+        "True if the alert's condition is met, although it may not have lasted long enough for the alert to fire.",
       ),
-    cause: text.optional().describe('The `id` of the alert that explains this one.'),
+    cause: text.optional().describe('The `id` of the alert that is the cause of this one.'),
     isInhibited: boolean
       .optional()
       .describe('True if the alert in `cause` is at least as severe as this one.'),
@@ -87,7 +87,7 @@ export const Summary = z
   .object({
     status: Status,
     headline: text.describe("The request count and the alert's summary, as text."),
-    count: SummaryCount.optional().describe('Absent if the summary describes a point in the past.'),
+    count: SummaryCount.optional().describe('Absent if the summary describes a time in the past.'),
     alert: Alert.optional().describe(
       'The most severe alert that is firing, or the alert that causes it. Absent if the status is `ok`.',
     ),

@@ -31,7 +31,7 @@ export const ApplicationReport = z
     offers: z.array(ApplicationDeploy),
     lease: ApplicationDeploy.extend({
       stage: z.enum(STAGES),
-      node: text.describe('The host that runs the deploy.'),
+      node: text.describe('The host that is running the deploy.'),
     })
       .optional()
       .describe('The deploy that is currently in progress.'),
@@ -61,7 +61,7 @@ export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
     buildLines: texts
       .optional()
       .describe(
-        "The last lines of output from a running or failed build, in which case the deploy has no release. The list is empty in the dashboard's report.",
+        "The last lines of output from a running or failed build. A deploy with such a build has no release. The list is empty in the dashboard's report.",
       ),
   })
   .describe('A deploy and its outcome.')
@@ -110,7 +110,7 @@ export const VolumeReport = z
   .object({
     application: text,
     name: text,
-    host: text.describe('The host that has the volume, as it is named in `muster.yaml`.'),
+    host: text.describe('The host that stores the volume, as written in `muster.yaml`.'),
     bytes: integer.optional(),
     snapshotMs: integer
       .optional()

@@ -9,7 +9,7 @@ export const BalancerDrain = z
     bound: boolean.describe(
       'True if clients with sticky sessions on this server are still sending it requests.',
     ),
-    open: boolean.describe('True if new clients are still sent to the server.'),
+    open: boolean.describe('True if requests from new clients are still sent to the server.'),
     confirmed: boolean.describe('True if the load balancer has stored the drain.'),
   })
   .describe('The state of a drain on one load balancer.')

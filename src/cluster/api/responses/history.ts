@@ -31,7 +31,7 @@ export const MemberRecord = record('member', {
   member: text,
   before: memberState.nullable(),
   after: memberState,
-  seenBy: text.describe('The node that saw the event and wrote this record.'),
+  seenBy: text.describe('The node that observed the event and wrote this record.'),
 }).describe('A member of the cluster changed.')
 
 export const ServiceRecord = record('service', {
@@ -123,7 +123,7 @@ export const AgentRecord = record('agent', {
   pid: integer.optional(),
   reason: text.optional(),
   missing: integer.optional().describe('The number of records that were lost in a gap.'),
-}).describe('Something happened to the agent.')
+}).describe('An event in the lifecycle of the agent, or a gap in its event log.')
 
 export const AlertRecord = record('alert', {
   event: z.enum(['firing', 'changed', 'resolved']),

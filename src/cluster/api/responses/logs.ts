@@ -14,7 +14,7 @@ export const RequestReport = z.object({
   pool: text,
   server: text
     .optional()
-    .describe('The server that got the request. Absent if the request reached no server.'),
+    .describe('The server that received the request. Absent if the request never reached a server.'),
   ending: text.optional().describe("HAProxy's termination state, if the request ended early."),
 })
 export type RequestReport = Infer<typeof RequestReport>

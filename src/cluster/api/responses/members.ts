@@ -18,7 +18,7 @@ export const HostRow = z.object({
   role: z
     .enum(['balancer', 'server', 'member'])
     .describe(
-      '`server` means that the host has servers in a pool, or wants to add some. `member` means that it is neither a server nor a load balancer.',
+      '`server` means that the host has servers in a pool, or is trying to add servers to one. `member` means that it is neither a server nor a load balancer.',
     ),
   version: text
     .optional()

@@ -44,7 +44,7 @@ export const ReportAddress = z
         ),
       }),
     ),
-    notes: texts.describe("The virtual IP's alerts that have the severity `info`."),
+    notes: texts.describe('Info-level alerts about the virtual IP.'),
   })
   .describe('A virtual IP that moves between load balancers.')
 export type ReportAddress = Infer<typeof ReportAddress>
@@ -78,7 +78,7 @@ export const ReportRefusal = z
     code: text.describe('The reason for the refusal, such as `host-not-listed`.'),
     sentence: text.describe('The explanation that `muster why` gives.'),
   })
-  .describe('Routes that a container claims, but for which this load balancer has no pool.')
+  .describe('Routes that a container claims, but that have no pool on this load balancer.')
 export type ReportRefusal = Infer<typeof ReportRefusal>
 
 export const ReportServer = z.object({
@@ -166,7 +166,7 @@ export type ReportRoute = Infer<typeof ReportRoute>
 
 export const ReportAction = z.object({
   label: text.describe('The text of the button.'),
-  command: text.optional().describe('The command that does the same as the button, if there is one.'),
+  command: text.optional().describe('The equivalent command for the button, if there is one.'),
   method: z.enum(['POST', 'DELETE']),
   path: text.describe(
     'The path of the request, including its parameters, such as `/v1/drain?server=api-2`.',
@@ -241,7 +241,7 @@ export const HealthReport = z
       .array(SinkReport)
       .optional()
       .describe(
-        'The log sinks of all hosts, if this load balancer has `log.ship` itself. Absent in historical reports.',
+        'The log sinks of all hosts, if `log.ship` is also set on this load balancer. Absent in historical reports.',
       ),
     providers: z
       .array(ReportProvider)

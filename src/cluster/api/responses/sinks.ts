@@ -23,7 +23,7 @@ export const SinkReport = z
     gapsWithoutSize: integer
       .optional()
       .describe('How many times a log was found to have been emptied or truncated.'),
-    lostAgoMs: number.optional().describe('The time since the last loss was noticed.'),
+    lostAgoMs: number.optional().describe('The time since a loss of log lines was last detected.'),
     rejected: z
       .object({ records: integer, reason: text, agoMs: number })
       .optional()

@@ -27,8 +27,8 @@ export const WhyReport = z.object({
     .describe('The name or address that was asked about. Absent if the report is about this node.'),
   node: text.describe('The node that wrote the report.'),
   alerts: z.array(Alert).describe("The subject's alerts, including pending and inhibited ones."),
-  states: texts.describe('Descriptions of the healthy parts of the subject.'),
-  related: z.array(Alert).describe('The alerts of the pools that the subject belongs to.'),
+  states: texts.describe('Descriptions of what is working normally.'),
+  related: z.array(Alert).describe('Alerts about the pools that contain the subject.'),
   isGone: boolean.optional().describe('True if the name only appears in the event log.'),
   failures: z
     .array(FailureList)

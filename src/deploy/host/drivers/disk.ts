@@ -76,7 +76,7 @@ export class Disk {
   async watch<T>(signal: AbortSignal, step: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const full = new AbortController()
     const check = () =>
-      this.#free() < this.#reserve && full.abort(this.#error('needs more space than is free'))
+      this.#free() < this.#reserve && full.abort(this.#error('needs more space than is available'))
     const timer = setInterval(check, WATCH_MS)
     try {
       check()

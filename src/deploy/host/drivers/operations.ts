@@ -384,7 +384,8 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
       ? new Error(failure.problems.map(sentenceFor).join('\n'))
       : failure
   })
-  if (!(await startUnit())) throw new Error('this host has no systemd')
+  if (!(await startUnit()))
+    throw new Error('this host does not run systemd, or has no systemd unit named muster')
   await stopIdleHaproxy()
   await waitForStart(socket, true)
   return { wasSetUp: false }

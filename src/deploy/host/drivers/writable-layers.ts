@@ -150,7 +150,8 @@ export class WritableLayers {
     const free = Array.from({ length: last - first + 1 }, (_, index) => first + index).filter(
       gid => !used.has(gid) && gid < firstWithoutMetadata === hasMetadata,
     )
-    if (free.length === 0) throw new Error('this host has no free group for another writable layer')
+    if (free.length === 0)
+      throw new Error('this host has no unused group ID for another writable layer')
     return free[randomInt(free.length)] as number
   }
 

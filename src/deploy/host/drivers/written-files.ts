@@ -82,7 +82,7 @@ export async function readWrittenFiles(
     }))
   }
   const layer = lastLayerOf(place)
-  if (layer === undefined) throw new Error('the written files are no longer there')
+  if (layer === undefined) throw new Error('the files that the application wrote no longer exist')
   mountLayer(layer)
   const home = layerDirectoriesOf(layer)['~/']
   // The whole overlay also has the files that the release brought to these paths.

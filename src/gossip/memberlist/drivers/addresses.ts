@@ -38,7 +38,7 @@ export async function resolveTarget(
   const node = slash > 0 ? { node: target.slice(0, slash) } : {}
   const parsed = parseHostPort(target.slice(slash + 1), defaultPort)
   if (parsed === undefined)
-    throw new TargetError(`'${target}' is not an address: host, host:port or name/host:port`)
+    throw new TargetError(`'${target}' is not an address: use host, host:port or name/host:port`)
   const { host, port } = parsed
   if (isIP(host) !== 0) return { ...node, addresses: [{ ip: host, port }] }
   try {

@@ -46,7 +46,7 @@ const PING_NUMBERS = 2 ** 32
 const MERGED_AT_ONCE = 250
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
-  'in muster.yaml, or the same keyring file. To compare: muster keys -list. Fix the host that has the wrong key, then restart its agent'
+  'in muster.yaml, or the same keyring file. Run `muster keys -list` to compare the keys. Fix the host that has the wrong key, then restart its agent'
 
 /**
  * The result of a ping over TCP. `refused` means that a host is at the address, but the port is closed,
@@ -248,7 +248,7 @@ export class Memberlist implements AsyncDisposable {
     this.#leaveWaiters.add(resolve)
     this.#perform(this.#swim.leave(this.#deps.clock.nowMs()))
     try {
-      await this.#waitForBroadcast(promise, timeoutMs, 'the leave was not gossiped in time')
+      await this.#waitForBroadcast(promise, timeoutMs, 'the leave message was not gossiped in time')
     } finally {
       this.#leaveWaiters.delete(resolve)
     }

@@ -49,7 +49,7 @@ export function decryptPayload(
   if (version > 1) throw new CodecError(`unknown encryption version ${version}`)
   const bytesMin = version === 0 ? ENCRYPTION_OVERHEAD_BYTES + 16 : ENCRYPTION_OVERHEAD_BYTES
   if (payload.length < bytesMin)
-    throw new CodecError(`an encrypted message needs more than ${payload.length} bytes`)
+    throw new CodecError(`the encrypted message is too short (${payload.length} bytes)`)
   for (const key of keyring.keys) {
     const plaintext = decryptWith(key, payload, aad)
     if (plaintext === undefined) continue
@@ -86,6 +86,8 @@ function cipherName(key: Uint8Array) {
 function removePadding(plaintext: Uint8Array): Uint8Array {
   const padding = plaintext[plaintext.length - 1] ?? 0
   if (padding > plaintext.length)
-    throw new CodecError(`padding of ${padding} in ${plaintext.length} bytes`)
+    throw new CodecError(
+      `the padding (${padding} bytes) is longer than the message (${plaintext.length} bytes)`,
+    )
   return plaintext.subarray(0, plaintext.length - padding)
 }

@@ -142,7 +142,9 @@ function removeCrc(payload: Uint8Array): Uint8Array {
   const actual = crc32(body)
   if (actual === expected) return body
   const [actualHex, expectedHex] = [actual, expected].map(crc => crc.toString(16).padStart(8, '0'))
-  throw new PacketRefusedError(`the packet does not match its checksum: ${actualHex}, ${expectedHex}`)
+  throw new PacketRefusedError(
+    `the packet does not match its checksum: computed ${actualHex}, expected ${expectedHex}`,
+  )
 }
 
 function unpack(message: Uint8Array, state: UnpackState, depth: number): void {

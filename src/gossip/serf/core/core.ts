@@ -228,7 +228,7 @@ export class SerfCore {
       return [warning('two addresses are using the same member name', { member: name })]
     if (this.#config.resolveConflicts === false) {
       const sentence =
-        'another node has our name; no vote is held, because conflict resolution is disabled'
+        'another node has the same name as this node; no vote is held, because conflict resolution is disabled'
       return [warning(sentence, { member: name })]
     }
     return this.state === 'alive' ? this.queries.startVote(rival, nowMs) : []

@@ -47,9 +47,9 @@ export class NameVote {
   /** A log line that says why the vote has no result. Undefined if there is a result. */
   get undecidedReason(): string | undefined {
     if (!this.#isRivalAlive)
-      return 'another node had our name but is not responding; this node keeps the name'
+      return 'another node with the same name is not responding; this node keeps the name'
     if (this.#votes === 0)
-      return 'another node has our name and no member has voted; this node keeps the name'
+      return 'another node has the same name, but no member has voted; this node keeps the name'
     return undefined
   }
 

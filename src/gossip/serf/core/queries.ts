@@ -138,7 +138,8 @@ export class Queries {
     const query = { name: '_serf_conflict', payload: Buffer.from(name), timeoutMs }
     const { ltime, effects } = this.send(query, nowMs)
     this.#nameVote = new NameVote(name, ltime)
-    const sentence = 'another node has our name; asking the other members which node keeps it'
+    const sentence =
+      'another node has the same name as this node; asking the other members which node keeps it'
     return [
       warning(sentence, { member: name, at: formatAddress(rival) }),
       { kind: 'ping-rival', rival },
@@ -256,7 +257,11 @@ export class Queries {
     const name = Buffer.from(query.message.payload).toString()
     if (name === this.#config.name) return [] // a candidate does not vote
     if (this.#plannedVotes.length >= PLANNED_VOTES_MAX)
-      return [warning('too many votes at once: ignored one', { name })]
+      return [
+        warning('ignored a request to vote on a name conflict, because too many votes are pending', {
+          name,
+        }),
+      ]
     const dueMs = nowMs + Math.min((query.deadlineMs - nowMs) * VOTE_DELAY_SHARE, VOTE_DELAY_MS_MAX)
     this.#plannedVotes.push({ query, name, dueMs })
     return []
@@ -291,7 +296,7 @@ export class Queries {
     const body = encodeSerfMessage(response)
     const to = addressOf(query.addr, query.port)
     if (to === undefined)
-      return [warning('cannot answer a query: it has no valid address', { name: query.name })]
+      return [warning('cannot answer a query: its reply address is invalid', { name: query.name })]
     return [{ kind: 'send', to, node: query.sourceNode, body }, ...this.#relay(query, body)]
   }
 

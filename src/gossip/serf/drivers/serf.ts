@@ -285,10 +285,10 @@ export class Serf implements AsyncDisposable {
     const { name, broadcastTimeoutMs, leavePropagateDelayMs } = this.#config
     const delayMs = this.#core.hasAlivePeer() ? leavePropagateDelayMs : 0
     // Sent before memberlist's leave message. Otherwise, this node would look failed.
-    await this.#logErrors('could not announce the leave in time', () =>
+    await this.#logErrors('timed out announcing that this node is leaving', () =>
       this.#broadcastLeave(name, { prune: false, directTo }),
     )
-    await this.#logErrors('memberlist could not announce the leave in time', () =>
+    await this.#logErrors('memberlist timed out announcing that this node is leaving', () =>
       this.memberlist.leave(broadcastTimeoutMs),
     )
     await this.#logErrors(
@@ -486,7 +486,7 @@ export class Serf implements AsyncDisposable {
     const rival = this.#rival
     if (this.state() !== 'alive' || rival === undefined) return
     const sentence =
-      'another node won the vote for our name; this node stops gossiping, but its services keep running'
+      'another node won the vote for this name; this node stops gossiping, but its services keep running'
     log.error({ member: name, responses, matching }, sentence)
     this.#core.state = 'shutdown'
     this.memberlist.setPaused(true)
@@ -499,7 +499,10 @@ export class Serf implements AsyncDisposable {
     const { signal } = this.#stopping
     await poll(isRivalGone, { pauseMs: RIVAL_PINGS.pauseMs, clock, signal })
     if (signal.aborted) return
-    log.warn({ member: name }, 'the other node with our name is gone; this node is gossiping again')
+    log.warn(
+      { member: name },
+      'the other node with the same name is gone; this node is gossiping again',
+    )
     this.#conflicts.delete(name)
     this.#core.state = 'alive'
     this.memberlist.setPaused(false)
@@ -536,7 +539,7 @@ export class Serf implements AsyncDisposable {
   async #joinFailedMember(address: string): Promise<void> {
     await this.#logErrors('could not reconnect to a failed member', async () => {
       const { contacted } = await this.memberlist.join([address])
-      if (contacted > 0) this.#deps.log.info({ address }, 'a failed member answers again')
+      if (contacted > 0) this.#deps.log.info({ address }, 'a failed member is responding again')
     })
   }
 

@@ -16,7 +16,7 @@ export class RpcUnreachableError extends MusterError {
     const advice =
       typeof address === 'string'
         ? 'for a Serf agent, specify its address with --rpc-addr or SERF_RPC_ADDR'
-        : 'is it running, and is this its RPC address?'
+        : 'check that the agent is running, and that this is its RPC address'
     super(`No agent answers on ${formatTarget(address)} (${reason}); ${advice}`, options)
   }
 }

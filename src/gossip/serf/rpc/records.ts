@@ -91,7 +91,8 @@ export const member: WireType<SerfMember> = {
   decode(field) {
     const fields = memberFields.decode(field)
     const ip = ipFromBytes(fields.addr)
-    if (ip === undefined) throw new CodecError(`member with an address of ${fields.addr.length} bytes`)
+    if (ip === undefined)
+      throw new CodecError(`a member's address has an invalid length (${fields.addr.length} bytes)`)
     // RPC sends neither a Lamport time nor the time of a failure.
     return { ...fields, ip, ...flapFields.decode(field), statusLTime: 0, goneAtMs: 0 }
   },

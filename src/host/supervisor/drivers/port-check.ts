@@ -54,7 +54,7 @@ export class PortCheck {
     const holders = [...this.#holders.values()]
     const holder = holders.find(name => name !== undefined)
     if (holder !== undefined && holder !== this.foreignListener?.holder)
-      this.#log.warn({ port, holder }, 'another process is listening on the port of a service')
+      this.#log.warn({ port, holder }, "another process is listening on a service's port")
     this.foreignListener = holder === undefined ? undefined : { port, holder }
     if (holders.includes(undefined) && (wasReady || holder === undefined)) return undefined
     if (holder !== undefined) return `${holder} listens on port ${port}, but is not part of the service`

@@ -57,7 +57,7 @@ export class VolumeGuard {
         continue
       if (tried.name === wanted.name && (await readImageId(this.#docker, tried.id))) return tried.id
       throw new Error(
-        `the data in the volume ${volume} was written by a different image than the current ${wanted.name}. Run muster deploy, which shows how to try this image on a copy first`,
+        `the data in the volume ${volume} was written by a different image than the one that ${wanted.name} now refers to. Run muster deploy, which shows how to try this image on a copy first`,
       )
     }
     return wanted.id

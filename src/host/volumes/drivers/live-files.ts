@@ -84,7 +84,7 @@ export async function whilePaused({ socket, id }: Container, work: () => Promise
   const resumed = run(['sh', '-c', PAUSE, `unix://${socket}`, id], {
     input,
     onLine: () => paused.resolve(),
-    failure: 'the database cannot be paused, or copying it took more than 30 seconds',
+    failure: 'the database could not be paused, or copying it took more than 30 seconds',
   })
   try {
     await Promise.race([paused.promise, resumed])

@@ -144,7 +144,7 @@ export class Replacement {
   findStaged(volume: string): string | undefined {
     if (!this.#staged.has(volume))
       throw new Error(
-        `the new contents of ${volume} are gone, because the connection was lost in the meantime`,
+        `the new contents of ${volume} are gone, because the connection was lost before they were committed`,
       )
     return this.#staged.get(volume)
   }

@@ -63,7 +63,7 @@ export class VolumeLostError extends MusterError {
 
   constructor(volume: string) {
     super(
-      `the volume ${volume} is lost: its directory is missing, was replaced, or no longer has its database. ` +
+      `the volume ${volume} is lost: its directory is missing, was replaced, or no longer contains its database. ` +
         `If it is on a separate disk, mount that disk. Otherwise run this in the application's directory: ${shell`muster restore --volume ${volume}`}`,
     )
   }

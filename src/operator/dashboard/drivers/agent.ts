@@ -44,7 +44,7 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
   const used = login.peek()
   const headers = { authorization: `Bearer ${used?.key}` }
   const response = await fetch(path, { headers, cache: 'no-store', ...init }).catch(() => {
-    throw new AgentError(0, 'The agent does not answer')
+    throw new AgentError(0, 'The agent is not responding')
   })
   if (response.ok) return response
   // A login sends a code in its own headers. Its refusal says nothing about the key.
@@ -113,5 +113,5 @@ function forgetKey(): void {
   login.value = undefined
   liveReport.value = undefined
   contact.value = 'connecting'
-  refusal.value = 'Its key is no longer valid.'
+  refusal.value = "This browser's key is no longer valid."
 }

@@ -80,7 +80,7 @@ export function Resources() {
         <thead>
           <tr>
             <th>Resources</th>
-            <th class="n" title="100 % is one core">
+            <th class="n" title="100% is one core">
               CPU
             </th>
             <th class="n">Memory</th>

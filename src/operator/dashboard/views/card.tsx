@@ -130,7 +130,9 @@ function LiveParts({ server, pool }: Subject) {
   const whyNoLog =
     server.member === undefined
       ? 'This server is listed directly in the HAProxy template, so Muster cannot drain or restart it'
-      : (server.unreachable ?? error ?? (host && !supervised ? 'its agent does not run it' : undefined))
+      : (server.unreachable ??
+        error ??
+        (host && !supervised ? 'this server is not run by its agent' : undefined))
   return (
     <>
       {server.member !== undefined && (server.address !== undefined || !server.container) && (
@@ -226,7 +228,7 @@ function Facts({ server: { id, container, weight, isBackup } }: { server: Report
         name="Responses"
         parts={
           times
-            ? [`median ${time(times.medianMs)}`, `95 % within ${time(times.p95Ms)}`]
+            ? [`median ${time(times.medianMs)}`, `95% within ${time(times.p95Ms)}`]
             : [responseMs !== undefined && `mean ${time(responseMs)}`]
         }
       />

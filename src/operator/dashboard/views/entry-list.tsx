@@ -97,7 +97,7 @@ function Row({ entry }: { entry: Entry }) {
         <Count value={clientErrors} label="got 4xx" />
         <td class="n">
           {times ? <Time ms={times.medianMs} /> : <small>–</small>}
-          {times && <small class="slowest">95 %: {timeParts(times.p95Ms).join('')}</small>}
+          {times && <small class="slowest">95%: {timeParts(times.p95Ms).join('')}</small>}
         </td>
       </tr>
       {worst && (

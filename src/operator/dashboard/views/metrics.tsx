@@ -31,7 +31,7 @@ export function Metrics() {
   const slowest =
     p95Ms === undefined
       ? undefined
-      : `95 % within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
+      : `95% within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
   return (
     <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
       <Heading />

@@ -253,19 +253,19 @@ const SITUATIONS: readonly Situation[] = [
     'not-ready warning',
     service({
       state: 'starting',
-      probe: probe({ failure: 'refused', problem: 'nothing listens on 10.0.0.7:3000 yet' }),
+      probe: probe({ failure: 'refused', problem: 'nothing is listening on 10.0.0.7:3000 yet' }),
     }),
-    ['nothing listens on 10.0.0.7:3000 yet', 'port 3000', '0.0.0.0'],
+    ['nothing is listening on 10.0.0.7:3000 yet', 'port 3000', '0.0.0.0'],
   ],
   [
     'not-ready warning',
     service({
       state: 'starting',
-      reason: 'nothing listens on 10.0.0.7:3000 yet',
+      reason: 'nothing is listening on 10.0.0.7:3000 yet',
       lastLine: undefined,
       probe: probe({ code: 200, body: 'hello' }),
     }),
-    ['nothing listens on 10.0.0.7:3000 yet'],
+    ['nothing is listening on 10.0.0.7:3000 yet'],
   ],
   [
     'no alert',
@@ -343,7 +343,7 @@ const SITUATIONS: readonly Situation[] = [
         { name: '/var/log', amount: 2 ** 28 },
       ],
     }),
-    ['91 %', 'blog (too many files to count) and /var/log (256 MiB)'],
+    ['91%', 'blog (too many files to count) and /var/log (256 MiB)'],
   ],
   ['key-mismatch warning', { raised: [KEY] }, ['web-2', '10.0.0.7']],
   [
@@ -480,12 +480,12 @@ const SITUATIONS: readonly Situation[] = [
   [
     'fenced warning',
     raised({ code: 'fenced', application: 'shop' }),
-    ['shop', 'files on that host are kept'],
+    ['shop', 'files are still on that host'],
   ],
   [
     'copies-differ warning',
     raised({ code: 'copies-differ', application: 'shop' }),
-    ['copies differ', 'muster volumes shop'],
+    ['copies of its data differ', 'muster volumes shop'],
   ],
   [
     'backup-late warning',
@@ -585,7 +585,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'drift warning',
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'kept', agoMs: 1_000 }] }),
-    ["HAProxy's file", '1 s ago', 'balancer.drift: adopt'],
+    ["HAProxy's file", '1 s ago', 'balancer.drift is set to adopt'],
   ],
   [
     'drift info',

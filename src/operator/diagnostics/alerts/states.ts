@@ -54,7 +54,7 @@ function searchedStates(facts: Facts): string[] {
     ),
     ...unserved.map(
       ({ route }) =>
-        say`no container serves the requests for ${route} that match no other route, so they get a 503`,
+        say`no container serves ${route}, so requests get a 503 unless they match another route`,
     ),
   ]
   return [...new Set(states.flatMap(state => state || []))]

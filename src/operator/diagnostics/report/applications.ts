@@ -246,7 +246,7 @@ function replicasOn(
   service: string,
   pools: readonly ReportPool[],
 ): ReportReplica[] {
-  if (facts === undefined) return [{ host, state: 'unknown', note: 'its agent does not answer' }]
+  if (facts === undefined) return [{ host, state: 'unknown', note: 'its agent is not responding' }]
   const own = facts.services.filter(({ name }) => name.replace(/\.\d+$/, '') === service)
   return own.map(({ state, isFrozen, reason = '', pool, port }) => {
     const server = pools

@@ -78,9 +78,9 @@ export class Hosts {
     const { version, state } = this.#known.get(name) ?? {}
     if (status !== 'alive') return { version, note: '' }
     if (version !== undefined)
-      return { version, note: state === 'silent' ? 'its agent does not answer' : '' }
+      return { version, note: state === 'silent' ? 'its agent is not responding' : '' }
     return {
-      note: state === 'silent' ? 'plain Serf, or its agent does not answer' : 'has not answered yet',
+      note: state === 'silent' ? 'plain Serf, or its agent is not responding' : 'has not answered yet',
     }
   }
 

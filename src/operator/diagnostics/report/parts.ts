@@ -207,7 +207,7 @@ function whyUnreachable(
   if (labeled !== undefined && member === undefined)
     return `Muster did not start this container. Use Docker on ${labeled.container.host}.`
   if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
-  if (member?.status !== 'alive') return 'Its agent does not answer.'
+  if (member?.status !== 'alive') return 'Its agent is not responding.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
     return 'It is a plain Serf member, without Muster.'
   return canAskOthers || member.name === facts.node ? undefined : NO_CLUSTER_KEY

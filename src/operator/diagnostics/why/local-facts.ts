@@ -187,7 +187,7 @@ async function readStatistics({
     return (await balancer?.serverStatistics()) ?? []
   } catch (failure) {
     if (!(failure instanceof MusterError)) throw failure
-    log.debug({ reason: messageOf(failure) }, 'cannot ask HAProxy for its servers')
+    log.debug({ reason: messageOf(failure) }, 'cannot read server statistics from HAProxy')
     return []
   }
 }

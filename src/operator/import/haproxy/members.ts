@@ -301,8 +301,8 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
     named.length > 0 &&
       `Members inherit options that contain this server's host name (${named.join(', ')}), so their certificates must match that name.`,
     valueOf(model.all, 'weight') === '0' &&
-      'Members get "weight 0" like this server, so they get no requests. Change the line for members in the template.',
-    has('redir') && 'Members do not get "redir", so they serve the requests themselves.',
+      'Members inherit "weight 0" from this server, so they get no requests. Change the line for members in the template.',
+    has('redir') && 'Members do not inherit "redir", so they serve the requests themselves.',
     has('addr') &&
       valueOf(model.own, 'addr') !== model.host &&
       'Members are checked at their own address, not at the one in "addr".',

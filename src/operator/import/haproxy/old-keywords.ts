@@ -93,6 +93,6 @@ function addressInHead(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined
   const advice =
-    'The template has the address in a bind line, because HAProxy no longer accepts it here.'
+    'The template moves the address to a bind line, because HAProxy no longer accepts it here.'
   return { line, effect: 'none', advice, instead: [`${kind} ${name}`, `    bind ${address}`] }
 }

@@ -82,7 +82,7 @@ const RULES: readonly Rule[] = [
   {
     pattern: /^hard-stop-after /,
     effect: 'none',
-    advice: `${RELOADS}. After each reload, this line closes the connections that stay open longer than its limit.`,
+    advice: `${RELOADS}. After each reload, HAProxy closes old connections that stay open longer than this limit.`,
   },
   {
     pattern: /^program /,
@@ -168,7 +168,7 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
     if (keyword === 'default-path') {
       folder = resolve(home, kind === 'parent' ? '..' : kind === 'origin' ? origin : '.')
       if (kind === 'origin' && /^[/$]/.test(origin)) continue
-      const advice = `The template has "${originLine(folder)}", because the template is stored in a different directory. Keep ${folder} in place.`
+      const advice = `The template uses "${originLine(folder)}" instead, because the template is stored in a different directory. Keep ${folder} in place.`
       remarks.push({ line, effect: 'none', advice, instead: [indentOf(line) + originLine(folder)] })
     }
     const text = line.words.join(' ')

@@ -119,7 +119,7 @@ function keepIdleConnections(section: CfgSection): Remark[] {
   const isSet = findSetting(section, ...option) ?? findSetting(section, 'no', ...option)
   if (!/^(frontend|listen)$/.test(kind) || !isHttp(section) || isSet) return []
   const advice = `The template adds "${option.join(' ')}", so that no requests are lost during a reload.`
-  const below = [`${indentOf(lines[0])}${option.join(' ')} # added: a reload loses no request`]
+  const below = [`${indentOf(lines[0])}${option.join(' ')} # added so that reloads lose no requests`]
   return [{ line: head, effect: 'none', advice, below }]
 }
 

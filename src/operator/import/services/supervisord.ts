@@ -30,7 +30,7 @@ const SECONDS_MAX = 86_400
 const UMASK = row(
   'umask',
   'behaviour',
-  "The program gets the agent's umask. To set a different one, start its `command` with: umask MASK && exec",
+  "The program inherits the agent's umask. To set a different one, start its `command` with: umask MASK && exec",
 )
 
 /** The keys that Muster knows, but does not carry over, by the kind of their section. */
@@ -60,7 +60,7 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
     row(
       'minfds minprocs',
       'behaviour',
-      "The programs get the agent's limits. To set different limits, start a `command` with prlimit",
+      "The programs inherit the agent's resource limits. To set different limits, start a `command` with prlimit",
     ),
   ],
   eventlistener: [

@@ -153,7 +153,9 @@ async function briefly(
   return await runOn(location, [...RESTIC, ...args], {
     signal: AbortSignal.any([signal, timeout]),
   }).catch(failure => {
-    throw timeout.aborted ? new ProgramError('the repository does not answer', null, []) : failure
+    throw timeout.aborted
+      ? new ProgramError('the repository did not respond in time', null, [])
+      : failure
   })
 }
 

@@ -175,7 +175,7 @@ export function openSocket(
     }
     const onAbort = () => fail(signal?.reason instanceof Error ? signal.reason : new Error('aborted'))
     const onTimeout = () => {
-      const cause = new Error(`no connection in ${timeoutMs} ms`)
+      const cause = new Error(`the connection attempt timed out after ${timeoutMs} ms`)
       fail(new RpcUnreachableError(address, { cause }))
     }
     const timer = clock.after(timeoutMs, onTimeout)

@@ -182,7 +182,7 @@ test('a full disk is logged once, and when there is room again the file gets the
   await file.flush(false)
   expect(logged.at(-1)).toMatchObject({
     level: 'info',
-    sentence: 'the snapshot can be written again',
+    sentence: 'the snapshot file is writable again',
   })
   const again = new Snapshot(false)
   expect([again.replay(text()), again.nodes.size, again.clocks.clock]).toEqual([0, 301, 10])

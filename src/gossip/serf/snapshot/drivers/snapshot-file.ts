@@ -170,7 +170,8 @@ export class SnapshotFile {
 
   #disable(reason: string): void {
     this.#isDisabled = true
-    const sentence = 'cannot use the snapshot path; after a restart, this node will not know its peers'
+    const sentence =
+      'cannot use the snapshot path; after a restart, this node will have no saved peers to rejoin'
     this.#deps.log.error({ path: this.#path, reason }, sentence)
   }
 
@@ -196,7 +197,7 @@ export class SnapshotFile {
     if (this.#isDisabled) return
     await this.#compact()
     this.#isIncomplete = false
-    this.#deps.log.info({ path: this.#path }, 'the snapshot can be written again')
+    this.#deps.log.info({ path: this.#path }, 'the snapshot file is writable again')
   }
 
   async #compact(): Promise<void> {
@@ -223,7 +224,8 @@ export class SnapshotFile {
   #handleError(failure: unknown): void {
     this.#isIncomplete = true
     this.#retryAtMs = this.#deps.clock.nowMs() + RETRY_MS
-    const sentence = 'cannot write the snapshot; after a restart, this node will not know its peers'
+    const sentence =
+      'cannot write the snapshot; after a restart, this node will have no saved peers to rejoin'
     this.#deps.log.warn({ path: this.#path, reason: messageOf(failure) }, sentence)
   }
 }

@@ -189,7 +189,7 @@ class Connection {
 
   #silence(): string {
     if (!this.#isNew || this.#socket.connecting) return 'did not accept the log lines in time'
-    return 'accepts the connection, but does not answer; check that this port uses the protocol in the URL'
+    return 'accepted the connection, but did not respond; check that this port uses the protocol in the URL'
   }
 
   /**

@@ -24,7 +24,8 @@ const PART_BYTES_MIN = 8 * 1024
  * read is costly, because it loads a whole segment.
  */
 const HISTORY_RETRY_MS = 5_000
-const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
+const CANNOT_READ =
+  'cannot read a log, so it is not shipped; trying again. The other logs are still being shipped'
 
 /** Joins the logs that pass the filter of one sink into one source. Logs that have a backlog get equal parts of each page. */
 export class AllLogs implements LogSource<LogRecord> {

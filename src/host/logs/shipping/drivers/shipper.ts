@@ -8,7 +8,8 @@ import { type ShippingSettings, SINK_NAMES, type SinkSpec, sinksOf, takesLog } f
 import { LogFiles, OwnLogFile } from './log-files.ts'
 import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
 
-const NO_OWN_LOG = "cannot store the agent's own log, so it is not shipped. The other logs are shipped"
+const NO_OWN_LOG =
+  "cannot store the agent's own log, so it is not shipped. The other logs are still being shipped"
 const LINES_LEFT =
   'some log lines were not shipped. They remain in state_dir, and the next agent that uses this directory will send them'
 

@@ -11,7 +11,7 @@ import {
 import { type DockerClient, LogDecoder, type LogFrame } from '../../../../base/docker/index.ts'
 
 const TOO_FAST =
-  'a container is logging faster than the agent can copy; lines that Docker deletes before they are copied will be missing from its log'
+  'a container is logging faster than the agent can copy its output; lines that Docker deletes before they are copied will be missing from its log'
 
 /**
  * Appends the output of a container to the service's log, where `LogTail` reads it. After a restart of the

@@ -173,7 +173,7 @@ async function makeFifo(path: string): Promise<void> {
 async function takeLock(path: string, clock: Clock): Promise<FileLock> {
   const lock = await waitForLock(path, LOCK_WAIT_MS, clock)
   if (lock !== undefined) return lock
-  const holders = lockHolders(path).join(', ') || 'a process of another user'
+  const holders = lockHolders(path).join(', ') || 'a process owned by another user'
   throw new LaunchError(
     `the service is already running: ${holders} holds the lock ${path}. Stop that process, and the agent will start the service`,
   )

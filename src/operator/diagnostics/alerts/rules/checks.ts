@@ -9,7 +9,7 @@ const FAILURES = {
   status: about =>
     say`${request(about)} answered ${response(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
   refused: about =>
-    say`nothing listens on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
+    say`nothing is listening on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
   timeout: about =>
     say`${request(about)} timed out${howOften(about)}: the process is frozen or overloaded, or its host is down or unreachable`,
   unreachable: about =>

@@ -119,7 +119,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       facts.cluster.isAlone
         ? say`${name} gets no traffic: ${facts.node} has not found a cluster member to join`
         : facts.members.some(({ status, tags }) => status === 'failed' && isBalancer(tags))
-          ? say`${name} may not be getting traffic: ${facts.node} cannot reach any load balancer. If a load balancer is still running, it keeps using the servers that it knows`
+          ? say`${name} may not be getting traffic: ${facts.node} cannot reach any load balancer. If a load balancer is still running, it keeps using its last known list of servers`
           : say`${name} gets no traffic: no load balancer is alive in the cluster`,
     next: 'Start a load balancer, or check the network connection to it',
   },

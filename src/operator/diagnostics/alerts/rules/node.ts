@@ -93,7 +93,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     summary: 'No load balancer is reachable',
     description: ({ balancers, node }) =>
       say`${node} cannot reach any load balancer, so all sites may be down. Last known load balancers: ${balancers}`,
-    next: 'Start a load balancer again. If none comes back, remove the lost ones from "hosts" and "balancers" in the muster.yaml of an application, and deploy that application',
+    next: 'Start a load balancer again. If none comes back, remove the lost ones from "hosts" and "balancers" in one application\'s muster.yaml, and deploy that application',
   },
   'event-log': {
     ...UNWRITABLE_DISK,

@@ -142,7 +142,7 @@ const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   'no-memory': 'not enough memory',
   'no-image': 'no image',
   'starts-fail': 'replicas keep failing',
-  'hosts-missing': 'at twice its usual load, while most hosts are missing',
+  'hosts-missing': 'at twice its usual load while most hosts are missing',
 }
 
 /** Says in a few words why a host takes no more replicas. Empty if it does. */

@@ -110,7 +110,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     forMs: 3_000, // each short peak makes a queue
     summary: ({ facts, pool }) => say`Pool ${titleOf(facts, pool)} is overloaded`,
     description: ({ facts, pool, queued }) =>
-      say`all servers of ${poolText(facts, pool)} are at their connection limit, and its queue holds ${count(queued, 'request')}`,
+      say`all servers of ${poolText(facts, pool)} are at their connection limit, and the pool's queue holds ${count(queued, 'request')}`,
     next: 'Add servers. If the existing servers can handle more requests, raise max_connections or concurrency',
   },
   'request-too-large': {
@@ -132,7 +132,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       const facts = [
         ifKnown`HAProxy is using ${used} of its ${max} connections${ifKnown`, and ${largest?.address} holds ${largest?.connections} of them`}`,
         refused > 0 && say`HAProxy refused ${count(refused, 'connection')} in the last 10 s`,
-        'A single client address cannot hold more connections than HAProxy has left, unless it is in balancer.trusted_proxies',
+        'A single client address cannot hold more connections than HAProxy still has available, unless that address is in balancer.trusted_proxies',
       ]
       return facts.filter(Boolean).join('. ')
     },

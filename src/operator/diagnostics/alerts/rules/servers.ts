@@ -127,7 +127,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     description: outlierText,
     next: about =>
       about.detection?.detector === 'slow server'
-        ? withWhy('Check its host and its data', about)
+        ? withWhy("Check the server's host and data", about)
         : withWhy(
             'If Muster runs this service, it replaces the instance automatically. Otherwise, restart the server yourself',
             about,
@@ -152,13 +152,13 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     severity: about => (isOutByHand(about) ? 'warning' : 'info'),
     summary: about => say`${serverText(about)} was changed manually in HAProxy`,
     description: byHandText,
-    next: ['Change muster.yaml or the template instead. To restore HAProxy', 'muster apply'],
+    next: ['Change muster.yaml or the template instead. To undo the manual change', 'muster apply'],
   },
   'pool-silent': {
     topic: 'pool',
     severity: ({ silence }) => (silence.hasOpenRequests ? 'critical' : 'warning'),
     subject: ({ server }) => server.pool,
-    summary: ({ facts, server }) => say`No server of ${titleOf(facts, server.pool)} answers`,
+    summary: ({ facts, server }) => say`No server of ${titleOf(facts, server.pool)} is responding`,
     description: ({ facts, silence }) => detectionSentence(silence, facts),
     next: silenceAdvice,
   },

@@ -99,7 +99,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   },
   'wrong-port': {
     ...SERVICE,
-    summary: about => onItsHost(about, 'listens on the wrong port'),
+    summary: about => onItsHost(about, 'is listening on the wrong port'),
     description: about => {
       const { port, pid, listens } = about.service
       return say`${theService(about)} is configured for port ${port}, but its process (pid ${pid}) listens on port ${listens}`
@@ -123,7 +123,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     topic: 'service',
     severity: 'info', // some variables are meant to differ, and Muster cannot know which
     subject: ({ name }) => name,
-    summary: ({ name }) => say`${name} has different environment variables on its hosts`,
+    summary: ({ name }) => say`${name} has environment variables that differ between hosts`,
     description: ({ name, variables, groups }) =>
       say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}`,
     next: ({ name }) => [
